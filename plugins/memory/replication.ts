@@ -11,7 +11,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import { coordination } from "../../core/contracts/coordination.ts";
-import { identity } from "../../core/contracts/identity.ts";
+import { identity, nodeRemoval } from "../../core/contracts/identity.ts";
 import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { duties } from "../../core/contracts/node.ts";
@@ -24,13 +24,14 @@ import { answering, asking } from "./replication/questions.ts";
 import { Records } from "./replication/records.ts";
 import { Regions } from "./replication/regions.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
+import { Witnesses } from "./replication/witnesses.ts";
 
 /** The plugin. */
 const plugin: Plugin<Replication> = definePlugin({
   name: "replication",
   summary: "Memory that outlives its machine: a second node holds it, and takes over.",
   provides: replication,
-  needs: { identity, peers, messenger, coordination, exchange: memoryExchange },
+  needs: { identity, peers, messenger, coordination, nodeRemoval, exchange: memoryExchange },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
       .describe("The sizes of all regions on this node together, backups included."),
@@ -39,13 +40,15 @@ const plugin: Plugin<Replication> = definePlugin({
   }),
   setup(scope): Replication {
     const { host, own, contribute, needs: { identity, peers, messenger, exchange } } = scope;
-    const records = new Records(host, scope.needs.coordination);
-    const parts = { host, self: identity.self, peers, exchange, records, ask: asking(messenger) };
+    const ask = asking(messenger);
+    const witnesses = new Witnesses(peers, scope.needs.nodeRemoval, ask);
+    const records = new Records(host, scope.needs.coordination, witnesses);
+    const parts = { host, self: identity.self, peers, exchange, records, ask };
     const memories = own(new Memories(parts, scope.lasting("remains", () => []), scope.closing));
     const regions = new Regions(parts, memories, liveConfig(scope), scope.signal);
     own(peers.handle(messageTypes["memory.control"], answering(memories.answer.bind(memories))));
     contribute(adminRoutes, memoryRoutes(memories));
-    contribute(healthSources, () => memoryHealth(memories));
+    contribute(healthSources, () => memoryHealth(memories, records));
     contribute(duties, () => {
       const name = memories.onlyHere();
       return name && `to back up "${name}", of which it has the only copy`;

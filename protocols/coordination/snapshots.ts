@@ -103,6 +103,12 @@ function readSession([id, owner, ttlMs, answered, outcomes]: any[]) {
 const skippedRevisions = 2 ** 32;
 
 /**
+ * The entry that each recovery writes, and nobody else. Its revision is above all that came before, and
+ * a transaction that compares it holds only if nothing was forgotten in between.
+ */
+export const recoveryMark = { table: "recovery", key: "latest" } as const;
+
+/**
  * What a group begins anew with after most of its members were lost, or from a backup: the same tables,
  * without what was bound to sessions, since nobody can say whether their owners still go by them. Its
  * revisions are higher than any that were told before, and so are the epochs of its locks.
@@ -118,11 +124,15 @@ export function recoveredSnapshot(
   wallMs: number,
 ): CoordinationSnapshot {
   const byClock = Math.min(Math.floor(wallMs) * 1000, 2 ** 52);
+  const first = Math.max(revision, present.revision, byClock) + skippedRevisions;
   return {
     group,
     recoveries: Math.max(recoveries, present.recoveries) + 1,
-    revision: Math.max(revision, present.revision, byClock) + skippedRevisions,
+    revision: first,
     sessions: [{ ...formerSession, answered: 1, outcomes: [] }],
-    entries: entries.filter((it) => it.session === 0),
+    entries: [
+      ...entries.filter((it) => it.session === 0 && it.table !== recoveryMark.table),
+      { ...recoveryMark, value: new Uint8Array(), created: first, revision: first, session: 0 },
+    ],
   };
 }

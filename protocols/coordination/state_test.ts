@@ -227,12 +227,12 @@ Deno.test("a group that begins anew has the tables, no locks, and revisions abov
   const present = { ...writer.state.snapshot(), recoveries: 3 };
   const begun = new CoordinationState(recoveredSnapshot(backup, present, "new", 0));
   assert.deepEqual(begun.origin, { group: "new", recoveries: 4 });
-  assert.deepEqual([...begun.tables], ["settings"]);
+  assert.deepEqual([...begun.tables], ["settings", "recovery"]);
   assert.ok(
     new Writer(begun).put("settings", "limit").outcome.revision > present.revision + 2 ** 31,
   );
   const again = new CoordinationState(recoveredSnapshot(present, present, "new", 0));
-  assert.deepEqual([...again.tables], ["settings"], "without what was bound");
+  assert.deepEqual([...again.tables], ["settings", "recovery"], "without what was bound");
 });
 
 Deno.test("a backup that is restored a second time, with all else lost, repeats no revision", () => {

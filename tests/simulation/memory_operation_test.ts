@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import { coordination } from "../../core/contracts/coordination.ts";
+import { nodeRemoval } from "../../core/contracts/identity.ts";
 import { memoryExchange, type RegionOptions, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { peers } from "../../core/contracts/peers.ts";
@@ -115,6 +116,75 @@ scenario("a backup that a restore has forgotten is named again", once, async (si
   await sim.run(3000);
   x.crash();
   await holds(z, 1);
+});
+
+for (const when of ["before", "after"]) {
+  /** `x` has written 1, with `y` as its backup. */
+  const begin = async (sim: Simulation) => {
+    const { a, x, y, z } = await site(sim);
+    const early = await saved(a);
+    const region = await written(x, 1);
+    return { a, x, y, z, region, restore: when === "before" ? early : await saved(a) };
+  };
+  const restored = `a restore from ${when} a region was made`;
+
+  for (const apart of ["a", "ax"]) {
+    scenario(`${restored} revives no primary (heir apart from ${apart})`, once, async (sim) => {
+      const { x, y, z, region, restore } = await begin(sim);
+      x.pause(20_000);
+      const heir = await written(y, 2);
+      sim.partition(["y", "z"], [...apart]);
+      await restore();
+      await sim.run(20_000);
+      const refused = assert.rejects(region.commit(), { code: "lease_lost" });
+      await Promise.race([refused, sim.run(40_000)]);
+      heir.bytes.fill(3);
+      await heir.commit();
+      sim.heal();
+      await refused;
+      await heir[Symbol.asyncDispose]();
+      await holds(z, 3);
+    });
+  }
+
+  for (const fate of ["back", "removed"]) {
+    scenario(
+      `after ${restored} its backup leads once the primary is ${fate}`,
+      once,
+      async (sim) => {
+        const { a, x, y, z, region, restore } = await begin(sim);
+        y.crash();
+        await sim.until(() => region.backup === "z", 60_000);
+        await y.start();
+        await sim.run(1000);
+        sim.partition(["z"], ["a"]);
+        x.crash();
+        await restore();
+        sim.heal();
+        await assert.rejects(open(y, { ifLost: "empty" }), { code: "unavailable" });
+        const { reasons } = z.value.health();
+        await (fate === "back" ? x.start() : a.value.get(nodeRemoval).remove("x"));
+        await holds(y, 1);
+        assert.match(reasons.join(), /mycnet remove x/);
+        assert.doesNotMatch(z.value.health().reasons.join(), /mycnet remove/);
+      },
+    );
+  }
+}
+
+scenario("a restore lets no backup lead that its primary had left behind", once, async (sim) => {
+  const { a, x, y } = await site(sim, "xy");
+  const region = await written(x, 1);
+  const restore = await saved(a);
+  y.pause(20_000);
+  region.bytes.fill(2);
+  await region.commit();
+  sim.partition(["x"], ["a", "y"]);
+  await restore();
+  await sim.run(40_000);
+  await region[Symbol.asyncDispose]();
+  sim.heal();
+  await holds(y, 2);
 });
 
 scenario("a region that was removed while its holders slept stays removed", once, async (sim) => {

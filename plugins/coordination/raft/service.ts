@@ -13,6 +13,7 @@ import {
   type CoordinationOrigin,
   entrySize,
   isLockTable,
+  recoveryMark,
   type TableChange,
   type TableEntry,
   type Transaction,
@@ -250,6 +251,7 @@ function refusal(
   { then, else: other = [] }: Transaction,
 ): CommandRefusal | undefined {
   for (const { table, value } of [...then, ...other]) {
+    if (table === recoveryMark.table) return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
     if (isOfSpores && writer !== "sclerotia") return "reserved";
     if (table === "memory" && writer === "hyphae") return "reserved";

@@ -24,17 +24,15 @@ const courtesyMs = 1000;
 
 /** What of a holding outlives a reload. */
 export interface Remains {
-  readonly spec: MemorySpec;
   readonly id: string;
   readonly bytes: Uint8Array;
   readonly checkpoint: number;
-  /** By which it last led or followed. */
   readonly record: MemoryRecord;
 }
 
 /** What a holding is made of. */
 export interface HoldingSetup {
-  readonly spec: MemorySpec;
+  readonly record: MemoryRecord;
   readonly id: string;
   readonly replica: Replica;
   /** It is the primary now. */
@@ -53,8 +51,7 @@ export class Holding {
   readonly #log: Logger;
   readonly #over = new AbortController();
   #leadership: Leadership | undefined;
-  /** By which it last led or followed. */
-  #record: MemoryRecord | undefined;
+  #record: MemoryRecord;
   #isBegun = false;
   #following: { readonly node: string; readonly channel: Disposable } | undefined;
   #checkpoint = 0;
@@ -67,8 +64,9 @@ export class Holding {
   constructor(parts: Parts, setup: HoldingSetup) {
     this.#parts = parts;
     this.#setup = setup;
-    ({ spec: this.spec, id: this.id, replica: this.replica } = setup);
-    this.#log = parts.host.log.with({ memory: setup.spec.name });
+    this.spec = this.#record = setup.record;
+    ({ id: this.id, replica: this.replica } = setup);
+    this.#log = parts.host.log.with({ memory: this.spec.name });
   }
 
   /** While it is the primary. */
@@ -81,24 +79,23 @@ export class Holding {
     return this.#following === undefined && !this.#leadership?.isBacked;
   }
 
-  /** In which it last led or followed. */
-  get epoch(): number {
-    return this.#record?.epoch ?? 0;
+  /** The latest that it knows of the epoch in which it last led or followed. */
+  get record(): MemoryRecord {
+    return this.#leadership?.signal.aborted === false ? this.#leadership.record : this.#record;
   }
 
   /** Undefined once it is given up. */
   get remains(): Remains | undefined {
-    if (this.#over.signal.aborted || this.#record === undefined) return undefined;
-    const { spec, id, replica: { bytes } } = this;
+    if (this.#over.signal.aborted) return undefined;
+    const { id, record, replica: { bytes } } = this;
     const checkpoint = Math.max(this.#checkpoint, this.#leadership?.number ?? 0);
-    return { spec, id, bytes, checkpoint, record: this.#record };
+    return { id, bytes, checkpoint, record };
   }
 
   /** Goes on after a reload. */
   resume({ record, checkpoint }: Remains): void {
     const { node, id } = record.primary;
     const decide = () => void this.decide("this node has reloaded");
-    this.#record = record;
     this.#checkpoint = checkpoint;
     this.#following = { node, channel: this.#parts.host.after(courtesyMs, decide) };
     if (id === this.id) decide();
@@ -143,6 +140,7 @@ export class Holding {
       checkpoint: this.#checkpoint,
       deposed: (now) => {
         this.#checkpoint = leadership.number;
+        this.#record = leadership.record;
         this.#log.info("This node is no more the primary of a memory.", { by: now?.primary.node });
         if (now?.backup?.id === this.id) this.follow(now);
         else void this.end(leadership.signal.reason);
@@ -177,7 +175,7 @@ export class Holding {
    */
   async seize(reason: string): Promise<void> {
     const { records } = this.#parts;
-    await records.change(this.spec.name, (it) => takenOver(it, this.id), this.#over.signal);
+    await records.change(this.record, (it) => takenOver(it, this.id), this.#over.signal);
     await this.decide(reason);
   }
 
@@ -185,9 +183,15 @@ export class Holding {
   async verify(): Promise<void> {
     await this.#leadership?.verify();
     if (this.#following !== undefined) {
-      const found = await this.#parts.records.read(this.spec.name, this.#over.signal)
+      const found = await this.#parts.records.change(
+        this.record,
+        () => undefined,
+        this.#over.signal,
+      )
         .catch(() => undefined);
-      if (found && !found.record && found.epoch >= this.epoch) await this.decide("it was removed");
+      const { epoch, version } = this.record;
+      if (found === undefined) await this.decide("it was removed");
+      else if (found.epoch === epoch && found.version > version) this.#record = found;
     }
     await this.#ending;
   }
@@ -220,13 +224,12 @@ export class Holding {
   }
 
   async #takeOver(from: string, reason: string): Promise<void> {
-    const record = await this.#parts.records.change(this.spec.name, (it) => {
+    const { epoch } = this.record;
+    const record = await this.#parts.records.change(this.record, (it) => {
       // One that is not named writes the record as it is: a primary that died while naming it is too late then.
       if (it.primary.id !== this.id) return takenOver(it, this.id) ?? it;
       // No epoch is led twice: its backup may lack the last checkpoints.
-      return it.epoch > this.epoch
-        ? undefined
-        : { ...it, epoch: this.epoch + 1, backup: undefined };
+      return it.epoch > epoch ? undefined : { ...it, epoch: epoch + 1, backup: undefined };
     }, this.#over.signal);
     if (record?.primary.id !== this.id) return await this.end(new MycnetError("closed", reason));
     const leadership = await this.lead(record, { suspect: from });

@@ -84,7 +84,6 @@ export class Leadership implements Primary {
   readonly #state = new Condition();
   readonly #meter: CheckpointMeter;
   readonly #feeds = new Set<Feed>();
-  /** As the store last confirmed it. */
   #record: MemoryRecord;
   #backup: Feed | undefined;
   #number: number;
@@ -118,6 +117,11 @@ export class Leadership implements Primary {
 
   get full(): boolean {
     return this.#feeds.values().some(({ channel }) => channel.full);
+  }
+
+  /** As the store last confirmed it. */
+  get record(): MemoryRecord {
+    return this.#record;
   }
 
   /** The number of the latest checkpoint. */
@@ -154,6 +158,7 @@ export class Leadership implements Primary {
     this.signal.throwIfAborted();
     await replica.lead(this);
     this.#keepBacked().catch(() => {}); // It ends with the signal.
+    if (this.#record.version < this.#parts.records.recovery) void this.verify();
   }
 
   async checkpoint(pages: readonly number[], attachment?: Uint8Array): Promise<number> {
@@ -257,14 +262,14 @@ export class Leadership implements Primary {
   #write(change: (record: MemoryRecord) => MemoryRecord | undefined): Promise<void> {
     const isMine = (record?: MemoryRecord) =>
       record?.primary.id === this.#id && record.epoch === this.epoch;
-    // Nobody else names a backup in this epoch: if the store has another, it was restored.
+    const { records } = this.#parts;
     const mend = (found: MemoryRecord) => {
       if (!isMine(found)) return undefined;
-      const next = change(this.#record) ?? this.#record;
-      return isMine(next) && next.backup?.id === found.backup?.id ? undefined : next;
+      // One from before a recovery is renewed while the backup is there to bear witness.
+      return change(found) ?? (found.version < records.recovery ? { ...found } : undefined);
     };
     return this.#writing = this.#writing
-      .then(() => this.#parts.records.change(this.#name, mend, this.signal, this.#record))
+      .then(() => records.change(this.#record, mend, this.signal))
       .then((record) => {
         this.#record = record ?? this.#record;
         if (isMine(record) || this.signal.aborted) return;

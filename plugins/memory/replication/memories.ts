@@ -79,8 +79,8 @@ export class Memories implements AsyncDisposable {
   /** Takes up what a reload has left of the one kind whose replicas are nothing but their bytes. */
   resume(kind: string, around: (name: string, bytes: Uint8Array) => Replica): void {
     for (const it of this.#remains.splice(0)) {
-      if (it.spec.kind !== kind) continue;
-      this.#hold(it.spec, it.id, around(it.spec.name, it.bytes)).resume(it);
+      if (it.record.kind !== kind) continue;
+      this.#hold(it.record, it.id, around(it.record.name, it.bytes)).resume(it);
     }
   }
 
@@ -92,14 +92,17 @@ export class Memories implements AsyncDisposable {
     using _place = this.#reserve(spec.name, id);
     await this.#holdings.get(spec.name)?.verify();
     const found = await records.read(spec.name, signal);
-    const record = { ...spec, epoch: found.latest + 1, primary: { node: self.id, id } };
+    const epoch = found.latest + 1;
+    const record = { ...spec, epoch, version: epoch, primary: { node: self.id, id } };
     const isFree = !this.#holdings.has(spec.name) &&
-      (found.record ? await this.isLost(found) : !await this.#isForgotten(spec.name, found.epoch));
-    if (!isFree || !await records.create(record, found.revision, signal)) {
+      (found.record
+        ? await this.isLost(found)
+        : !await this.#isForgotten(spec.name, found.version));
+    if (!isFree || !await records.create(record, found, signal)) {
       throw new MycnetError("already_exists", `there is a memory "${spec.name}" already`);
     }
     signal.throwIfAborted();
-    return await this.#hold(spec, id, replica).lead(record, { favourite });
+    return await this.#hold(record, id, replica).lead(record, { favourite });
   }
 
   /** True if the nodes of a record, which still stands, both say that they do not have their replicas. */
@@ -111,7 +114,7 @@ export class Memories implements AsyncDisposable {
     for (const { node, id } of backup ? [primary, backup] : [primary]) {
       if (await ask(node, { do: "has", name, id }, signal).catch(() => true)) return false;
     }
-    if (await this.#isForgotten(name, record.epoch)) return false;
+    if (await this.#isForgotten(name, record.version)) return false;
     return (await records.read(name, signal)).revision === revision;
   }
 
@@ -152,7 +155,9 @@ export class Memories implements AsyncDisposable {
       case "has":
         return [holding?.id, this.#coming.get(question.name)].includes(question.id);
       case "later":
-        return holding !== undefined && holding.epoch > question.epoch;
+        return holding !== undefined &&
+          (holding.record.version > question.version ||
+            this.#parts.records.recovery < question.recovery);
       case "want":
         return await holding?.wantedBy(from, question.waits) ?? "absent";
       case "take":
@@ -181,11 +186,12 @@ export class Memories implements AsyncDisposable {
     await this.#watching;
   }
 
-  /** True if a node within reach has a later epoch than the store: its primary will write it again. */
-  async #isForgotten(name: string, epoch: number): Promise<boolean> {
+  /** True if a node within reach knows a later record than the store: it will write it again. */
+  async #isForgotten(name: string, version: number): Promise<boolean> {
     const { ask, self } = this.#parts;
+    const question = { do: "later", name, version, recovery: 0 } as const;
     const answers = [self.id, ...this.#neighbours()]
-      .map((node) => ask(node, { do: "later", name, epoch }, this.#stop.signal).catch(() => false));
+      .map((node) => ask(node, question, this.#stop.signal).catch(() => false));
     return (await Promise.all(answers)).includes(true);
   }
 
@@ -209,7 +215,7 @@ export class Memories implements AsyncDisposable {
       throw new MycnetError("already_exists", `"${this.#parts.self.id}" holds "${name}" already`);
     }
     const spec = checkSpec(record);
-    const holding = this.#hold(spec, id, await this.#keeper(spec.kind)(spec));
+    const holding = this.#hold(record, id, await this.#keeper(spec.kind)(spec));
     try {
       this.#keeper(spec.kind); // It may have stopped meanwhile.
       holding.follow(record);
@@ -237,11 +243,11 @@ export class Memories implements AsyncDisposable {
     return { [Symbol.dispose]: () => void this.#coming.delete(name) };
   }
 
-  #hold(spec: MemorySpec, id: string, replica: Replica): Holding {
-    const leads = () => this.#parts.host.emit(rolesChanged, spec.name);
-    const gone = () => void this.#holdings.delete(spec.name);
-    const holding = new Holding(this.#parts, { spec, id, replica, leads, gone });
-    this.#holdings.set(spec.name, holding);
+  #hold(record: MemoryRecord, id: string, replica: Replica): Holding {
+    const leads = () => this.#parts.host.emit(rolesChanged, record.name);
+    const gone = () => void this.#holdings.delete(record.name);
+    const holding = new Holding(this.#parts, { record, id, replica, leads, gone });
+    this.#holdings.set(record.name, holding);
     return holding;
   }
 

@@ -15,8 +15,8 @@ const questionSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("prepare"), name, id, epoch: z.int() }),
   /** Does it have the replica with this id? */
   z.object({ do: z.literal("has"), name, id }),
-  /** Does it have a replica of a later epoch than this, which the store has forgotten? */
-  z.object({ do: z.literal("later"), name, epoch: z.number() }),
+  /** Does it know a later record than this, or could it still write one from before this recovery? */
+  z.object({ do: z.literal("later"), name, version: z.number(), recovery: z.number() }),
   /** It is to hand the memory over if that is idle; answered by a {@linkcode Prospect}. */
   z.object({ do: z.literal("want"), name, waits: z.boolean() }),
   /** It is to take over; answered by whether it has. */

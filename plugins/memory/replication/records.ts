@@ -1,12 +1,18 @@
 /**
  * The records of memories in the coordination store: one table, a key for each.
  *
- * A store that is restored forgets, while the replicas live on. Epochs tell that: a new memory begins
- * above all that there were, and one more key keeps the highest that was removed. So a primary that is
- * ahead of what the store knows was neither deposed nor removed, and writes its record again.
+ * A store that is restored forgets, while the replicas live on. Versions tell that: each change has a
+ * higher one, a new memory begins above all that there were, and one more key keeps the highest that was
+ * removed. So a replica that knows a later record than the store puts that back, as it is.
+ *
+ * What the store has forgotten may be that one replica wrote the other out. So a record from before the
+ * last recovery is changed only when its witnesses know no later one (witnesses.ts), and gets a version
+ * above that recovery. Each write compares the mark of recoveries, so none goes by an old belief.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
+import { recoveryMark } from "@mycnet/protocols/coordination";
 import { type MemoryRoles, pageBytes } from "@mycnet/protocols/pages";
+import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { MemorySpec } from "../../../core/contracts/memory.ts";
@@ -14,6 +20,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
 import { backOff } from "../../../core/kit/time.ts";
+import type { Witnesses } from "./witnesses.ts";
 
 const table = "memory";
 /** Longer than any name. */
@@ -29,6 +36,7 @@ const specSchema = z.object({
 });
 const replica = z.object({ node: z.string(), id: z.string() });
 const recordSchema = specSchema.extend({
+  version: z.int(),
   epoch: z.int(),
   primary: replica,
   backup: replica.optional(),
@@ -44,7 +52,7 @@ function recordOf({ value }: { value: Uint8Array }): MemoryRecord | undefined {
 }
 
 /** What the cluster has agreed on about a memory. */
-export type MemoryRecord = MemorySpec & MemoryRoles;
+export type MemoryRecord = MemorySpec & MemoryRoles & { readonly version: number };
 
 /** The fields of a spec and no others. @throws `invalid_argument`, naming the field. */
 export function checkSpec(spec: MemorySpec): MemorySpec {
@@ -60,31 +68,57 @@ export interface Found {
   /** Of its last write; 0 if there is none. */
   readonly revision: number;
   /** That of the record; without one, the highest that was removed. A higher one was forgotten. */
-  readonly epoch: number;
-  /** Of the whole store, so at least as high as every epoch that there ever was. */
+  readonly version: number;
+  /** The revision of the last recovery; 0 if there was none. */
+  readonly recovery: number;
+  /** Of the whole store, so at least as high as every epoch and version that there ever was. */
   readonly latest: number;
 }
 
 /** See the head of this file. */
 export class Records {
+  /** Why changes have to wait, by name. */
+  readonly undecided = new Map<string, string>();
   readonly #host: Host;
+  readonly #witnesses: Witnesses;
   readonly #engine: Coordination;
   readonly #log: RareLog;
   /** As the watch last told, so perhaps out of date. */
   readonly #watched = new Map<string, { readonly value: Uint8Array; readonly revision: number }>();
+  #recovery = 0;
 
-  constructor(host: Host, engine: Coordination) {
+  constructor(host: Host, engine: Coordination, witnesses: Witnesses) {
+    this.#witnesses = witnesses;
     this.#host = host;
     this.#engine = engine;
     this.#log = new RareLog(host);
   }
 
+  /** The latest that was read. What a store from before it decides counts no more here. */
+  get recovery(): number {
+    return this.#recovery;
+  }
+
   /** @throws `no_quorum`. */
   async read(name: string, signal: AbortSignal): Promise<Found> {
-    const { entries: [entry], revision } = await this.#engine.read(table, { key: name, signal });
+    const [{ entries: [entry], revision }, { entries: [mark] }] = await Promise.all([
+      this.#engine.read(table, { key: name, signal }),
+      this.#engine.read(recoveryMark.table, { key: recoveryMark.key, signal }),
+    ]);
     const record = entry && recordOf(entry);
-    const { epoch } = record ?? await this.#removed(signal);
-    return { record, revision: entry?.revision ?? 0, epoch, latest: revision };
+    const { version } = record ?? await this.#removed(signal);
+    const recovery = mark?.revision ?? 0;
+    if (recovery < this.#recovery) {
+      throw new MycnetError(
+        "no_quorum",
+        "the group that answers knows nothing of the last recovery",
+        {
+          remedy: "If it is the one that is to stay: `mycnet coordination recover`.",
+        },
+      );
+    }
+    this.#recovery = recovery;
+    return { record, revision: entry?.revision ?? 0, version, recovery, latest: revision };
   }
 
   /** @throws `no_quorum`. */
@@ -97,11 +131,11 @@ export class Records {
    * Writes the first record of a memory, however long it takes to know what came of that: a write
    * that held unnoticed would name a replica that nobody has. False: another was first.
    */
-  async create(record: MemoryRecord, revision: number, signal: AbortSignal): Promise<boolean> {
+  async create(record: MemoryRecord, found: Found, signal: AbortSignal): Promise<boolean> {
     const { name, primary } = record;
     for (let failures = 0;; failures++) {
       try {
-        return await this.#write(name, revision, record, signal) ||
+        return await this.#write(found, record, signal) ||
           (await this.read(name, signal)).record?.primary.id === primary.id;
       } catch (error) {
         if (codeOf(error) !== "no_quorum") throw error;
@@ -111,25 +145,28 @@ export class Records {
     }
   }
 
-  /** Writes a record. False: it is not at that revision any more. @throws `no_quorum`. */
+  /** Writes a record. False: the store is not as it was found any more. @throws `no_quorum`. */
   async #write(
-    key: string,
-    revision: number,
+    { revision, recovery }: Pick<Found, "revision" | "recovery">,
     record: MemoryRecord,
     signal: AbortSignal,
   ): Promise<boolean> {
-    const then = [{ table, key, value: encode(defined(record)) }];
-    return (await this.#engine.commit({ if: [{ table, key, revision }], then }, { signal })).held;
+    const key = record.name;
+    const { held } = await this.#engine.commit({
+      if: [{ table, key, revision }, { ...recoveryMark, revision: recovery }],
+      then: [{ table, key, value: encode(defined(record)) }],
+    }, { signal });
+    return held && recovery === this.#recovery;
   }
 
   /** Deletes a record. False: something came between. @throws `no_quorum`. */
   async remove(
-    { name, epoch }: MemoryRecord,
+    { name, version }: MemoryRecord,
     revision: number,
     signal: AbortSignal,
   ): Promise<boolean> {
     const before = await this.#removed(signal);
-    const value = new TextEncoder().encode(`${Math.max(epoch, before.epoch)}`);
+    const value = new TextEncoder().encode(`${Math.max(version, before.version)}`);
     const { held } = await this.#engine.commit({
       if: [{ table, key: name, revision }, { table, key: removedKey, revision: before.revision }],
       then: [{ table, key: name, value: undefined }, { table, key: removedKey, value }],
@@ -139,31 +176,45 @@ export class Records {
 
   /**
    * Changes a record, however long it takes to know what came of that.
+   * @param known the latest that the replica knows.
    * @param change gives what is to be written, if anything; it may be asked several times.
-   * @param known takes the place of what the store has, if that is of an earlier epoch.
    * @returns the record afterwards; undefined: it was removed.
    * @throws the signal's reason, and nothing else.
    */
   async change(
-    name: string,
+    known: MemoryRecord,
     change: (record: MemoryRecord) => MemoryRecord | undefined,
     signal: AbortSignal,
-    known?: MemoryRecord,
   ): Promise<MemoryRecord | undefined> {
+    const { name } = known;
+    using _settled = { [Symbol.dispose]: () => void this.undecided.delete(name) };
     for (let failures = 0, guess = this.#watched.get(name);; guess = undefined) {
       signal.throwIfAborted();
       try {
         // A write that holds proves the guess right, and saves a takeover one round.
-        const { record, revision, epoch } = guess
-          ? { record: recordOf(guess), revision: guess.revision, epoch: Infinity }
+        const guessed = guess && recordOf(guess);
+        const found = guessed && guessed.version >= known.version
+          ? { ...guess!, record: guessed, version: guessed.version, recovery: this.#recovery }
           : await this.read(name, signal);
-        const next = known && epoch < known.epoch
-          ? change(known) ?? known
-          : record && change(record);
-        if (next === undefined && guess === undefined) return record;
-        if (next !== undefined && await this.#write(name, revision, next, signal)) return next;
+        const { record, version, recovery } = found;
+        if (version < known.version) {
+          await this.#write(found, known, signal);
+          continue;
+        }
+        if (record === undefined) return undefined;
+        let next = change(record);
+        if (next === undefined) {
+          if (record === guessed) continue;
+          return record;
+        }
+        if (next !== record) {
+          if (version < recovery) await this.#witnesses.confirm(record, next, recovery, signal);
+          next = { ...next, version: Math.max(version, recovery) + 1 };
+        }
+        if (await this.#write(found, next, signal)) return next;
       } catch (error) {
         signal.throwIfAborted();
+        this.undecided.set(name, textOf(error));
         const fields = { memory: name, ...errorFields(error) };
         this.#log.say("warn", "Who holds a memory cannot be decided yet.", fields, name);
         await backOff(this.#host, retries, failures++, signal);
@@ -190,9 +241,9 @@ export class Records {
     }
   }
 
-  async #removed(signal: AbortSignal): Promise<{ epoch: number; revision: number }> {
+  async #removed(signal: AbortSignal): Promise<{ version: number; revision: number }> {
     const { entries: [entry] } = await this.#engine.read(table, { key: removedKey, signal });
-    const epoch = Number(new TextDecoder().decode(entry?.value)) || 0;
-    return { epoch, revision: entry?.revision ?? 0 };
+    const version = Number(new TextDecoder().decode(entry?.value)) || 0;
+    return { version, revision: entry?.revision ?? 0 };
   }
 }

@@ -131,7 +131,9 @@ export class Regions {
     if (this.#memories.holding(name) === undefined) this.#checkRoom(spec);
     const unavailable = (why: string) =>
       new MycnetError("unavailable", `"${node}" does not hand the region "${name}" over: ${why}`, {
-        remedy: "Bring it or its backup back. If both are gone for good: `mycnet memory remove`.",
+        remedy:
+          "Bring it or its backup back, and see what their health says. If both are gone for good: " +
+          "`mycnet memory remove`.",
       });
     if (node === this.#parts.self.id) throw unavailable("its backup has not taken over yet");
     const prospect = await this.#parts.ask(node, { do: "want", name, waits }, signal)

@@ -12,6 +12,7 @@ import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { Leadership } from "./leadership.ts";
 import type { Memories } from "./memories.ts";
+import type { Records } from "./records.ts";
 
 const path = "/api/v1/memory";
 const named = z.strictObject({ name: z.string().min(1).max(200) });
@@ -41,10 +42,11 @@ export function memoryRoutes(memories: Memories): AdminRoutes {
   };
 }
 
-/** Degraded while this node has the only copy of a memory. */
-export function memoryHealth(memories: Memories): HealthReport {
+/** Degraded while this node has the only copy of a memory, or cannot tell who holds one. */
+export function memoryHealth(memories: Memories, { undecided }: Records): HealthReport {
   const reasons = memories.led().filter(([, it]) => it.backup === undefined).slice(0, 3)
     .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "not yet"})`);
+  for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
   if (reasons.length === 0) return { status: "healthy" };
   return { status: "degraded", reason: reasons.join("; ") };
 }
