@@ -4,6 +4,7 @@
  * @module
  */
 export * from "./balancing/mod.ts";
+export * from "./bytes.ts";
 export * from "./claims.ts";
 export * from "./codec/mod.ts";
 export * from "./coordination/mod.ts";

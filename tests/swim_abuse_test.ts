@@ -16,13 +16,13 @@ import {
   indirect,
   nack,
   ping,
-  seeded,
   toyCipher,
   verdict,
 } from "../protocols/swim/testing.ts";
 import { compress, seal, sealStream, writeCompound } from "../protocols/swim/wire/envelope.ts";
 import { messageType, writeVersions } from "../protocols/swim/wire/messages.ts";
 import { MsgpackWriter } from "../protocols/swim/wire/msgpack.ts";
+import { seeded } from "../protocols/testing.ts";
 
 const maxJump = 2 ** 16;
 const key = new Uint8Array(32).fill(3);

@@ -65,8 +65,10 @@ const layers = await Promise.all(members.map(async ({ name, port }) => {
 for (const { driver, name } of layers) {
   if (name === seed.name) continue;
   driver.command((layer, nowMs) =>
-    layer.join([`127.0.0.1:${seed.port}`], nowMs, ({ contacted, errors }) => {
-      if (contacted === 0) say(name, "alone", JSON.stringify(errors));
+    layer.serf.join([`127.0.0.1:${seed.port}`], nowMs, {
+      done({ contacted, errors }) {
+        if (contacted === 0) say(name, "alone", JSON.stringify(errors));
+      },
     })
   );
 }

@@ -6,13 +6,13 @@ import {
   metricsSources,
 } from "../../core/contracts/telemetry.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
+import { seeded } from "../../protocols/testing.ts";
 import {
   type BalancerCase,
   balancerConformance,
   candidates,
   startBalancer,
 } from "../../tests/conformance/balancer.ts";
-import { seeded } from "../../protocols/balancing/testing.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
 import adaptive from "./adaptive.ts";
 import adaptiveBandwidth from "./adaptive_bandwidth.ts";

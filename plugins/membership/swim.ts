@@ -159,8 +159,8 @@ const plugin: Plugin<Membership> = definePlugin({
     });
     const { layer } = gossip;
     own({ [Symbol.asyncDispose]: () => keys.settled() });
-    own({ [Symbol.dispose]: () => layer.stop() });
-    memory.followClocks(() => layer.clocks);
+    own({ [Symbol.dispose]: () => layer.swim.stop() });
+    memory.followClocks(() => layer.serf.clocks);
     driver.start(layer);
     place.onMoved = (address) => gossip.move(address);
 

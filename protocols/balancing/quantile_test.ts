@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
+import { seeded } from "../testing.ts";
 import { UsualTime } from "./mod.ts";
-import { seeded } from "./testing.ts";
 
 Deno.test("about 95 % of answers take no longer than is usual, whatever they take, also after a change", () => {
   const random = seeded(1);

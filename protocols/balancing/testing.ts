@@ -4,17 +4,6 @@
  */
 import { type Choosable, PeakEwma } from "./mod.ts";
 
-/** Numbers in [0, 1) that a seed repeats (mulberry32). */
-export function seeded(seed: number): () => number {
-  let state = seed >>> 0;
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-}
-
 /** One server of the cluster. */
 export class TestServer implements Choosable {
   readonly id: string;
@@ -62,11 +51,11 @@ export function run(servers: readonly TestServer[], given: Run): Float64Array {
   const { calls, everyMs, select, random } = given;
   const takes = given.takes ?? ((ms) => -ms * Math.log(1 - random()));
   const patienceMs = 5000;
-  /** Answers on their way: a heap by time. */
+  /** Answers on their way: the earliest last. */
   const due: { atMs: number; sentMs: number; server: TestServer }[] = [];
   const times: number[] = [];
   const answer = () => {
-    const { atMs, sentMs, server } = pop(due);
+    const { atMs, sentMs, server } = due.pop()!;
     server.inFlight--;
     const ms = atMs - sentMs;
     if (server.failing) server.latencyMs = server.latency.failed(ms, patienceMs, atMs);
@@ -79,7 +68,7 @@ export function run(servers: readonly TestServer[], given: Run): Float64Array {
   let refreshedMs = 0;
   for (let call = 0; call < calls; call++) {
     nowMs += -everyMs * Math.log(1 - random());
-    while (due.length > 0 && due[0].atMs <= nowMs) answer();
+    while (due.length > 0 && due.at(-1)!.atMs <= nowMs) answer();
     if (nowMs - refreshedMs > 100) {
       refreshedMs = nowMs;
       for (const server of servers) server.latencyMs = server.latency.at(nowMs);
@@ -90,39 +79,9 @@ export function run(servers: readonly TestServer[], given: Run): Float64Array {
     const doneMs = server.failing
       ? nowMs
       : server.freeAtMs = Math.max(nowMs, server.freeAtMs) + takes(server.serviceMs);
-    push(due, { atMs: doneMs + 0.2, sentMs: nowMs, server });
+    const atMs = doneMs + 0.2;
+    due.splice(due.findLastIndex((it) => it.atMs > atMs) + 1, 0, { atMs, sentMs: nowMs, server });
   }
   while (due.length > 0) answer();
   return Float64Array.from(times).sort();
-}
-
-type Timed = { readonly atMs: number };
-
-function push<T extends Timed>(heap: T[], item: T): void {
-  let at = heap.length;
-  heap.push(item);
-  while (at > 0) {
-    const parent = (at - 1) >> 1;
-    if (heap[parent].atMs <= item.atMs) break;
-    heap[at] = heap[parent];
-    at = parent;
-  }
-  heap[at] = item;
-}
-
-function pop<T extends Timed>(heap: T[]): T {
-  const top = heap[0];
-  const item = heap.pop()!;
-  if (heap.length === 0) return top;
-  let at = 0;
-  for (;;) {
-    let child = 2 * at + 1;
-    if (child >= heap.length) break;
-    if (child + 1 < heap.length && heap[child + 1].atMs < heap[child].atMs) child++;
-    if (heap[child].atMs >= item.atMs) break;
-    heap[at] = heap[child];
-    at = child;
-  }
-  heap[at] = item;
-  return top;
 }

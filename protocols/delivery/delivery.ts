@@ -375,11 +375,6 @@ export class SendChannel<T> {
     return this.#next - this.#base;
   }
 
-  /** Messages that were never sent. */
-  get unsent(): number {
-    return this.#end - this.#next;
-  }
-
   /** Bytes held. */
   get bytes(): number {
     return this.#bytes;

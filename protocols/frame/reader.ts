@@ -15,7 +15,6 @@ import {
   fieldLimits,
   flag,
   type MessageFields,
-  messageKinds,
   type NodeRef,
   noFields,
   normalLane,
@@ -183,7 +182,6 @@ interface CachedRoute {
 }
 
 const cacheSlots = 32;
-const knownKinds = messageKinds.length;
 const bare: readonly MessageFields[] = priorities.map((priority) =>
   priority === "normal" ? noFields : Object.freeze(new ReceivedFields(priority))
 );
@@ -235,11 +233,6 @@ export class PrefixReader {
     if (this.priority >= priorities.length) throw malformed(`priority ${this.priority}`);
     this.stream = readU32(bytes, start + 6);
     this.bodyStart = start + size;
-  }
-
-  /** True if this version knows the kind of the message. */
-  get knownKind(): boolean {
-    return this.kind < knownKinds;
   }
 
   /** True if the body is compressed. */

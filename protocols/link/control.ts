@@ -14,7 +14,7 @@ import { decode, defined, encode } from "../codec/mod.ts";
 import { FrameError, headerBytes, readU32, writeHeader, writeU32 } from "../frame/format.ts";
 import { messageTypes, type ResetCode } from "../frame/types.ts";
 import type { OutputLane } from "../frame/writer.ts";
-import { isRecord } from "../identity.ts";
+import { isCount, isRecord } from "../identity.ts";
 import type { ProfileInForce } from "../negotiation.ts";
 import { textOf } from "../text.ts";
 import { decodeUtf8, writeUtf8 } from "../utf8.ts";
@@ -159,9 +159,6 @@ export function decodeReason(name: string, payload: Uint8Array): WireReason {
   const reason = { code, message: shorten(message) };
   return isCount(generation) ? { ...reason, generation } : reason;
 }
-
-const isCount = (value: unknown): value is number =>
-  Number.isSafeInteger(value) && value as number >= 0;
 
 /** What accept says: the hash of both hellos, and what its sender takes to be in force. */
 export interface Accept {

@@ -9,6 +9,7 @@
  *
  * Not exported by the package; `deno task fuzz` runs millions, a test thousands.
  */
+import { joinBytes } from "../bytes.ts";
 import { headerBytes } from "../frame/format.ts";
 import { noFields } from "../frame/prefix.ts";
 import { runLength } from "../frame/testing.ts";
@@ -91,7 +92,7 @@ function recordCorpus(): Corpus {
   opening.acceptor.handleBytes(dialled, 0);
   const accepted = opening.acceptor.takeOutput()!;
   opening.dialer.handleBytes(accepted, 0);
-  handshakes.push(join(dialled, opening.dialer.takeOutput()!), dialled.slice());
+  handshakes.push(joinBytes([dialled, opening.dialer.takeOutput()!]), dialled.slice());
 
   const call = messageTypes["service.call"];
   const traffic: Uint8Array[] = [];
@@ -100,7 +101,7 @@ function recordCorpus(): Corpus {
     say(pair);
     const said: Uint8Array[] = [];
     for (let output; (output = pair.dialer.takeOutput()) !== undefined;) said.push(output);
-    traffic.push(join(...said));
+    traffic.push(joinBytes(said));
   };
   record(({ dialer }) => {
     dialer.streams.send(
@@ -164,8 +165,8 @@ function feedOne(random: Random, corpus: Corpus, report: FuzzReport): void {
   const machine = new Subject(random, up ? "up" : "handshake", report);
   let stream = pick(random, up ? corpus.traffic : corpus.handshakes);
   // Now and then a whole conversation, so that mutations reach the far end of one.
-  if (up && random.to(2) === 0) stream = join(stream, pick(random, corpus.traffic));
-  if (!up && random.to(4) === 0) stream = join(stream, pick(random, corpus.traffic));
+  if (up && random.to(2) === 0) stream = joinBytes([stream, pick(random, corpus.traffic)]);
+  if (!up && random.to(4) === 0) stream = joinBytes([stream, pick(random, corpus.traffic)]);
   stream = mutate(random, stream, corpus);
   report.streams++;
   report.bytes += stream.length;
@@ -384,19 +385,19 @@ function mutate(random: Random, stream: Uint8Array, corpus: Corpus): Uint8Array 
         if (mutated.length > 0) mutated[at] = random.to(256);
         break;
       case 3:
-        mutated = join(mutated.subarray(0, at), mutated.subarray(at + length));
+        mutated = joinBytes([mutated.subarray(0, at), mutated.subarray(at + length)]);
         break;
       case 4:
-        mutated = join(mutated.subarray(0, at + length), mutated.subarray(at));
+        mutated = joinBytes([mutated.subarray(0, at + length), mutated.subarray(at)]);
         break;
       case 5: {
         const noise = Uint8Array.from({ length }, () => random.to(256));
-        mutated = join(mutated.subarray(0, at), noise, mutated.subarray(at));
+        mutated = joinBytes([mutated.subarray(0, at), noise, mutated.subarray(at)]);
         break;
       }
       case 6: {
         const other = pick(random, random.to(4) === 0 ? corpus.handshakes : corpus.traffic);
-        mutated = join(mutated.subarray(0, at), other.subarray(random.to(other.length)));
+        mutated = joinBytes([mutated.subarray(0, at), other.subarray(random.to(other.length))]);
         break;
       }
       default:
@@ -429,15 +430,4 @@ export class Random {
 /** One of a list. */
 export function pick<T>(random: Random, list: readonly T[]): T {
   return list[random.to(list.length)]!;
-}
-
-/** One after another. */
-export function join(...parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
-  const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
 }

@@ -1,13 +1,14 @@
 /** What goes into a Serf machine and what comes out of it; and, at the end, what its rooms share. */
+import { RateLimiter } from "../balancing/rates.ts";
 import { retransmitLimit } from "../swim/config.ts";
-import type { Swim } from "../swim/context.ts";
+import type { Swim } from "../swim/machine.ts";
 import type { MemberState } from "../swim/table.ts";
 import { TransmitQueue } from "../swim/transmit_queue.ts";
 import type { Versions } from "../swim/wire/messages.ts";
+import { MsgpackWriter } from "../swim/wire/msgpack.ts";
 import { utf8Length } from "../utf8.ts";
 import { checkSerfConfig, type SerfConfig, serfDefaults } from "./config.ts";
 import { maxNodeNameBytes, type Tags } from "./wire/messages.ts";
-import { SerfWriter } from "./wire/pack.ts";
 
 /** What Serf calls the states of members. `leaving`: it has announced that, or somebody did for it. */
 export type SerfStatus = "alive" | "leaving" | "left" | "failed";
@@ -239,6 +240,8 @@ export interface SerfHandler {
   ): string | undefined;
   /** As the SWIM machine's delegate: whether a member at another address speaks later than the known one. */
   succeeds?(other: SerfWord, known: SerfWord): boolean | undefined;
+  /** A member has answered a direct probe. */
+  answered?(name: string, nowMs: number): void;
 }
 
 /** What a machine has counted since it was made. */
@@ -298,15 +301,14 @@ export class Context {
   readonly name: string;
   readonly random: () => number;
   readonly keyring: SerfKeyring | undefined;
-  readonly writer: SerfWriter = new SerfWriter();
+  readonly writer: MsgpackWriter = new MsgpackWriter();
   readonly counters: SerfCounters = noCounters();
   /** Rumours by their urgency: intents first. */
   readonly queues: Readonly<Record<"intents" | "queries" | "events", TransmitQueue>>;
   /** Now, in the driver's clock: set by `enter`. */
   nowMs = 0;
   #swim: Swim | undefined;
-  #tokens: number;
-  #tokensAtMs = 0;
+  readonly #limiter: RateLimiter;
 
   /** @throws {RangeError} naming what is out of range. */
   constructor(options: SerfOptions, handler: SerfHandler) {
@@ -326,7 +328,7 @@ export class Context {
       queries: new TransmitQueue(maxQueue),
       events: new TransmitQueue(maxQueue),
     };
-    this.#tokens = this.config.maxFavoursPerSecond;
+    this.#limiter = new RateLimiter({ perSecond: this.config.maxFavoursPerSecond });
   }
 
   /** The machine below. @throws {TypeError} before it is known. */
@@ -384,16 +386,9 @@ export class Context {
 
   /** Spends one of the packets that others can make us send. */
   afford(): boolean {
-    const rate = this.config.maxFavoursPerSecond;
-    const elapsedMs = Math.max(0, this.nowMs - this.#tokensAtMs);
-    this.#tokens = Math.min(rate, this.#tokens + elapsedMs * rate / 1000);
-    this.#tokensAtMs = this.nowMs;
-    if (this.#tokens < 1) {
-      this.counters.limited++;
-      return false;
-    }
-    this.#tokens--;
-    return true;
+    if (this.#limiter.take("anybody", this.nowMs) === 0) return true;
+    this.counters.limited++;
+    return false;
   }
 }
 

@@ -8,9 +8,8 @@
  * estimates missed lately, is added on top (Lee et al. 2010). All in seconds. On
  * the wire a coordinate follows a version byte in the payload of acks.
  */
-import { WireError } from "../swim/wire/msgpack.ts";
+import { MsgpackReader, MsgpackWriter, WireError } from "../swim/wire/msgpack.ts";
 import type { Context } from "./context.ts";
-import { SerfReader, SerfWriter } from "./wire/pack.ts";
 
 /** The dimensions of a coordinate; members with other numbers of them are not understood. */
 export const dimensions = 8;
@@ -55,7 +54,7 @@ export function isValid(coordinate: Coordinate): boolean {
 
 /** What an ack carries. */
 export function encodeCoordinate(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   coordinate: Coordinate,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(payloadVersion).map(4).key("Adjustment");
@@ -72,7 +71,7 @@ export function decodeCoordinate(payload: Uint8Array): Coordinate {
   if (payload[0] !== payloadVersion) {
     throw new WireError(`a coordinate of version ${payload[0]}, expected ${payloadVersion}`);
   }
-  const reader = new SerfReader();
+  const reader = new MsgpackReader();
   reader.reset(payload, 1);
   const vec = new Float64Array(dimensions);
   let error = NaN, adjustment = NaN, height = NaN, found = 0;
@@ -152,7 +151,6 @@ export class Vivaldi {
   /** The last round trips of each member, seconds. */
   readonly #samples: Map<string, number[]> = new Map();
   #here: Coordinate;
-  #resets = 0;
 
   /** `random` gives numbers in [0, 1), for directions between points that coincide. */
   constructor(random: () => number, config: VivaldiConfig = vivaldiDefaults) {
@@ -166,11 +164,6 @@ export class Vivaldi {
   /** Where this node is. */
   get coordinate(): Coordinate {
     return this.#here;
-  }
-
-  /** How often computing gave nonsense and started over. */
-  get resets(): number {
-    return this.#resets;
   }
 
   /** Members of whom there are samples. */
@@ -189,7 +182,6 @@ export class Vivaldi {
     this.#adjust(other, rtt);
     this.#gravitate();
     if (!isValid(this.#here)) {
-      this.#resets++;
       this.#here = this.#start();
       this.#residuals.fill(0);
     }

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { SerfWriter } from "./wire/pack.ts";
-import { WireError } from "../swim/wire/msgpack.ts";
+import { MsgpackWriter, WireError } from "../swim/wire/msgpack.ts";
 import {
   decodeCoordinate,
   distance,
@@ -92,7 +91,7 @@ Deno.test("forgetting a member drops its samples", () => {
 });
 
 Deno.test("a coordinate survives the wire, an impossible one does not", () => {
-  const writer = new SerfWriter();
+  const writer = new MsgpackWriter();
   const value = fc.double({ min: -1000, max: 1000, noNaN: true });
   const positive = fc.double({ min: 0, max: 1000, noNaN: true });
   fc.assert(fc.property(

@@ -229,6 +229,7 @@ export class Delegate implements SwimDelegate {
   /** A probe was answered. */
   pingComplete(member: SwimMember, rttMs: number, payload: Uint8Array, nowMs: number): void {
     this.#c.enter(nowMs);
+    this.#c.handler.answered?.(member.name, nowMs);
     if (this.#rooms.members.get(member.name) === undefined) return;
     this.#rooms.coordinates.measured(member.name, rttMs, payload);
   }

@@ -6,6 +6,7 @@
  * then only the newest of each name are told; what arrives by push/pull or may not
  * be coalesced is told at once.
  */
+import { sameBytes } from "../bytes.ts";
 import { type Context, SerfError } from "./context.ts";
 import { LamportClock, Recent } from "./lamport.ts";
 import { encodeUserEvent, type EventsAtTime, type UserEventMessage } from "./wire/messages.ts";
@@ -119,6 +120,5 @@ export class UserEvents {
 }
 
 function same(a: EventContent, b: EventContent): boolean {
-  return a.name === b.name && a.payload.length === b.payload.length &&
-    a.payload.every((byte, i) => byte === b.payload[i]);
+  return a.name === b.name && sameBytes(a.payload, b.payload);
 }

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
+import { MsgpackWriter } from "../swim/wire/msgpack.ts";
 import { Bench } from "./testing.ts";
 import { SerfError } from "./context.ts";
 import { encodeUserEvent } from "./wire/messages.ts";
-import { SerfWriter } from "./wire/pack.ts";
 
-const writer = new SerfWriter();
+const writer = new MsgpackWriter();
 const bytes = (text: string) => new TextEncoder().encode(text);
 const event = (name: string, time: number, coalesce = false, payload = "x") =>
   encodeUserEvent(writer, { name, time, coalesce, payload: bytes(payload) });

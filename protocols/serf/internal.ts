@@ -9,7 +9,9 @@
  * not installed cannot be used, so that no order of messages locks a member out
  * that answered each step.
  */
+import { sameBytes } from "../bytes.ts";
 import { formatAddress } from "../swim/address.ts";
+import { looseUtf8, MsgpackWriter } from "../swim/wire/msgpack.ts";
 import { textOf } from "../text.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { internalPrefix } from "./queries.ts";
@@ -32,7 +34,6 @@ import {
   type KeyResponseMessage,
   serfMessage,
 } from "./wire/messages.ts";
-import { looseUtf8, SerfWriter } from "./wire/pack.ts";
 
 const noKeys: KeyResponseMessage = { result: false, message: "", keys: [], primaryKey: "" };
 
@@ -93,7 +94,7 @@ function change(
     else if (operation === "use") {
       if (!keyring.use(key)) return "the key is not installed: install it first";
     } else {
-      if (sameKey(before[0]!, key)) {
+      if (sameBytes(before[0]!, key)) {
         return "the primary key cannot be removed: use another one first";
       }
       keyring.remove(key);
@@ -122,10 +123,6 @@ function listKeys(context: Context, query: SerfQuery): void {
   }
 }
 
-function sameKey(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length === b.length && a.every((byte, i) => byte === b[i]);
-}
-
 // Changing and listing the gossip keys of the whole cluster: one query, its answers added up.
 
 /** What can be done with gossip keys. */
@@ -142,7 +139,7 @@ const names: Readonly<Record<KeyOperation, string>> = {
 export function keyQuery(operation: KeyOperation, key: Uint8Array): SerfQueryRequest {
   return {
     name: internalPrefix + names[operation],
-    payload: encodeKeyRequest(new SerfWriter(), key),
+    payload: encodeKeyRequest(new MsgpackWriter(), key),
   };
 }
 

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { formatAddress } from "../swim/address.ts";
 import { GossipKeyring } from "../swim/wire/envelope.ts";
+import { MsgpackWriter } from "../swim/wire/msgpack.ts";
 import { Bench, swimMember } from "./testing.ts";
 import type { SerfKeyReply } from "./context.ts";
 import {
@@ -17,9 +18,8 @@ import {
   type QueryMessage,
   serfMessage,
 } from "./wire/messages.ts";
-import { SerfWriter } from "./wire/pack.ts";
 
-const writer = new SerfWriter();
+const writer = new MsgpackWriter();
 const cipher = {
   seal: (_key: Uint8Array, plain: Uint8Array) => plain,
   open: (_key: Uint8Array, sealed: Uint8Array) => sealed,

@@ -13,7 +13,8 @@
  * calls `start`. It hands SWIM's events to `handleSwimEvent`, packets and streams to
  * the SWIM machine, and arms one timer for `nextTimerMs`, which covers both.
  */
-import type { Swim, SwimDelegate, SwimEvent } from "../swim/context.ts";
+import type { SwimDelegate, SwimEvent } from "../swim/context.ts";
+import type { Swim } from "../swim/machine.ts";
 import type { SwimMember } from "../swim/table.ts";
 import { utf8Length } from "../utf8.ts";
 import {
@@ -30,7 +31,7 @@ import {
   type SerfQueryListener,
   type SerfQueryRequest,
 } from "./context.ts";
-import { type Coordinate, Coordinates, distance } from "./coordinates.ts";
+import { Coordinates, distance } from "./coordinates.ts";
 import { Delegate } from "./delegate.ts";
 import { UserEvents } from "./events.ts";
 import {
@@ -151,11 +152,6 @@ export class SerfMachine {
   /** Queries of this node that are open. */
   get openQueries(): number {
     return this.#outgoing.size;
-  }
-
-  /** This node's place in the network. */
-  get coordinate(): Coordinate {
-    return this.#coordinates.here;
   }
 
   /** When `handleTimer` wants to be called, for this machine and the one below. Read it after each call of either. */

@@ -1,9 +1,11 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import captured from "./testdata/agent_0_9_4.json" with { type: "json" };
+import { MsgpackWriter } from "../swim/wire/msgpack.ts";
+import { seeded } from "../testing.ts";
 import { serfDefaults } from "./config.ts";
 import { SerfMachine } from "./machine.ts";
-import { Bench, FakeSwim, seeded, swimMember } from "./testing.ts";
+import { Bench, FakeSwim, swimMember } from "./testing.ts";
 import { SerfError, type SerfJoinReply } from "./context.ts";
 import {
   decodeIntent,
@@ -15,9 +17,8 @@ import {
   type PushPullMessage,
   serfMessage,
 } from "./wire/messages.ts";
-import { SerfWriter } from "./wire/pack.ts";
 
-const writer = new SerfWriter();
+const writer = new MsgpackWriter();
 const bytes = (text: string) => new TextEncoder().encode(text);
 const event = (name: string, time: number, coalesce = false, payload = "x") =>
   encodeUserEvent(writer, { name, time, coalesce, payload: bytes(payload) });

@@ -13,6 +13,7 @@
  * Failed and left members are remembered for a day, so that old news cannot bring
  * anybody back and partitions heal.
  */
+import { sameBytes } from "../bytes.ts";
 import type { MemberState, SwimMember } from "../swim/table.ts";
 import type { SerfConfig } from "./config.ts";
 import type { SerfMember, SerfMemberChange, SerfStatus } from "./context.ts";
@@ -330,8 +331,4 @@ function stateOf({ status, suspect }: Entry): MemberState {
   if (status === "failed") return "dead";
   if (status === "left") return "left";
   return suspect ? "suspect" : "alive";
-}
-
-function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  return a === b || (a.length === b.length && a.every((byte, i) => byte === b[i]));
 }

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
+import { seeded } from "../testing.ts";
 import { serfDefaults } from "./config.ts";
 import { Members } from "./members.ts";
-import { seeded, swimMember } from "./testing.ts";
+import { swimMember } from "./testing.ts";
 
 const hour = 3_600_000;
 

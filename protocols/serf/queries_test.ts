@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
-import { Bench, seeded, swimMember } from "./testing.ts";
+import { MsgpackWriter } from "../swim/wire/msgpack.ts";
+import { seeded } from "../testing.ts";
+import { Bench, swimMember } from "./testing.ts";
 import {
   SerfError,
   type SerfEvent,
@@ -20,9 +22,8 @@ import {
   type QueryMessage,
   serfMessage,
 } from "./wire/messages.ts";
-import { SerfWriter } from "./wire/pack.ts";
 
-const writer = new SerfWriter();
+const writer = new MsgpackWriter();
 const bytes = (text: string) => new TextEncoder().encode(text);
 const text = (payload: Uint8Array) => new TextDecoder().decode(payload);
 const a = swimMember("a", 2, { tags: { role: "web" } });

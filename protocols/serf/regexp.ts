@@ -7,6 +7,9 @@
  * Cox's "Regular Expression Matching: the Virtual Machine Approach"), and all its
  * threads walk over the text together: states times characters, never more.
  * `cost` tells that product before anything is run, for callers that have a budget.
+ *
+ * re2js matches in the same way, but loading it adds 15 ms to the start of every node that
+ * gossips, and it has no such bound on compiling: 250 characters take it 0.3 s.
  */
 
 /** Instructions of one program. */

@@ -1,7 +1,9 @@
 /** A SWIM machine that does nothing but write down what Serf asks of it, for tests. */
-import type { Swim, SwimCounters, SwimEvent, SwimStream } from "../swim/context.ts";
+import type { SwimEvent } from "../swim/context.ts";
+import type { Swim } from "../swim/machine.ts";
 import type { SwimMember } from "../swim/table.ts";
 import type { Versions } from "../swim/wire/messages.ts";
+import { seeded } from "../testing.ts";
 import { type SerfConfig, serfDefaults } from "./config.ts";
 import type { SerfEvent, SerfHandler, SerfOptions } from "./context.ts";
 import { SerfMachine } from "./machine.ts";
@@ -30,16 +32,6 @@ export function swimMember(
   };
 }
 
-/** Numbers in [0, 1) that repeat for a seed (mulberry32). */
-export function seeded(seed: number): () => number {
-  return () => {
-    seed = (seed + 0x6d2b79f5) | 0;
-    let t = Math.imul(seed ^ (seed >>> 15), 1 | seed);
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t;
-    return ((t ^ (t >>> 14)) >>> 0) / 4294967296;
-  };
-}
-
 /** The machine below, as Serf sees it. */
 export class FakeSwim implements Swim {
   readonly sent: { readonly to: string; readonly message: Uint8Array }[] = [];
@@ -55,35 +47,19 @@ export class FakeSwim implements Swim {
     this.known.set(self.name, self);
   }
 
-  get counters(): Readonly<SwimCounters> {
-    throw new TypeError("the fake counts nothing");
-  }
   get liveCount(): number {
     return this.known.size;
   }
-  get size(): number {
-    return this.known.size;
-  }
-  readonly healthScore: number = 0;
-  readonly status = "active";
   members(): SwimMember[] {
     return [...this.known.values()];
-  }
-  member(name: string): SwimMember | undefined {
-    return this.known.get(name);
   }
   memberAt(address: string): SwimMember | undefined {
     return this.members().find((member) => member.address === address);
   }
-  handlePacket(): void {}
   handleTimer(): void {}
-  accept(): SwimStream | undefined {
-    return undefined;
-  }
   join(addresses: readonly string[]): void {
     this.joins.push(...addresses);
   }
-  sync(): void {}
   leave(): void {
     this.left++;
   }
@@ -93,31 +69,13 @@ export class FakeSwim implements Swim {
   updateMeta(meta: Uint8Array): void {
     this.self = { ...this.self, meta, incarnation: this.self.incarnation + 1 };
   }
-  readonly probedMs = 0;
-  updateAddress(): void {}
-  ping(): boolean {
-    return false;
-  }
-  suspect(): boolean {
-    return false;
-  }
-  doubt(): boolean {
-    return false;
-  }
-  forget(): boolean {
-    return false;
-  }
   sendBestEffort(to: string, message: Uint8Array): boolean {
     this.sent.push({ to, message: message.slice() });
     return true;
   }
-  sendReliable(): boolean {
-    return false;
-  }
   wake(): void {
     this.wakes++;
   }
-  noteLag(): void {}
 }
 
 /** One Serf machine on a fake, with what it told. */

@@ -11,7 +11,7 @@
  * each subject apart: a machine whose clock is ahead drags along only what it has written.
  */
 import { decode, encode } from "../codec/mod.ts";
-import { isNodeId, isNodeType, type NodeType } from "../identity.ts";
+import { isCount, isNodeId, isNodeType, type NodeType } from "../identity.ts";
 
 /** How much a spore counts: `primary` was committed, `seed` stands in a file, `latent` is gossiped. */
 export type SporeTier = "primary" | "seed" | "latent";
@@ -106,7 +106,6 @@ export function sporeStatement(bytes: Uint8Array, chain: readonly Uint8Array[]):
 
 const isBytes = (it: unknown, most: number): it is Uint8Array =>
   it instanceof Uint8Array && it.length <= most;
-const isCount = (it: unknown): it is number => Number.isSafeInteger(it) && it as number >= 0;
 
 /** Reads a {@linkcode SignedSpore}; undefined for anything else, or one beyond its bounds. Never throws. */
 export function readSpore(value: unknown, hasher: SporeHasher): Spore | undefined {

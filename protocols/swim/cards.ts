@@ -9,6 +9,7 @@
  * of what nobody holds any more are used again, so a store is bounded by the
  * views on it.
  */
+import { sameBytes, spanIs } from "../bytes.ts";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
 import { formatAddress } from "./address.ts";
 import {
@@ -293,7 +294,7 @@ export class CardStore {
 
   #lookUp(bytes: Uint8Array, start: number, end: number, key: number): Name | undefined {
     let name = this.#buckets[key & this.#buckets.length - 1];
-    while (name !== undefined && !(name.hash === key && matches(name.bytes, bytes, start, end))) {
+    while (name !== undefined && !(name.hash === key && spanIs(bytes, start, end, name.bytes))) {
       name = name.chain;
     }
     return name;
@@ -315,19 +316,6 @@ function hash(bytes: Uint8Array, start: number, end: number): number {
   let h = 0x811c9dc5;
   for (let i = start; i < end; i++) h = Math.imul(h ^ bytes[i]!, 0x01000193);
   return h ^ h >>> 15;
-}
-
-function matches(name: Uint8Array, bytes: Uint8Array, start: number, end: number): boolean {
-  if (name.length !== end - start) return false;
-  for (let i = 0; i < name.length; i++) if (name[i] !== bytes[start + i]) return false;
-  return true;
-}
-
-/** True if both hold the same bytes. */
-export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  if (a.length !== b.length) return false;
-  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false;
-  return true;
 }
 
 /** True if both are the same versions. */

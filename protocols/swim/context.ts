@@ -208,69 +208,6 @@ export interface SwimStream {
   takeOutput(): Uint8Array | undefined;
 }
 
-/** A member of the cluster as a pure machine; {@linkcode SwimMachine} is the one implementation. */
-export interface Swim {
-  /** What has been counted. */
-  readonly counters: Readonly<SwimCounters>;
-  /** This node. */
-  readonly self: SwimMember;
-  /** Members that are alive or suspect, this node included. */
-  readonly liveCount: number;
-  /** Members known in any state, this node included. */
-  readonly size: number;
-  /** 0 is healthy; `awarenessMax - 1` is the worst. */
-  readonly healthScore: number;
-  /** When somebody last probed this node, in the clock of `nowMs`; when it started, if nobody has. */
-  readonly probedMs: number;
-  /** `active`, then `leaving` once told to leave, then `left` once that has been spread; `stopped` at the end. */
-  readonly status: "active" | "leaving" | "left" | "stopped";
-  /** When `handleTimer` wants to be called; undefined once stopped. Read it after each call. */
-  readonly nextTimerMs: number | undefined;
-  /** Everybody known, dead and left included, this node too; in no order. */
-  members(): SwimMember[];
-  /** One of them. */
-  member(name: string): SwimMember | undefined;
-  /** Who has this gossip address, alive or suspect. */
-  memberAt(address: string): SwimMember | undefined;
-  /** A datagram arrived; the bytes may be reused after the call. */
-  handlePacket(bytes: Uint8Array, from: string, nowMs: number): void;
-  /** The time that `nextTimerMs` named has come, or any other time has. */
-  handleTimer(nowMs: number): void;
-  /** Somebody connected. Undefined: too many streams; close it. */
-  accept(from: string, nowMs: number): SwimStream | undefined;
-  /** Opens a joining push/pull to each address (`host:port`); a `synced` event tells how each went. */
-  join(addresses: readonly string[], nowMs: number): void;
-  /** A push/pull with one address that is not a join. */
-  sync(address: string, nowMs: number): void;
-  /** Tells everybody that this node leaves; `leave_sent` follows. */
-  leave(nowMs: number): void;
-  /** Ends everything: no timer, no answers. */
-  stop(): void;
-  /** New metadata for this node, at most 512 bytes: a new incarnation. */
-  updateMeta(meta: Uint8Array, nowMs: number): void;
-  /** This node is to be reached at another address from now on: a new incarnation. */
-  updateAddress(ip: Uint8Array, port: number, nowMs: number): void;
-  /** Probes a member once, outside the round; a `pinged` event tells. False if it is unknown or dead. */
-  ping(name: string, nowMs: number): boolean;
-  /** Raises a suspicion, as a failed probe would: for other detectors. False if it is not alive. */
-  suspect(name: string, nowMs: number): boolean;
-  /**
-   * Another detector doubts a member: it is probed ahead of its turn, and is suspect if nobody
-   * reaches it. False if it is not alive.
-   */
-  doubt(name: string, nowMs: number): boolean;
-  /** Forgets a member that is dead or left, before its time. */
-  forget(name: string): boolean;
-  /** One user message to one address, in a packet. False if it does not fit. */
-  sendBestEffort(to: string, message: Uint8Array, nowMs: number): boolean;
-  /** One user message to one address, over a stream; `sent` tells. False above the bound. */
-  sendReliable(to: string, message: Uint8Array, nowMs: number): boolean;
-  /** The layer above has something to broadcast: keeps the gossip timer running. */
-  wake(nowMs: number): void;
-  /** The event loop was late by so much: local health takes it into account. */
-  noteLag(ms: number, nowMs: number): void;
-}
-
 /** What a Serf agent of memberlist 0.2 announces. */
 const serfVersions: Versions = [1, 5, 2, 2, 5, 5];
 

@@ -16,7 +16,6 @@
 import { isIp } from "./address.ts";
 import {
   Context,
-  type Swim,
   type SwimCounters,
   type SwimDelegate,
   type SwimHandler,
@@ -32,7 +31,7 @@ import { stateOf, type SwimMember } from "./table.ts";
 import { maxMetaBytes, messageType } from "./wire/messages.ts";
 
 /** One member of a SWIM cluster. See {@linkcode SwimOptions}, {@linkcode SwimHandler}, {@linkcode SwimDelegate}. */
-export class SwimMachine implements Swim {
+export class SwimMachine {
   /** What has been counted. */
   readonly counters: Readonly<SwimCounters>;
   readonly #c: Context;
@@ -82,7 +81,7 @@ export class SwimMachine implements Swim {
       },
       nowMs,
     );
-    this.#favours = new Favours(c, this.#outbox, this.#prober, nowMs);
+    this.#favours = new Favours(c, this.#outbox, this.#prober);
     this.#gossip = new Gossip(
       c,
       this.#outbox,
@@ -269,14 +268,6 @@ export class SwimMachine implements Swim {
     return true;
   }
 
-  /** Forgets a member that is dead or left, before its time. */
-  forget(name: string): boolean {
-    const id = this.#find(name);
-    if (id < 0 || id === this.#c.selfId || this.#isLive(id)) return false;
-    this.#membership.forget(id);
-    return true;
-  }
-
   /** One user message to one address, in a packet. False if it does not fit. */
   sendBestEffort(to: string, message: Uint8Array, nowMs: number): boolean {
     if (!this.#enter(nowMs) || 1 + message.length > this.#outbox.room) return false;
@@ -388,3 +379,19 @@ export class SwimMachine implements Swim {
     this.#promisedMs = Math.max(nextMs, c.nowMs);
   }
 }
+
+/** What a layer above needs of a {@linkcode SwimMachine}. */
+export type Swim = Pick<
+  SwimMachine,
+  | "self"
+  | "liveCount"
+  | "nextTimerMs"
+  | "members"
+  | "memberAt"
+  | "handleTimer"
+  | "join"
+  | "leave"
+  | "updateMeta"
+  | "sendBestEffort"
+  | "wake"
+>;

@@ -7,9 +7,10 @@
  * Rumours about this node itself go to {@linkcode OwnWord}. They come from packets, from
  * push/pulls and from our own probes; all take the same way through here.
  */
+import { sameBytes, spanIs } from "../bytes.ts";
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress } from "./address.ts";
-import { type Card, type CardStore, sameBytes, sameVersions } from "./cards.ts";
+import { type Card, type CardStore, sameVersions } from "./cards.ts";
 import { suspicionMaxMs, suspicionMinMs } from "./config.ts";
 import type { Context } from "./context.ts";
 import {
@@ -61,11 +62,15 @@ export class Membership {
     if (known !== stateOf.unknown) {
       const card = table.card(id);
       const knownIncarnation = table.incarnation(id);
-      const moved = port !== card.port || !spanIs(bytes, ip, card.ip);
+      const moved = port !== card.port || !spanIs(bytes, ip.start, ip.end, card.ip);
       if (moved && !this.#moves(id, known, fields, bytes, port)) return;
       if (id === c.selfId) {
         const versions = readVersions(c.versions, bytes, fields.versions);
-        return this.#own.heard(incarnation, spanIs(bytes, meta, card.meta), versions);
+        return this.#own.heard(
+          incarnation,
+          spanIs(bytes, meta.start, meta.end, card.meta),
+          versions,
+        );
       }
       if (!moved && incarnation <= knownIncarnation) {
         // The suspicion came before the word that it is about: the contents are still news.
@@ -331,7 +336,10 @@ export class Membership {
     const { table, listening } = this.#c;
     const card = table.card(id);
     const { incarnation, port, ip } = fields;
-    if (incarnation <= card.incarnation || port !== card.port || !spanIs(bytes, ip, card.ip)) {
+    if (
+      incarnation <= card.incarnation || port !== card.port ||
+      !spanIs(bytes, ip.start, ip.end, card.ip)
+    ) {
       return;
     }
     if (incarnation - table.incarnation(id) > maxIncarnationJump) return;
@@ -388,12 +396,6 @@ export class Membership {
     this.#c.counters.incarnationJumps++;
     return true;
   }
-}
-
-function spanIs(bytes: Uint8Array, { start, end }: Span, other: Uint8Array): boolean {
-  if (end - start !== other.length) return false;
-  for (let i = 0; i < other.length; i++) if (bytes[start + i] !== other[i]) return false;
-  return true;
 }
 
 function sameSpan(bytes: Uint8Array, a: Span, b: Span): boolean {

@@ -3,7 +3,6 @@
  * @module
  */
 export type {
-  Swim,
   SwimCounters,
   SwimDelegate,
   SwimEvent,
@@ -14,7 +13,7 @@ export type {
 } from "./context.ts";
 export type { MemberState, SwimMember } from "./table.ts";
 export type { Versions } from "./wire/messages.ts";
-export { SwimMachine } from "./machine.ts";
+export { type Swim, SwimMachine } from "./machine.ts";
 export { TransmitQueue } from "./transmit_queue.ts";
 export {
   pushPullMs,

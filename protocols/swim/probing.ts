@@ -17,6 +17,7 @@
  *
  * Below it stands what is done at the request of others.
  */
+import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
 import type { Context } from "./context.ts";
 import type { Outbox } from "./gossip.ts";
@@ -335,16 +336,14 @@ export class Favours {
   readonly #waits: Map<number, Wait> = new Map();
   /** When the first of them is due; perhaps earlier, never later. */
   #nextMs = Infinity;
-  #tokens: number;
-  #tokensAtMs: number;
+  readonly #limiter: RateLimiter;
 
   /** On the shared context. */
-  constructor(context: Context, outbox: Outbox, prober: Prober, nowMs: number) {
+  constructor(context: Context, outbox: Outbox, prober: Prober) {
     this.#c = context;
     this.#outbox = outbox;
     this.#prober = prober;
-    this.#tokens = context.config.maxFavoursPerSecond;
-    this.#tokensAtMs = nowMs;
+    this.#limiter = new RateLimiter({ perSecond: context.config.maxFavoursPerSecond });
   }
 
   /** When to call `timer`. Infinity if nothing waits. */
@@ -527,16 +526,9 @@ export class Favours {
   }
 
   #afford(): boolean {
-    const { config, nowMs, counters } = this.#c;
-    const rate = config.maxFavoursPerSecond;
-    this.#tokens = Math.min(rate, this.#tokens + (nowMs - this.#tokensAtMs) * rate / 1000);
-    this.#tokensAtMs = nowMs;
-    if (this.#tokens < 1) {
-      counters.limited++;
-      return false;
-    }
-    this.#tokens--;
-    return true;
+    if (this.#limiter.take("anybody", this.#c.nowMs) === 0) return true;
+    this.#c.counters.limited++;
+    return false;
   }
 }
 

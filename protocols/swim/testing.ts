@@ -1,4 +1,5 @@
 /** Helpers of the tests; not exported by the package. */
+import { seeded } from "../testing.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { type SwimConfig, swimPresets } from "./config.ts";
 import type { SwimDelegate, SwimEvent, SwimOptions, SwimStream } from "./context.ts";
@@ -57,17 +58,6 @@ export function unhex(hex: string): Uint8Array<ArrayBuffer> {
 /** Hexadecimal digits of bytes. */
 export function hex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-}
-
-/** Numbers that a seed determines (mulberry32). */
-export function seeded(seed: number): () => number {
-  let state = seed;
-  return () => {
-    state = state + 0x6d2b79f5 | 0;
-    let t = Math.imul(state ^ state >>> 15, 1 | state);
-    t = t + Math.imul(t ^ t >>> 7, 61 | t) ^ t;
-    return ((t ^ t >>> 14) >>> 0) / 4294967296;
-  };
 }
 
 /** A message as tests compare it. */

@@ -7,7 +7,7 @@
 import assert from "node:assert/strict";
 import type { Balancer, Candidate, Selection } from "../../core/contracts/services.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
-import { seeded } from "../../protocols/balancing/testing.ts";
+import { seeded } from "../../protocols/testing.ts";
 import { type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
 
 /** A balancer under test. */

@@ -1,4 +1,5 @@
 /** Nodes with transfers over memory and virtual time, for the tests of this room. */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import assert from "node:assert/strict";
 import type { MycnetError } from "../../kernel/errors.ts";
 import { FakeNet, FakeNode } from "../net_fakes.ts";
@@ -40,15 +41,7 @@ export class Source {
 
 /** Everything that a stream gives. */
 export async function readAll(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of stream) chunks.push(chunk);
-  const whole = new Uint8Array(chunks.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  for (const chunk of chunks) {
-    whole.set(chunk, at);
-    at += chunk.length;
-  }
-  return whole;
+  return joinBytes(await Array.fromAsync(stream));
 }
 
 /** Nodes that know each other's addresses, and their transfers. */

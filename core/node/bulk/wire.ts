@@ -13,6 +13,7 @@
  * trailer comes before the end, so that the receiver knows what it has before it commits to it.
  * Control values are MessagePack maps; keys that are not known are ignored.
  */
+import { isCount } from "@mycnet/protocols/identity";
 import type { BulkMetadata } from "../../contracts/bulk.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import { decode, defined, encode } from "@mycnet/protocols/codec";
@@ -55,9 +56,6 @@ function fieldsOf(body: Uint8Array): Fields | undefined {
     return undefined;
   }
 }
-
-const isCount = (value: unknown): value is number =>
-  Number.isSafeInteger(value) && Number(value) >= 0;
 
 function isMetadata(value: unknown): value is BulkMetadata {
   return typeof value === "object" && value !== null && !Array.isArray(value) &&

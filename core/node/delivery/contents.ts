@@ -9,6 +9,7 @@
  * what is there in one transaction, and then has SQLite write the file anew, since deleted rows leave
  * their bytes behind. Until that is done a note says so: killed in between, the next start does it.
  */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { DeliveredFields } from "../../contracts/messenger.ts";
@@ -44,7 +45,7 @@ export class MessageColumns {
     if (this.#sealer === undefined) return [...clear, body, metadata, affinityKey, null];
     const isBare = metadata === null && affinityKey === null;
     const rest = isBare ? new Uint8Array(0) : encode([metadata, affinityKey]);
-    const sealed = this.#sealer.seal(nameOf(node, type, route), join(body, rest));
+    const sealed = this.#sealer.seal(nameOf(node, type, route), joinBytes([body, rest]));
     return [...clear, sealed.subarray(0, body.length), null, null, sealed.subarray(body.length)];
   }
 
@@ -56,7 +57,7 @@ export class MessageColumns {
     let { metadata, affinity } = row;
     if (row.seal !== null) {
       if (this.#sealer === undefined) throw keyMissing(this.#path);
-      const sealed = join(body, row.seal as Uint8Array);
+      const sealed = joinBytes([body, row.seal as Uint8Array]);
       const plain = this.#sealer.open(nameOf(node, type, route), sealed, this.#path);
       const rest = plain.subarray(body.length);
       body = plain.subarray(0, body.length);
@@ -77,13 +78,6 @@ export class MessageColumns {
 /** What a sealed message is: it opens as no other's, and as nothing of another name. */
 function nameOf(node: string, type: number, route: string | null): string {
   return `message ${node} ${type} ${route ?? ""}`;
-}
-
-function join(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const joined = new Uint8Array(first.length + second.length);
-  joined.set(first);
-  joined.set(second, first.length);
-  return joined;
 }
 
 /**

@@ -196,11 +196,6 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
     this.#owner = owner;
   }
 
-  /** True after the end or the failure arrived, or the reader left. */
-  get over(): boolean {
-    return this.#over;
-  }
-
   /** An item of `bytes` on the wire. */
   push(item: T, bytes: number): void {
     if (this.#over) return;

@@ -224,11 +224,6 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     return this.#load.read(this.clock.now());
   }
 
-  /** The services that take calls. */
-  get definitions(): ServiceDefinition[] {
-    return [...this.#services.values()].map((it) => it.definition);
-  }
-
   /** What was counted of each method. */
   figures(): MethodFigures[] {
     const nowMs = this.host.now();

@@ -7,9 +7,6 @@ import { z } from "zod";
 import { duration, requiredDuration } from "../../../core/kernel/config.ts";
 import { parseKey } from "./keys.ts";
 
-/** The bytes of gossip that a user event or a query may take, name and payload. */
-export const maxEventBytes = 512;
-
 const address = z.string().max(300)
   .regex(/^(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]*):\d{1,5}$/, "must be host:port");
 const count = (least: number, most: number) => z.int().min(least).max(most);

@@ -11,13 +11,15 @@
  * should have. What it finds goes to the machine's local health: a process that
  * is late itself must not be quick to call others dead.
  */
+import { SerfError } from "@mycnet/protocols/serf";
 import type { SwimStream } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
 import type { Connection, Port } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Timer } from "../../../core/kernel/host.ts";
 import { holderOf } from "../../../core/kit/address.ts";
 import { Newcomers, shortage } from "../../../core/kit/listening.ts";
+import { LazyTimer } from "../../../core/kit/time.ts";
 import type { Layer } from "./layer.ts";
 
 /** What a driver works with. */
@@ -27,6 +29,15 @@ export interface DriverParts {
   /** How often the lag is measured, in ms. */
   readonly lagEveryMs: number;
 }
+
+/** What Serf's machine refuses, as errors of ours. */
+const codes: Readonly<Record<string, ErrorCode>> = {
+  leaving: "closed",
+  too_large: "too_large",
+  bad_filter: "invalid_argument",
+  bad_name: "invalid_argument",
+  too_many_queries: "overloaded",
+};
 
 /** Drives one layer. Made before the layer, which sends through it. */
 export class GossipDriver implements Disposable {
@@ -38,8 +49,7 @@ export class GossipDriver implements Disposable {
   readonly #streams: StreamDriver;
   readonly #undo = new DisposableStack();
   #layer: Layer | undefined;
-  #timer: Timer | undefined;
-  #armedMs = Infinity;
+  readonly #timer: LazyTimer;
   #lagTimer: Timer | undefined;
   #ended = false;
 
@@ -47,6 +57,7 @@ export class GossipDriver implements Disposable {
     this.#host = host;
     this.#port = port;
     this.#lagEveryMs = lagEveryMs;
+    this.#timer = this.#undo.use(new LazyTimer(host, this.#fire));
     this.#streams = this.#undo.use(
       new StreamDriver({ host, port, enter: (run) => this.enter(run) }),
     );
@@ -112,6 +123,9 @@ export class GossipDriver implements Disposable {
     try {
       this.#layer.tick(now);
       return run(this.#layer, now);
+    } catch (error) {
+      const code = error instanceof SerfError ? codes[error.code] : undefined;
+      throw code === undefined ? error : new MycnetError(code, textOf(error), { cause: error });
     } finally {
       this.rearm();
     }
@@ -119,21 +133,15 @@ export class GossipDriver implements Disposable {
 
   /** Arms the timer for what the machines want now. */
   rearm(): void {
-    if (this.#ended) return;
-    const next = this.#layer?.nextTimerMs;
-    if (next === undefined || next >= this.#armedMs) return;
-    this.#timer?.[Symbol.dispose]();
-    this.#armedMs = next;
-    this.#timer = this.#host.after(Math.max(0, next - this.#host.now()), this.#fire);
+    if (!this.#ended) this.#timer.by(this.#layer?.serf.nextTimerMs);
   }
 
   readonly #fire = (): void => {
-    this.#armedMs = Infinity;
-    const next = this.#layer?.nextTimerMs;
+    const next = this.#layer?.serf.nextTimerMs;
     if (next === undefined) return;
     const now = this.#host.now();
     if (now < next) this.rearm();
-    else this.enter((nowMs) => this.#layer!.handleTimer(nowMs));
+    else this.enter((nowMs) => this.#layer!.serf.handleTimer(nowMs));
   };
 
   #meterLag(): void {
@@ -149,7 +157,6 @@ export class GossipDriver implements Disposable {
   /** Takes nothing in any more and ends every stream. */
   [Symbol.dispose](): void {
     this.#ended = true;
-    this.#timer?.[Symbol.dispose]();
     this.#lagTimer?.[Symbol.dispose]();
     this.#undo.dispose();
   }

@@ -5,6 +5,7 @@
  * memory, and calls of handlers. Handlers of events and queries are the user's:
  * they run outside the machine's call, and what they throw is logged.
  */
+import type { SerfJoinReply, SerfMember, SerfQuery } from "@mycnet/protocols/serf";
 import type { GossipKeyring } from "@mycnet/protocols/swim";
 import {
   type CoalesceTimes,
@@ -28,13 +29,7 @@ import { freeMethods } from "../../../core/kit/free_methods.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
 import type { GossipDriver } from "./driver.ts";
 import { type KeySource, parseKey } from "./keys.ts";
-import {
-  endpointOf,
-  type Layer,
-  type LayerHandler,
-  type LayerMember,
-  type LayerQuery,
-} from "./layer.ts";
+import { endpointOf, type Layer, type LayerHandler } from "./layer.ts";
 import { followCoalesced, type MemberHints, PhiBoard, repliesOf, shownMember } from "./members.ts";
 import type { GossipMemory } from "./memory.ts";
 import { succeeds, type Tags } from "./tags.ts";
@@ -142,10 +137,8 @@ export class Gossip implements Membership, MemberStates {
         `addresses: at most ${maxJoined} at a time, not ${wanted.length}; one that answers is enough`,
       );
     }
-    const { contacted, errors } = await new Promise<
-      { contacted: number; errors: Readonly<Record<string, string>> }
-    >((resolve) =>
-      this.#parts.driver.command((layer, nowMs) => layer.join(wanted, nowMs, resolve))
+    const { contacted, errors } = await new Promise<SerfJoinReply>((done) =>
+      this.#parts.driver.command(({ serf }, nowMs) => serf.join(wanted, nowMs, { done }))
     );
     if (contacted > 0 || wanted.length === 0) return contacted;
     const reasons = Object.entries(errors).slice(0, 5).map(([at, why]) => `${at}: ${why}`);
@@ -169,7 +162,7 @@ export class Gossip implements Membership, MemberStates {
     if (this.layer.member(id) === undefined) {
       throw noMember(id, this.members());
     }
-    this.#parts.driver.command((layer, nowMs) => layer.forceLeave(id, prune, nowMs));
+    this.#parts.driver.command(({ serf }, nowMs) => serf.forceLeave(id, nowMs, prune));
     this.#parts.memory.forget(id);
   }
 
@@ -193,7 +186,7 @@ export class Gossip implements Membership, MemberStates {
   }
 
   event(name: string, payload: Uint8Array, coalesce = false): void {
-    this.#parts.driver.command((layer, nowMs) => layer.event(name, payload, coalesce, nowMs));
+    this.#parts.driver.command(({ serf }, nowMs) => serf.event(name, payload, nowMs, coalesce));
   }
 
   query(
@@ -201,21 +194,12 @@ export class Gossip implements Membership, MemberStates {
     payload: Uint8Array,
     { nodes, tags, ack = false, timeoutMs, signal }: QueryOptions = {},
   ): AsyncIterableIterator<QueryReply> {
-    return repliesOf((listener) =>
-      this.#parts.driver.command((layer, nowMs) =>
-        layer.query(
-          {
-            name,
-            payload,
-            ack,
-            ...(nodes === undefined ? {} : { nodes }),
-            ...(tags === undefined ? {} : { tags }),
-            ...(timeoutMs === undefined ? {} : { timeoutMs }),
-          },
-          listener,
-          nowMs,
-        )
-      ), signal);
+    const request = { name, payload, ack, nodes, tags, timeoutMs };
+    return repliesOf(
+      (listener) =>
+        this.#parts.driver.command(({ serf }, nowMs) => serf.query(request, listener, nowMs)),
+      signal,
+    );
   }
 
   onMember(handler: (event: MemberEvent) => void): Disposable {
@@ -244,8 +228,8 @@ export class Gossip implements Membership, MemberStates {
     }
     const { members, replies, failures, keys, primaryKeys } = await new Promise<KeyringReply>(
       (resolve) =>
-        this.#parts.driver.command((layer, nowMs) =>
-          layer.keyring(operation, bytes, nowMs, resolve)
+        this.#parts.driver.command(({ serf }, nowMs) =>
+          serf.keys(operation, bytes, nowMs, resolve)
         ),
     );
     // Plain objects, whatever members are called.
@@ -259,7 +243,7 @@ export class Gossip implements Membership, MemberStates {
   }
 
   distanceMs(a: string, b: string): number | undefined {
-    return this.layer.distanceMs(a, b);
+    return this.layer.serf.distanceMs(a, b);
   }
 
   /** Category `topology` of the metrics. */
@@ -271,12 +255,12 @@ export class Gossip implements Membership, MemberStates {
     });
   }
 
-  #shown(member: LayerMember): Member {
+  #shown(member: SerfMember): Member {
     const { host, self } = this.#parts;
     const other = member.name !== self;
     return shownMember(host, member, {
       phi: other ? this.#phi.phi(member.name, host.now()) : undefined,
-      distanceMs: other ? this.layer.distanceMs(self, member.name) : undefined,
+      distanceMs: other ? this.layer.serf.distanceMs(self, member.name) : undefined,
     });
   }
 
@@ -338,7 +322,7 @@ export class Gossip implements Membership, MemberStates {
     };
   }
 
-  #memberChanged(type: MemberEvent["type"], member: LayerMember): void {
+  #memberChanged(type: MemberEvent["type"], member: SerfMember): void {
     const { host, self, memory, hints } = this.#parts;
     const { name, address, state } = member;
     if (type === "joined" || type === "recovered" || type === "updated") memory.saw(name, address);
@@ -457,7 +441,7 @@ export class UserHandlers {
   }
 
   /** A query arrived. */
-  async query(query: LayerQuery): Promise<void> {
+  async query(query: SerfQuery): Promise<void> {
     const host = this.#host;
     const { name, payload, time } = query;
     const handler = this.#queries.get(name);
@@ -492,7 +476,7 @@ export const topologyGauges: readonly string[] = ["members", "members_alive", "l
 
 /** Names in snake_case to numbers. */
 export function topologyMetrics(
-  { swim, counters }: Layer,
+  { swim, serf }: Layer,
   own: OwnCounts,
 ): Readonly<Record<string, number>> {
   const it = swim.counters;
@@ -523,7 +507,11 @@ export function topologyMetrics(
     requests_from_strangers: it.strangers,
     requests_limited: it.limited,
     name_conflicts: own.conflicts,
-    ...counters,
+    user_events: serf.counters.events,
+    queries: serf.counters.queries,
+    reconnects: serf.counters.reconnects,
+    clock_jumps: serf.counters.clockJumps,
+    leave_refutations: serf.counters.refutations,
   };
 }
 

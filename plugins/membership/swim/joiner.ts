@@ -15,6 +15,7 @@
  * a key that this node does not hold, that is trouble in any company: this node has missed a change
  * of the keys, perhaps with others.
  */
+import type { SerfJoinReply, SerfMember } from "@mycnet/protocols/serf";
 import { foreignKey } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
 import type { DiscoveredNode, Discovery } from "../../../core/contracts/discovery.ts";
@@ -22,7 +23,7 @@ import type { PeerInfo } from "../../../core/contracts/peers.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
-import type { Layer, LayerMember } from "./layer.ts";
+import type { Layer } from "./layer.ts";
 
 /** The first pause while alone, in ms; doubled up to the interval. */
 const firstRetryMs = 500;
@@ -109,16 +110,15 @@ export class Joiner implements Disposable {
     }
     this.#busy = true;
     this.#tried = targets;
-    enter(() =>
-      layer.join(targets, host.now(), ({ contacted, errors }) => {
-        this.#busy = false;
-        if (this.#ended) return;
-        for (const address of this.#tried) if (!(address in errors)) this.#reached.add(address);
-        this.#judgeKeys(Object.entries(errors));
-        this.#trouble = contacted > 0 ? undefined : this.#judge(Object.entries(errors));
-        this.#later(this.#alone);
-      })
-    );
+    const done = ({ contacted, errors }: SerfJoinReply) => {
+      this.#busy = false;
+      if (this.#ended) return;
+      for (const address of this.#tried) if (!(address in errors)) this.#reached.add(address);
+      this.#judgeKeys(Object.entries(errors));
+      this.#trouble = contacted > 0 ? undefined : this.#judge(Object.entries(errors));
+      this.#later(this.#alone);
+    };
+    enter(() => layer.serf.join(targets, host.now(), { done }));
   }
 
   /** The trouble that failures amount to, if they do. */
@@ -314,14 +314,14 @@ interface LinkedParts {
   /** What discovery found, one entry a source. */
   readonly found: Iterable<Candidates>;
   /** What gossip says of a node; undefined for one that it does not know. */
-  readonly stateOf: (id: string) => LayerMember["state"] | undefined;
+  readonly stateOf: (id: string) => SerfMember["state"] | undefined;
   readonly gossipPort: GossipPort;
 }
 
 /** True for a peer that should be a member and is none: not known to gossip, or given up by it. */
 export function isStranger(
   type: PeerInfo["type"],
-  state: LayerMember["state"] | undefined,
+  state: SerfMember["state"] | undefined,
 ): boolean {
   return type !== "hyphae" && (state === undefined || state === "dead");
 }

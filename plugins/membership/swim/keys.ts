@@ -8,6 +8,7 @@
  * stands in the configuration is nobody's to rewrite: changes then last until
  * the restart, and the log says so.
  */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import { resolve } from "node:path";
 import { type GossipCipher, type GossipKeyring, maxKeys } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
@@ -246,13 +247,13 @@ export function gcmCipher(randomBytes: (length: number) => Uint8Array): GossipCi
       const nonce = randomBytes(nonceBytes);
       if (key.length === 24) {
         const body = counter192(key, nonce, 2, plain);
-        return concat(nonce, body, tag192(key, nonce, body, additional));
+        return joinBytes([nonce, body, tag192(key, nonce, body, additional)]);
       }
       const cipher = createCipheriv(algorithm(key), key, nonce, { authTagLength: tagBytes });
       cipher.setAAD(additional);
       const body = cipher.update(plain);
       cipher.final();
-      return concat(nonce, body, cipher.getAuthTag());
+      return joinBytes([nonce, body, cipher.getAuthTag()]);
     },
     open(key, sealed, additional) {
       if (sealed.length < nonceBytes + tagBytes) return undefined;
@@ -277,14 +278,6 @@ export function gcmCipher(randomBytes: (length: number) => Uint8Array): GossipCi
       }
     },
   };
-}
-
-function concat(nonce: Uint8Array, body: Uint8Array, tag: Uint8Array): Uint8Array {
-  const joined = new Uint8Array(nonceBytes + body.length + tagBytes);
-  joined.set(nonce);
-  joined.set(body, nonceBytes);
-  joined.set(tag, nonceBytes + body.length);
-  return joined;
 }
 
 /** AES-192-CTR from the counter of `first`. */

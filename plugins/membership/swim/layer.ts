@@ -8,52 +8,21 @@ import {
   type SerfEvent,
   SerfMachine,
   type SerfMember,
-  type SerfQueryHandle,
-  type SerfQueryListener,
-  type SerfQueryRequest,
+  type SerfQuery,
 } from "@mycnet/protocols/serf";
 import {
   type GossipKeyring,
   parseIp,
   type SwimConfig,
-  type SwimDelegate,
   SwimMachine,
   type SwimStream,
 } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
-import type { KeyringReply, MemberEvent } from "../../../core/contracts/membership.ts";
-import { codeOf, type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
+import type { MemberEvent } from "../../../core/contracts/membership.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import type { Clocks } from "./memory.ts";
 import type { Spoken, Tags } from "./tags.ts";
-
-/** A member as the machines see it. */
-export interface LayerMember {
-  readonly name: string;
-  readonly address: string;
-  readonly tags: Tags;
-  readonly state: "alive" | "suspect" | "dead" | "left";
-  readonly incarnation: number;
-  /** When its state changed last, in the host's monotonic time; undefined: not known. */
-  readonly sinceMs: number | undefined;
-}
-
-/** How a join went. */
-export interface JoinReply {
-  /** Addresses that answered. */
-  readonly contacted: number;
-  /** Those that did not, and why. */
-  readonly errors: Readonly<Record<string, string>>;
-}
-
-/** A query that asks this node. */
-export interface LayerQuery {
-  readonly name: string;
-  readonly payload: Uint8Array;
-  readonly time: number;
-  /** Answers, once. What became of it. */
-  respond(payload: Uint8Array, nowMs: number): string;
-}
 
 /** What a layer tells. None may throw. */
 export interface LayerHandler {
@@ -62,7 +31,7 @@ export interface LayerHandler {
   /** A stream to open. */
   open(stream: SwimStream): void;
   /** Something happened to a member. */
-  member(type: MemberEvent["type"], member: LayerMember): void;
+  member(type: MemberEvent["type"], member: SerfMember): void;
   /** A direct probe was answered. */
   answered(name: string, nowMs: number): void;
   /** The process stood still. */
@@ -72,7 +41,7 @@ export interface LayerHandler {
   /** A user event arrived; the bytes are the receiver's to keep. */
   userEvent(name: string, payload: Uint8Array, time: number): void;
   /** A query arrived. */
-  query(query: LayerQuery): void;
+  query(query: SerfQuery): void;
   /** The keys were changed. */
   keyring(): void;
   /** Somebody's state was refused as a whole: it is of another kind of cluster, or of another one. */
@@ -114,30 +83,12 @@ export function endpointOf(address: string): readonly [ip: Uint8Array, port: num
   return [ip, port];
 }
 
-const codes: Readonly<Record<string, ErrorCode>> = {
-  leaving: "closed",
-  too_large: "too_large",
-  bad_filter: "invalid_argument",
-  bad_name: "invalid_argument",
-  too_many_queries: "overloaded",
-};
-
-/** Runs a command; what the machine refuses becomes an error of ours. */
-function command<T>(run: () => T): T {
-  try {
-    return run();
-  } catch (error) {
-    const code = codes[codeOf(error) ?? ""];
-    if (code === undefined) throw error;
-    throw new MycnetError(code, textOf(error), { cause: error });
-  }
-}
-
 /** The machines as the plugin drives them. All times in the host's monotonic time. */
 export class Layer {
   /** The machine below. */
   readonly swim: SwimMachine;
-  readonly #serf: SerfMachine;
+  /** The machine above. */
+  readonly serf: SerfMachine;
   readonly #handler: LayerHandler;
   #nowMs: number;
   #started = false;
@@ -149,7 +100,7 @@ export class Layer {
     this.#handler = handler;
     this.#nowMs = nowMs;
     const encrypted = keyring.keys.length > 0;
-    const serf = this.#serf = new SerfMachine(
+    const serf = this.serf = new SerfMachine(
       {
         name,
         tags,
@@ -172,6 +123,7 @@ export class Layer {
         event: (event) => this.#event(event),
         admit: ({ name, tags }) => handler.admit(name, tags),
         succeeds: (other, known) => handler.succeeds(other, known),
+        answered: (name, nowMs) => handler.answered(name, nowMs),
       },
     );
     this.swim = new SwimMachine(
@@ -187,31 +139,10 @@ export class Layer {
         },
       },
       nowMs,
-      tapped(serf.delegate, (name, nowMs) => handler.answered(name, nowMs)),
+      serf.delegate,
     );
     serf.start(this.swim, nowMs);
     this.#started = true;
-  }
-
-  /** When `handleTimer` wants to be called. */
-  get nextTimerMs(): number | undefined {
-    return this.#serf.nextTimerMs;
-  }
-
-  /** For persisting. */
-  get clocks(): Clocks {
-    return this.#serf.clocks;
-  }
-
-  get counters(): Readonly<Record<string, number>> {
-    const { events, queries, reconnects, clockJumps, refutations } = this.#serf.counters;
-    return {
-      user_events: events,
-      queries,
-      reconnects,
-      clock_jumps: clockJumps,
-      leave_refutations: refutations,
-    };
   }
 
   /** The time, before each call into the machine below, whose events do not carry it. */
@@ -219,76 +150,33 @@ export class Layer {
     this.#nowMs = nowMs;
   }
 
-  handleTimer(nowMs: number): void {
-    this.#serf.handleTimer(nowMs);
+  members(): readonly SerfMember[] {
+    return this.serf.members().map((it) => this.#current(it));
   }
 
-  members(): readonly LayerMember[] {
-    return this.#serf.members().map((it) => this.#current(it));
-  }
-
-  member(name: string): LayerMember | undefined {
-    const member = this.#serf.member(name);
+  member(name: string): SerfMember | undefined {
+    const member = this.serf.member(name);
     return member === undefined ? undefined : this.#current(member);
-  }
-
-  /** Joins by push/pull; `done` runs once, when all have answered or failed. */
-  join(addresses: readonly string[], nowMs: number, done: (reply: JoinReply) => void): void {
-    command(() => this.#serf.join(addresses, nowMs, { done }));
   }
 
   /** Leaves; `done` runs once the word has spread, or cannot. */
   leave(nowMs: number, done: () => void): void {
-    if (this.#serf.status === "left") return done();
+    if (this.serf.status === "left") return done();
     this.#leaving.push(done);
-    this.#serf.leave(nowMs);
-  }
-
-  /** False: no such member. */
-  forceLeave(name: string, prune: boolean, nowMs: number): boolean {
-    return command(() => this.#serf.forceLeave(name, nowMs, prune));
+    this.serf.leave(nowMs);
   }
 
   /** @throws with code `too_large`. */
   setTags(tags: Tags, nowMs: number): void {
     try {
-      this.#serf.setTags(tags, nowMs);
+      this.serf.setTags(tags, nowMs);
     } catch (error) {
       throw new MycnetError("too_large", textOf(error), { cause: error });
     }
   }
 
-  event(name: string, payload: Uint8Array, coalesce: boolean, nowMs: number): void {
-    command(() => this.#serf.event(name, payload, nowMs, coalesce));
-  }
-
-  query(
-    request: SerfQueryRequest,
-    listener: SerfQueryListener,
-    nowMs: number,
-  ): SerfQueryHandle {
-    return command(() => this.#serf.query(request, listener, nowMs));
-  }
-
-  keyring(
-    operation: "list" | "install" | "use" | "remove",
-    key: Uint8Array | undefined,
-    nowMs: number,
-    done: (reply: KeyringReply) => void,
-  ): void {
-    command(() => this.#serf.keys(operation, key, nowMs, done));
-  }
-
-  distanceMs(a: string, b: string): number | undefined {
-    return this.#serf.distanceMs(a, b);
-  }
-
-  stop(): void {
-    this.swim.stop();
-  }
-
   /** A rise of the incarnation alone, as after a quick restart, is no event: Serf's machine does not hear of it. */
-  #current(member: SerfMember): LayerMember {
+  #current(member: SerfMember): SerfMember {
     const incarnation = this.swim.member(member.name)?.incarnation ?? member.incarnation;
     return incarnation === member.incarnation ? member : { ...member, incarnation };
   }
@@ -312,29 +200,7 @@ export class Layer {
         if (event.status === "left") { for (const done of this.#leaving.splice(0)) done(); }
         return;
       default:
-        return handler.member(event.type, event.member satisfies SerfMember);
+        return handler.member(event.type, event.member);
     }
   }
-}
-
-/** The delegate, with the answers to probes told on the way. */
-function tapped(
-  below: SwimDelegate,
-  answered: (name: string, nowMs: number) => void,
-): SwimDelegate {
-  return {
-    notifyMsg: (bytes, nowMs) => below.notifyMsg?.(bytes, nowMs),
-    hasBroadcasts: () => below.hasBroadcasts?.() ?? false,
-    getBroadcasts: (overhead, limit) => below.getBroadcasts?.(overhead, limit) ?? [],
-    localState: (join) => below.localState?.(join) ?? new Uint8Array(0),
-    mergeRemoteState: (bytes, join, nowMs) => below.mergeRemoteState?.(bytes, join, nowMs),
-    ackPayload: () => below.ackPayload?.() ?? new Uint8Array(0),
-    pingComplete: (member, rttMs, payload, nowMs) => {
-      answered(member.name, nowMs);
-      below.pingComplete?.(member, rttMs, payload, nowMs);
-    },
-    notifyAlive: (member) => below.notifyAlive?.(member),
-    succeeds: (other, known) => below.succeeds?.(other, known),
-    notifyMerge: (members) => below.notifyMerge?.(members),
-  };
 }

@@ -2,6 +2,7 @@
 import { PhiAccrualDetector } from "@mycnet/protocols/phi";
 import {
   MemberCoalescer,
+  type SerfMember,
   type SerfQueryHandle,
   type SerfQueryListener,
 } from "@mycnet/protocols/serf";
@@ -18,9 +19,9 @@ import {
 import type { PeerHint } from "../../../core/contracts/peers.ts";
 import { runCallback } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Logger, type Timer } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, type Logger } from "../../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
-import type { LayerMember } from "./layer.ts";
+import { LazyTimer } from "../../../core/kit/time.ts";
 import { readTags } from "./tags.ts";
 
 /** What is known of a member beside what the machines say. */
@@ -30,7 +31,7 @@ interface MemberExtras {
 }
 
 /** A member as the contract shows it. */
-export function shownMember(host: Host, member: LayerMember, extras: MemberExtras): Member {
+export function shownMember(host: Host, member: SerfMember, extras: MemberExtras): Member {
   const { name, address, state, incarnation, tags, sinceMs } = member;
   const now = host.now();
   const { linkAddresses = [], ...node } = readTags(name, tags) ?? {};
@@ -123,18 +124,10 @@ export function followCoalesced(
     throw new MycnetError("invalid_argument", `${name}: 0 to ${longestMs} ms, not ${ms}`);
   }
   const coalescer = new MemberCoalescer<Member>(times);
-  let timer: Timer | undefined;
-  let armedMs = Infinity;
-  const arm = () => {
-    if (coalescer.nextMs === armedMs) return;
-    timer?.[Symbol.dispose]();
-    armedMs = coalescer.nextMs;
-    timer = armedMs === Infinity ? undefined : host.after(Math.max(0, armedMs - host.now()), () => {
-      armedMs = Infinity;
-      for (const changes of coalescer.take(host.now())) tell(changes);
-      arm();
-    });
-  };
+  const timer = new LazyTimer(host, () => {
+    for (const changes of coalescer.take(host.now())) tell(changes);
+    timer.by(coalescer.nextMs);
+  });
   const tell = (changes: MemberChanges) => {
     runCallback(() => handler(changes), (error) => {
       host.log.error("A handler of members threw.", { type: changes.type, ...errorFields(error) });
@@ -142,12 +135,12 @@ export function followCoalesced(
   };
   const hearing = host.on(memberEvent, ({ type, member }) => {
     coalescer.add(type, member.id, member, host.now());
-    arm();
+    timer.by(coalescer.nextMs);
   });
   return {
     [Symbol.dispose]() {
       hearing[Symbol.dispose]();
-      timer?.[Symbol.dispose]();
+      timer[Symbol.dispose]();
     },
   };
 }
@@ -197,7 +190,7 @@ export class MemberHints implements Disposable {
   }
 
   /** A member came, changed or went. */
-  update({ name, address, state, tags }: LayerMember): void {
+  update({ name, address, state, tags }: SerfMember): void {
     if (name === this.#self) return;
     const facts = state === "alive" || state === "suspect" ? readTags(name, tags) : undefined;
     if (facts === undefined || facts.cluster !== this.#cluster) return this.remove(name);

@@ -12,6 +12,7 @@
  * Changes are written together, at most one a second; a change of the incarnation
  * at once. A crash in between costs at most what a second taught.
  */
+import { isCount } from "@mycnet/protocols/identity";
 import type { Store } from "../../../core/contracts/store.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { textOf } from "@mycnet/protocols/text";
@@ -42,8 +43,6 @@ interface Written {
 }
 
 const noClocks: Clocks = { member: 0, event: 0, query: 0 };
-const isCount = (value: unknown): value is number =>
-  Number.isSafeInteger(value) && value as number >= 0;
 
 /** Reads what was written; undefined if it makes no sense. */
 function parse(text: string): Written | undefined {

@@ -69,11 +69,6 @@ export class TlsListener implements AsyncDisposable {
     this.#shortage = host.on(shortage, () => this.#newcomers.thin(this.#newcomers.size >> 1));
   }
 
-  /** How many handshakes are under way. */
-  get handshakes(): number {
-    return this.#handshakes.size;
-  }
-
   /** Begins to listen and gives the real port. Rejects with the system's error. */
   listen(bind: HostPort): Promise<number> {
     return this.#front.listen(bind);

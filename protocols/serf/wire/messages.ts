@@ -7,9 +7,14 @@
  * that our bytes equal an agent's; they are read in any order. Times are
  * Lamport times, which Serf counts in 64 bits and we in the 53 that a number holds.
  */
-import { empty, WireError } from "../../swim/wire/msgpack.ts";
+import {
+  empty,
+  looseUtf8,
+  MsgpackReader,
+  MsgpackWriter,
+  WireError,
+} from "../../swim/wire/msgpack.ts";
 import { utf8Length } from "../../utf8.ts";
-import { looseUtf8, SerfReader, SerfWriter } from "./pack.ts";
 
 /** The first byte of a message. */
 export const serfMessage = Object.freeze(
@@ -136,7 +141,10 @@ export interface RelayMessage {
 }
 
 /** Writes a join or leave intent. */
-export function encodeIntent(writer: SerfWriter, intent: IntentMessage): Uint8Array<ArrayBuffer> {
+export function encodeIntent(
+  writer: MsgpackWriter,
+  intent: IntentMessage,
+): Uint8Array<ArrayBuffer> {
   writer.reset();
   if (intent.kind === "join") writer.byte(serfMessage.join).map(2);
   else writer.byte(serfMessage.leave).map(3);
@@ -147,7 +155,7 @@ export function encodeIntent(writer: SerfWriter, intent: IntentMessage): Uint8Ar
 
 /** Writes a user event. */
 export function encodeUserEvent(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   event: UserEventMessage,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.userEvent).map(4);
@@ -157,7 +165,7 @@ export function encodeUserEvent(
 }
 
 /** Writes a query. */
-export function encodeQuery(writer: SerfWriter, query: QueryMessage): Uint8Array<ArrayBuffer> {
+export function encodeQuery(writer: MsgpackWriter, query: QueryMessage): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.query).map(11).key("Addr").raw(query.ip).key("Filters");
   if (query.filters.length === 0) writer.nil();
   else {
@@ -174,7 +182,7 @@ export function encodeQuery(writer: SerfWriter, query: QueryMessage): Uint8Array
 
 /** A filter that only these members match. */
 export function encodeNodeFilter(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   nodes: readonly string[],
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(0).items(nodes.length);
@@ -184,7 +192,7 @@ export function encodeNodeFilter(
 
 /** A filter that members match one of whose tags matches a regular expression. */
 export function encodeTagFilter(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   tag: string,
   expression: string,
 ): Uint8Array<ArrayBuffer> {
@@ -194,7 +202,7 @@ export function encodeTagFilter(
 
 /** Writes an acknowledgement or answer. */
 export function encodeQueryResponse(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   response: QueryResponseMessage,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.queryResponse).map(5);
@@ -206,7 +214,7 @@ export function encodeQueryResponse(
 
 /** Writes a push/pull. */
 export function encodePushPull(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   state: PushPullMessage,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.pushPull).map(6);
@@ -221,14 +229,14 @@ export function encodePushPull(
   writer.key("LTime").uint64(state.time).key("LeftMembers").items(state.left.length);
   for (const name of state.left) writer.text(name);
   writer.key("QueryLTime").uint64(state.queryTime);
-  writer.key("StatusLTimes").entries(state.statusTimes.size);
+  writer.key("StatusLTimes").map(state.statusTimes.size);
   for (const [name, time] of state.statusTimes) writer.text(name).uint64(time);
   return writer.copy();
 }
 
 /** Writes an answer to a query about a conflict; undefined: never heard of it. */
 export function encodeConflictVote(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   vote: ConflictVote | undefined,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.conflictResponse);
@@ -238,13 +246,13 @@ export function encodeConflictVote(
 }
 
 /** Writes what a query that changes keys carries; empty to list them. */
-export function encodeKeyRequest(writer: SerfWriter, key: Uint8Array): Uint8Array<ArrayBuffer> {
+export function encodeKeyRequest(writer: MsgpackWriter, key: Uint8Array): Uint8Array<ArrayBuffer> {
   return writer.reset().byte(serfMessage.keyRequest).map(1).key("Key").raw(key).copy();
 }
 
 /** Writes the answer to a query about keys. */
 export function encodeKeyResponse(
-  writer: SerfWriter,
+  writer: MsgpackWriter,
   response: KeyResponseMessage,
 ): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.keyResponse).map(4).key("Keys");
@@ -258,7 +266,7 @@ export function encodeKeyResponse(
 }
 
 /** Writes a message to be handed on. */
-export function encodeRelay(writer: SerfWriter, relay: RelayMessage): Uint8Array<ArrayBuffer> {
+export function encodeRelay(writer: MsgpackWriter, relay: RelayMessage): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.relay).map(2).key("DestAddr").map(3);
   writer.key("IP").raw(relay.ip).key("Port").uint(relay.port).key("Zone").text("");
   return writer.key("DestName").text(relay.name).put(relay.message).copy();
@@ -289,15 +297,15 @@ const maxEventsAtTime = 4096;
 const maxTimeoutMs = 3_600_000;
 
 /** Reads a map with the names of fields as keys; `field` reads the value of those that it knows. */
-function readFields(reader: SerfReader, field: () => boolean): void {
+function readFields(reader: MsgpackReader, field: () => boolean): void {
   for (let left = reader.entries(maxFields); left > 0; left--) {
     reader.raw();
     if (!field()) reader.skip();
   }
 }
 
-function open(bytes: Uint8Array): SerfReader {
-  return new SerfReader().reset(bytes, 1) as SerfReader;
+function open(bytes: Uint8Array): MsgpackReader {
+  return new MsgpackReader().reset(bytes, 1);
 }
 
 /** Reads a join or leave intent. */
@@ -432,7 +440,7 @@ export function decodePushPull(bytes: Uint8Array, maxMembers: number): PushPullM
   return { time, statusTimes, left, eventTime, events, queryTime };
 }
 
-function decodeEventsAtTime(reader: SerfReader): EventsAtTime {
+function decodeEventsAtTime(reader: MsgpackReader): EventsAtTime {
   const events: { name: string; payload: Uint8Array }[] = [];
   let time = 0;
   readFields(reader, () => {
@@ -535,7 +543,7 @@ const magic = 0xff;
  */
 export function encodeTags(tags: Tags): Uint8Array<ArrayBuffer> {
   const names = Object.keys(tags).sort();
-  const writer = new SerfWriter().byte(magic).entries(names.length);
+  const writer = new MsgpackWriter().byte(magic).map(names.length);
   for (const name of names) writer.text(name).text(tags[name]!);
   if (writer.at > maxTagBytes) {
     const longest = names.reduce((a, b) => utf8Length(tags[a]!) >= utf8Length(tags[b]!) ? a : b);
@@ -557,7 +565,7 @@ export function decodeTags(meta: Uint8Array): Tags {
     tags.role = looseUtf8(meta.subarray(0, maxTagBytes));
     return tags;
   }
-  const reader = new SerfReader();
+  const reader = new MsgpackReader();
   reader.reset(meta, 1);
   try {
     for (let left = reader.entries(maxTagBytes); left > 0; left--) {

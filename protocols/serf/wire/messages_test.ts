@@ -5,10 +5,9 @@ import { decodeCoordinate, encodeCoordinate } from "../coordinates.ts";
 import * as decode from "./messages.ts";
 import * as encode from "./messages.ts";
 import { decodeTags, encodeTags } from "./messages.ts";
-import { SerfReader, SerfWriter } from "./pack.ts";
-import { WireError } from "../../swim/wire/msgpack.ts";
+import { MsgpackReader, MsgpackWriter, WireError } from "../../swim/wire/msgpack.ts";
 
-const writer = new SerfWriter();
+const writer = new MsgpackWriter();
 const vectors = (kind: string): Uint8Array[] => {
   const found = captured.vectors.filter((it) => it.kind === kind).map(({ hex }) =>
     Uint8Array.fromHex(hex)
@@ -140,7 +139,7 @@ Deno.test("tags that do not fit are refused, naming the longest", () => {
 });
 
 Deno.test("numbers of all sizes survive, negative ones too", () => {
-  const reader = new SerfReader();
+  const reader = new MsgpackReader();
   const roundTrip = (value: number) =>
     reader.reset(writer.reset().uint64(value).copy()) && reader.uint64();
   for (const value of [0, 127, 128, 65_536, 2 ** 32 - 1, 2 ** 32, 2 ** 53 - 1]) {

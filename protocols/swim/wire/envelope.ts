@@ -7,6 +7,7 @@
  * bounded. Encryption versions: 0 pads to blocks of 16 (PKCS 7), 1 does not;
  * members speaking protocol 1 send version 0. The keys stand at the end.
  */
+import { joinBytes, sameBytes } from "../../bytes.ts";
 import { lzwDecode, lzwEncode } from "./lzw.ts";
 import { messageType } from "./messages.ts";
 import { empty, MsgpackReader, MsgpackWriter, WireError } from "./msgpack.ts";
@@ -70,11 +71,7 @@ export function sealStream(
   const padding = version === 0 ? blockBytes - plain.length % blockBytes : 0;
   const length = 1 + nonceBytes + plain.length + padding + tagBytes;
   const head = new MsgpackWriter(5).byte(messageType.encrypted).u32(length).copy();
-  const body = seal(keyring, version, plain, head);
-  const out = new Uint8Array(head.length + body.length);
-  out.set(head);
-  out.set(body, head.length);
-  return out;
+  return joinBytes([head, seal(keyring, version, plain, head)]);
 }
 
 function pad(plain: Uint8Array): Uint8Array {
@@ -260,8 +257,6 @@ export class GossipKeyring {
   }
 
   #indexOf(key: Uint8Array): number {
-    return this.#keys.findIndex((other) =>
-      other.length === key.length && other.every((byte, i) => byte === key[i])
-    );
+    return this.#keys.findIndex((other) => sameBytes(other, key));
   }
 }

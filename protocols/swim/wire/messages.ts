@@ -61,7 +61,7 @@ export class Span {
 
   /** Reads it, up to a bound. */
   read(reader: MsgpackReader, max: number): void {
-    if (reader.raw() > max) throw new WireError(`${reader.to - reader.from} bytes, at most ${max}`);
+    reader.raw(max);
     this.start = reader.from;
     this.end = reader.to;
   }

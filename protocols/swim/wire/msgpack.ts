@@ -1,14 +1,15 @@
 /**
- * The little of MessagePack that memberlist's messages are made of.
+ * The little of MessagePack that the messages of memberlist and Serf are made of.
  *
  * A message is one map with text keys; values are unsigned integers, booleans,
- * bytes and nil. Go's old codec writes all bytes and text in the raw family
+ * bytes and nil; Serf adds lists, wide maps, integers of 64 bits, doubles and text.
+ * Go's old codec writes all bytes and text in the raw family
  * (fixraw, raw 16, raw 32), so the writer does, and the reader takes the newer
  * bin and str as well. A general codec would make an object and strings for each
  * rumour; this reader makes nothing, and its caller compares keys where they
  * stand. Every length is checked against what is there before it is believed.
  */
-import { utf8Length, writeUtf8 } from "../../utf8.ts";
+import { decodeUtf8, utf8Length, writeUtf8 } from "../../utf8.ts";
 
 /** What arrived is no message. */
 export class WireError extends Error {
@@ -25,6 +26,7 @@ export class WireError extends Error {
 
 const maxDepth = 8;
 const maxSkipped = 4096;
+const doubleBytes = new Uint8Array(8);
 
 /** Reads values one after the other. Every method throws {@linkcode WireError}. */
 export class MsgpackReader {
@@ -93,10 +95,11 @@ export class MsgpackReader {
     throw new WireError("expected a boolean");
   }
 
-  /** Bytes or text of any family, or nil for none: stands in `from` and `to` afterwards. Returns the length. */
-  raw(): number {
+  /** Bytes or text of any family, or nil for none: stands in `from` and `to` afterwards. Returns the length, `max` at most. */
+  raw(max = Infinity): number {
     const length = this.rawLength();
     if (length > this.end - this.at) throw new WireError("bytes reach beyond the end", true);
+    if (length > max) throw new WireError(`${length} bytes, at most ${max}`);
     this.from = this.at;
     this.at += length;
     this.to = this.at;
@@ -125,9 +128,82 @@ export class MsgpackReader {
 
   /** A copy of bytes or text. @throws WireError if they are more than `max`. */
   copy(max: number): Uint8Array {
-    const length = this.raw();
-    if (length > max) throw new WireError(`${length} bytes where ${max} are the most`);
-    return length === 0 ? empty : this.bytes.slice(this.from, this.to);
+    return this.raw(max) === 0 ? empty : this.bytes.slice(this.from, this.to);
+  }
+
+  /** True, and passes over it, if nil is next. */
+  nil(): boolean {
+    if (this.bytes[this.at] !== 0xc0 || this.at >= this.end) return false;
+    this.at++;
+    return true;
+  }
+
+  /** The number of entries of a map of any size, at most `max`; nil is none. */
+  entries(max: number): number {
+    return this.#count(0x80, 0xde, max, "map");
+  }
+
+  /** The number of items of a list of any size, at most `max`; nil is none. */
+  items(max: number): number {
+    return this.#count(0x90, 0xdc, max, "list");
+  }
+
+  /**
+   * An unsigned integer of up to 64 bits, nil for 0. Above 2^53 it is rounded, which
+   * is good enough for those who refuse such numbers.
+   */
+  uint64(): number {
+    const type = this.bytes[this.at];
+    if (type !== 0xcf && type !== 0xd3) return this.uint();
+    if (type === 0xd3 && this.bytes[this.at + 1]! >= 0x80) throw new WireError("a negative number");
+    this.#pass(1);
+    return this.#u32() * 2 ** 32 + this.#u32();
+  }
+
+  /** A signed integer of up to 64 bits, rounded above 2^53; nil for 0. */
+  int64(): number {
+    const type = this.at < this.end ? this.bytes[this.at]! : 0;
+    if (type >= 0xe0) {
+      this.at++;
+      return type - 0x100;
+    }
+    if (type < 0xd0 || type > 0xd3) return this.uint64();
+    const size = 1 << type - 0xd0;
+    const negative = this.bytes[this.at + 1]! >= 0x80;
+    if (!negative) return this.uint64();
+    if (this.end - this.at < 1 + size) throw new WireError("a number is cut off", true);
+    // The complement, so that small numbers stay exact.
+    let value = 0;
+    for (let i = 1; i <= size; i++) value = value * 256 + (0xff - this.bytes[this.at + i]!);
+    this.at += 1 + size;
+    return -value - 1;
+  }
+
+  /** A number with a fraction; whole numbers and nil are taken too. */
+  float(): number {
+    const type = this.at < this.end ? this.bytes[this.at]! : -1;
+    if (type !== 0xca && type !== 0xcb) return this.int64();
+    const size = type === 0xca ? 4 : 8;
+    if (this.end - this.at < 1 + size) throw new WireError("a number is cut off", true);
+    const view = new DataView(this.bytes.buffer, this.bytes.byteOffset + this.at + 1, size);
+    this.at += 1 + size;
+    return size === 4 ? view.getFloat32(0) : view.getFloat64(0);
+  }
+
+  /** Text of at most `max` bytes, well-formed UTF-8; nil is empty. */
+  text(max: number): string {
+    this.raw(max);
+    try {
+      return decodeUtf8(this.bytes, this.from, this.to);
+    } catch {
+      throw new WireError("text that is no UTF-8");
+    }
+  }
+
+  /** Text of at most `max` bytes, each malformed byte of it replaced by U+FFFD. */
+  looseText(max: number): string {
+    this.raw(max);
+    return looseUtf8(this.bytes.subarray(this.from, this.to));
   }
 
   /** True if the run of bytes last read is this text (ASCII). */
@@ -209,6 +285,20 @@ export class MsgpackReader {
         return 8;
     }
     throw new WireError(`0x${type.toString(16)} is no type of MessagePack`);
+  }
+
+  #count(fixed: number, wide: number, max: number, what: string): number {
+    if (this.nil()) return 0;
+    const type = this.#u8();
+    let count: number;
+    if ((type & 0xf0) === fixed) count = type & 0x0f;
+    else if (type === wide) count = this.#u16();
+    else if (type === wide + 1) count = this.#u32();
+    else throw new WireError(`expected a ${what}, found 0x${type.toString(16)}`);
+    if (count > max) throw new WireError(`a ${what} of ${count}, at most ${max}`);
+    // Each entry takes a byte at least: no loop runs longer than the bytes that pay for it.
+    if (count > this.end - this.at) throw new WireError(`a ${what} reaches beyond the end`, true);
+    return count;
   }
 
   #pass(length: number): void {
@@ -301,9 +391,10 @@ export class MsgpackWriter {
     return this;
   }
 
-  /** The head of a map of fewer than 16 entries. */
-  map(entries: number): this {
-    return this.byte(0x80 | entries);
+  /** The head of a map of any size. */
+  map(count: number): this {
+    if (count < 16) return this.byte(0x80 | count);
+    return count < 0x10000 ? this.byte(0xde).u16(count) : this.byte(0xdf).u32(count);
   }
 
   /** A key: ASCII of fewer than 32 characters. */
@@ -320,6 +411,29 @@ export class MsgpackWriter {
     if (value < 0x100) return this.byte(0xcc).byte(value);
     if (value < 0x10000) return this.byte(0xcd).u16(value);
     return this.byte(0xce).u32(value);
+  }
+
+  /** The head of a list of any size. */
+  items(count: number): this {
+    if (count < 16) return this.byte(0x90 | count);
+    return count < 0x10000 ? this.byte(0xdc).u16(count) : this.byte(0xdd).u32(count);
+  }
+
+  /** An unsigned integer up to 2^53, in its shortest form. */
+  uint64(value: number): this {
+    if (value < 0x1_0000_0000) return this.uint(value);
+    return this.byte(0xcf).u32(Math.floor(value / 0x1_0000_0000)).u32(value % 0x1_0000_0000);
+  }
+
+  /** A double. */
+  float(value: number): this {
+    new DataView(doubleBytes.buffer).setFloat64(0, value);
+    return this.byte(0xcb).put(doubleBytes);
+  }
+
+  /** Nil. */
+  nil(): this {
+    return this.byte(0xc0);
   }
 
   /** A boolean. */
@@ -367,4 +481,15 @@ export const empty: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 /** A key as it is written: ASCII of fewer than 32 characters. */
 export function encodedKey(text: string): Uint8Array {
   return new MsgpackWriter(1 + text.length).key(text).copy();
+}
+
+/** Text from bytes that anybody may have written: what is no UTF-8 becomes U+FFFD, byte by byte. */
+export function looseUtf8(bytes: Uint8Array): string {
+  try {
+    return decodeUtf8(bytes);
+  } catch {
+    let text = "";
+    for (const byte of bytes) text += byte < 0x80 ? String.fromCharCode(byte) : "\ufffd";
+    return text;
+  }
 }

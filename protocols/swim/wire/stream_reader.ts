@@ -7,6 +7,7 @@
  * it comes, and what has been read is not read again when more arrives. Whatever
  * its parts announce, no more than `maxBytes` are kept, packed or unpacked.
  */
+import { spanIs } from "../../bytes.ts";
 import { crcOverhead, decompress, type GossipKeyring, open } from "./envelope.ts";
 import { AckFields, AliveFields, messageType, PingFields } from "./messages.ts";
 import { empty, MsgpackReader, WireError } from "./msgpack.ts";
@@ -269,12 +270,6 @@ export class StreamReader {
     this.#tail = tail;
     this.#join = join;
   }
-}
-
-function spanIs(bytes: Uint8Array, start: number, end: number, other: Uint8Array): boolean {
-  if (end - start !== other.length) return false;
-  for (let i = 0; i < other.length; i++) if (bytes[start + i] !== other[i]) return false;
-  return true;
 }
 
 function readError(reader: MsgpackReader): string {

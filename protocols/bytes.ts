@@ -1,0 +1,27 @@
+/**
+ * Comparing and joining bytes, which the language itself does not offer.
+ * @module
+ */
+
+/** True if both hold the same bytes. Not for secrets: it stops at the first difference. */
+export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
+  return a === b || spanIs(a, 0, a.length, b);
+}
+
+/** True if the bytes from `start` to `end` are those of `other`. Allocates nothing. */
+export function spanIs(bytes: Uint8Array, start: number, end: number, other: Uint8Array): boolean {
+  if (end - start !== other.length) return false;
+  for (let i = 0; i < other.length; i++) if (bytes[start + i] !== other[i]) return false;
+  return true;
+}
+
+/** The parts one after another, in a buffer of their own. */
+export function joinBytes(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+  const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
+}
