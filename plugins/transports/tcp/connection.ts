@@ -1,9 +1,11 @@
 /**
  * A TCP connection.
  *
- * One loop reads into one reused buffer, which begins small and grows to 64 KiB
- * as soon as a read fills it: idle links stay cheap, busy ones read in large
- * pieces. A write that the kernel takes in parts is repeated with the rest.
+ * One loop reads into one reused buffer, which grows whenever a read fills it and
+ * shrinks when reads have long been small: idle links stay cheap, busy ones empty
+ * the socket in one read. That matters to other connections too, since the runtime
+ * looks at them when this one is empty, and seldom before.
+ * A write that the kernel takes in parts is repeated with the rest.
  *
  * Ending politely takes two: `close` finishes the write, shuts this direction
  * and reads (and drops) until the other end has shut its own, because closing a
@@ -20,15 +22,36 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort } from "../../../core/kit/address.ts";
+import { rest } from "../../../core/kit/input_budget.ts";
 
-const smallestBufferBytes = 4096;
-const largestBufferBytes = 65_536;
-
+/** The sizes that the buffer goes through. */
+const bufferSizes = [4 * 1024, 64 * 1024, 512 * 1024];
+/** Reads in a row that a smaller buffer would have done for, after which it is taken. */
+const smallReads = 64;
+/** What is handed over at a time, so that whoever pauses gets no more than this. */
+const chunkBytes = 64 * 1024;
 /**
- * After so many bytes everything else has its turn: what is there already is read within the same
- * one, and as long as the other end writes fast enough, there always is more.
+ * After so many bytes that never emptied the socket, everything else has its turn: as long as the
+ * other end writes fast enough, there always is more.
  */
-const turnBytes = 256 * 1024;
+const turnBytes = 1024 * 1024;
+
+/** What a socket is read into. */
+class ReadBuffer {
+  bytes = new Uint8Array(bufferSizes[0]);
+  #step = 0;
+  #small = 0;
+
+  /** A read brought so many bytes: the next one may get other memory. */
+  fit(count: number): void {
+    this.#small = this.#step > 0 && count < bufferSizes[this.#step - 1] ? this.#small + 1 : 0;
+    if (this.#small >= smallReads) this.#step--;
+    else if (count === this.bytes.length && this.#step < bufferSizes.length - 1) this.#step++;
+    else return;
+    this.#small = 0;
+    this.bytes = new Uint8Array(bufferSizes[this.#step]);
+  }
+}
 
 /** What a connection is made of. */
 export interface TcpConnectionOptions {
@@ -54,7 +77,7 @@ export class TcpConnection implements Connection {
   readonly #onGone: (connection: TcpConnection) => void;
   #handlers: ConnectionHandlers | undefined;
   #written: (() => void) | undefined;
-  #rest: Uint8Array | undefined;
+  #unwritten: Uint8Array | undefined;
   #reading = false;
   #paused = false;
   #wake: (() => void) | undefined;
@@ -64,17 +87,17 @@ export class TcpConnection implements Connection {
   #gone = false;
   #error: Error | undefined;
   readonly #wrote = (count: number): void => {
-    const rest = this.#rest;
-    if (rest === undefined) return;
-    if (count < rest.length) {
-      this.#rest = rest.subarray(count);
+    const unwritten = this.#unwritten;
+    if (unwritten === undefined) return;
+    if (count < unwritten.length) {
+      this.#unwritten = unwritten.subarray(count);
       this.#send();
       return;
     }
     const written = this.#written!;
-    this.#rest = this.#written = undefined;
+    this.#unwritten = this.#written = undefined;
     if (!this.#gone) written();
-    if (this.#closing !== undefined && this.#rest === undefined) this.#shutDown();
+    if (this.#closing !== undefined && this.#unwritten === undefined) this.#shutDown();
   };
   readonly #failed = (error: unknown): void => this.#end(error);
 
@@ -101,9 +124,9 @@ export class TcpConnection implements Connection {
   }
 
   write(bytes: Uint8Array, written: () => void): void {
-    if (this.#rest !== undefined) throw new Error("one write at a time");
+    if (this.#unwritten !== undefined) throw new Error("one write at a time");
     if (this.#gone || this.#closing !== undefined) return;
-    this.#rest = bytes;
+    this.#unwritten = bytes;
     this.#written = written;
     this.#send();
   }
@@ -120,7 +143,7 @@ export class TcpConnection implements Connection {
   close(): void {
     if (this.#gone || this.#closing !== undefined) return;
     this.#closing = this.#host.after(this.#closeTimeoutMs, () => this.destroy());
-    if (this.#rest === undefined) this.#shutDown();
+    if (this.#unwritten === undefined) this.#shutDown();
     // Nobody listens any more, but the end of the peer's stream must be seen.
     this.#startReading();
     this.resume();
@@ -131,7 +154,7 @@ export class TcpConnection implements Connection {
   }
 
   #send(): void {
-    this.#socket.write(this.#rest!).then(this.#wrote, this.#failed);
+    this.#socket.write(this.#unwritten!).then(this.#wrote, this.#failed);
   }
 
   #startReading(): void {
@@ -141,27 +164,25 @@ export class TcpConnection implements Connection {
   }
 
   async #read(): Promise<void> {
-    let buffer = new Uint8Array(smallestBufferBytes);
+    const buffer = new ReadBuffer();
     let sinceTurn = 0;
     try {
       while (!this.#gone) {
-        if (this.#paused) {
-          await new Promise<void>((wake) => this.#wake = wake);
-          this.#wake = undefined;
-          continue;
-        }
-        const count = await this.#socket.read(buffer);
+        if (this.#paused) await this.#resumed();
+        const { bytes } = buffer;
+        const count = await this.#socket.read(bytes);
         if (count === null) break;
-        if (this.#closing === undefined && !this.#gone) {
-          this.#handlers?.data(buffer.subarray(0, count));
+        for (let at = 0; at < count; at += chunkBytes) {
+          // Also where nobody paused: the promises that the last chunk settled go on first.
+          if (at > 0) await this.#resumed();
+          if (this.#closing !== undefined || this.#gone) break;
+          this.#handlers?.data(bytes.subarray(at, Math.min(count, at + chunkBytes)));
         }
-        if (count === buffer.length && count < largestBufferBytes) {
-          buffer = new Uint8Array(largestBufferBytes);
-        }
-        sinceTurn += count;
+        buffer.fit(count);
+        sinceTurn = count < bytes.length ? 0 : sinceTurn + count;
         if (sinceTurn >= turnBytes) {
           sinceTurn = 0;
-          await this.#host.barrier();
+          await rest(this.#host);
         }
       }
       this.#peerEnded = true;
@@ -170,6 +191,11 @@ export class TcpConnection implements Connection {
     } catch (error) {
       this.#end(error);
     }
+  }
+
+  async #resumed(): Promise<void> {
+    while (this.#paused && !this.#gone) await new Promise<void>((wake) => this.#wake = wake);
+    this.#wake = undefined;
   }
 
   /** This direction is over; the socket closes once the other is too. */
@@ -186,7 +212,7 @@ export class TcpConnection implements Connection {
   #end(error: unknown): void {
     if (this.#gone) return;
     this.#gone = true;
-    this.#rest = this.#written = undefined;
+    this.#unwritten = this.#written = undefined;
     this.#closing?.[Symbol.dispose]();
     // What breaks after the end was begun on purpose is no failure.
     if (error !== undefined && this.#closing === undefined) this.#error = this.#lost(error);

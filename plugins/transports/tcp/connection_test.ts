@@ -1,82 +1,56 @@
 import assert from "node:assert/strict";
-import type { Host } from "../../../core/kernel/host.ts";
+import { fakeHost } from "../../../core/kernel/fakes.ts";
 import { TcpConnection } from "./connection.ts";
 
-/** A socket whose bytes are always there already, and a host whose turns are taken when told. */
-class Bench {
-  readonly connection: TcpConnection;
-  readonly reads: number[] = [];
-  turns = 0;
-  #turn: (() => void) | undefined;
-  readonly #closed = Promise.withResolvers<null>();
+const kib = 1024;
 
-  /** @param size how much a read into so large a buffer gives. */
-  constructor(size: (buffer: number) => number) {
-    const address = { transport: "tcp", hostname: "127.0.0.1", port: 1 } as const;
-    const socket: Partial<Deno.TcpConn> = {
-      localAddr: address,
-      remoteAddr: address,
-      setNoDelay: () => {},
-      read: (buffer) => {
-        const count = size(buffer.length);
-        this.reads.push(count);
-        return Promise.resolve(count);
-      },
-      close: () => this.#closed.resolve(null),
-    };
-    const host: Partial<Host> = {
-      barrier: () => {
-        this.turns++;
-        return new Promise((resolve) => this.#turn = resolve);
-      },
-    };
-    this.connection = new TcpConnection({
-      host: host as Host,
-      transport: "tcp",
-      socket: socket as Deno.TcpConn,
-      closeTimeoutMs: 1000,
-      gone: () => {},
-    });
-  }
-
-  /** Everybody else had a turn. */
-  turn(): void {
-    this.#turn?.();
-  }
-}
-
-/** Microtasks have run, and with them every read that was there. */
-const settled = () => new Promise<void>((resolve) => setImmediate(resolve));
-
-for (
-  const [how, size] of [
-    ["fill the buffer", (buffer: number) => buffer],
-    ["fill half of it", (buffer: number) => buffer / 2],
-    ["bring little", () => 1000],
-  ] as const
-) {
-  Deno.test(`reads that are there at once and ${how} let others have their turn every 256 KiB`, async () => {
-    const bench = new Bench(size);
-    let arrived = 0;
-    bench.connection.open({
-      data: ({ length }) => void (arrived += length),
-      closed: () => {},
-    });
-    for (let turn = 1; turn <= 3; turn++) {
-      await settled();
-      assert.equal(bench.turns, turn);
-      const { length } = bench.reads;
-      await settled();
-      assert.equal(bench.reads.length, length, "nothing is read before the turn is over");
-      assert.ok(
-        arrived >= turn * 256 * 1024 && arrived < turn * 320 * 1024,
-        `${arrived} bytes within ${turn} turns`,
-      );
-      bench.turn();
-    }
-    bench.connection.destroy();
-    await settled();
-    bench.turn();
-    await settled();
+/** Reads a socket that has so many bytes ready for each read, to its end. */
+async function read(ready: number[], data = (_: Uint8Array, _connection: TcpConnection) => {}) {
+  const reads: { buffer: number; turns: number }[] = [];
+  let turns = 0;
+  const address = { hostname: "127.0.0.1", port: 1 };
+  const socket = {
+    localAddr: address,
+    remoteAddr: address,
+    read({ length }: Uint8Array) {
+      if (reads.length === ready.length) return Promise.reject(new Error("reset"));
+      reads.push({ buffer: length, turns });
+      return Promise.resolve(Math.min(length, ready[reads.length - 1]));
+    },
+  };
+  const connection = new TcpConnection({
+    host: { ...fakeHost(), now: () => 0, barrier: () => Promise.resolve(void turns++) },
+    transport: "tcp",
+    socket: socket as Deno.TcpConn,
+    closeTimeoutMs: 1,
+    gone() {},
   });
+  await new Promise((closed) => connection.open({ data: (it) => data(it, connection), closed }));
+  return reads;
 }
+
+Deno.test("a connection reads much at a time while much comes, and lets the memory go afterwards", async () => {
+  const reads = await read([Infinity, Infinity, Infinity, ...Array(200).fill(16)]);
+  const sizes = reads.map(({ buffer }) => buffer / kib).filter((it, at, all) => it !== all[at - 1]);
+  assert.deepEqual(sizes, [4, 64, 512, 64, 4]);
+});
+
+Deno.test("a socket that never runs empty waits until the runtime has looked at the others", async () => {
+  const reads = await read(Array(5).fill(Infinity));
+  assert.deepEqual(reads.map(({ turns }) => turns > 60), [false, false, false, false, true]);
+});
+
+Deno.test("whoever pauses in the middle of a large read gets the rest of it on resuming", async () => {
+  const chunks: (number | "early")[] = [];
+  let paused = false;
+  await read([Infinity, Infinity, 150 * kib], ({ length }, connection) => {
+    chunks.push(paused ? "early" : length / kib);
+    paused = true;
+    connection.pause();
+    setImmediate(() => {
+      paused = false;
+      connection.resume();
+    });
+  });
+  assert.deepEqual(chunks, [4, 64, 64, 64, 22]);
+});
