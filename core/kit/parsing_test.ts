@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import fc from "fast-check";
 import { z } from "zod";
 import { parseValue, problemsOf, sentenceOf } from "./parsing.ts";
 
@@ -22,4 +23,31 @@ Deno.test("a schema that throws, at once or later, has refused the value and say
     const { issues } = await parseValue(schema, 1);
     assert.equal(sentenceOf(issues!), "the schema failed: no database");
   }
+});
+
+Deno.test("a value is parsed to what its schema itself makes of it, or refused in its words", () => {
+  const tree: z.ZodType = z.lazy(() => z.array(tree));
+  const schemas = [
+    z.object({ a: z.int().positive().default(7), b: z.string().trim().optional() }),
+    z.strictObject({ a: z.unknown() }),
+    z.looseObject({ b: z.coerce.string() }),
+    z.record(z.string(), z.union([z.number(), z.null(), z.array(z.boolean())])),
+    tree,
+  ];
+  const values = fc.anything({ key: fc.constantFrom("a", "b", "c", "__proto__"), maxKeys: 2 });
+  fc.assert(
+    fc.property(values, (value) => {
+      for (const schema of schemas) {
+        assert.deepEqual(parseValue(schema, value), schema["~standard"].validate(value));
+      }
+    }),
+    { numRuns: 500 },
+  );
+});
+
+Deno.test("a refinement runs once for a value, also for one that it refuses", () => {
+  const seen: string[] = [];
+  const schema = z.object({ code: z.string().refine((it) => seen.push(it) === 1) });
+  for (const code of ["good", "bad"]) parseValue(schema, { code });
+  assert.deepEqual(seen, ["good", "bad"]);
 });
