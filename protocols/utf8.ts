@@ -8,6 +8,8 @@
  * encoding and two nodes never read it differently.
  */
 
+const { charCodeAt } = String.prototype;
+
 /** How many bytes `text` takes. */
 export function utf8Length(text: string): number {
   let length = text.length;
@@ -29,9 +31,10 @@ export function utf8Length(text: string): number {
  * The caller makes room: at most three bytes for each UTF-16 code unit.
  */
 export function writeUtf8(target: Uint8Array, offset: number, text: string): number {
-  const length = text.length;
+  // Not `text.length` and `text.charCodeAt`: codec/plain.ts says why.
+  const { length } = `${text}`;
   for (let i = 0; i < length; i++) {
-    let unit = text.charCodeAt(i);
+    let unit = charCodeAt.call(text, i);
     if (unit < 0x80) {
       target[offset++] = unit;
       continue;

@@ -55,6 +55,7 @@ export class Shares {
   fits(holder: string, amount = 1): boolean {
     const free = this.#limit() - this.#total - amount;
     if (free < 0) return false;
+    if (this.#total + amount <= free) return true; // Even if it held everything.
     const held = this.of(holder);
     return held === 0 || held + amount <= free;
   }

@@ -77,7 +77,8 @@ export class PeakEwma {
   }
 
   #kept(nowMs: number): number {
-    const passed = Math.max(0, nowMs - this.#atMs) / this.#tauMs;
+    if (nowMs <= this.#atMs) return 1;
+    const passed = (nowMs - this.#atMs) / this.#tauMs;
     return Math.exp(-passed * Math.max(1, passed));
   }
 

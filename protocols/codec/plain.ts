@@ -15,6 +15,7 @@ const firstBytes = 4096;
 const largeBytes = 16 * 1024;
 /** Longer texts are written faster by the library, which has the platform's encoder. */
 const longestWritten = 96;
+const { charCodeAt } = String.prototype;
 
 /**
  * The short way from plain values to bytes.
@@ -32,8 +33,9 @@ export class PlainEncoder {
   readonly #rest: EncodeRest;
   readonly #maxDepth: number;
   readonly #keptBytes: number;
-  #bytes = new Uint8Array(firstBytes);
-  #view = new DataView(this.#bytes.buffer);
+  #buffer = new ArrayBuffer(firstBytes);
+  #bytes = new Uint8Array(this.#buffer);
+  #view = new DataView(this.#buffer);
   #at = 0;
   #entered = false;
 
@@ -57,7 +59,7 @@ export class PlainEncoder {
     this.#at = 0;
     try {
       this.#value(value, 0);
-      const bytes = new Uint8Array(this.#bytes.buffer, 0, this.#at);
+      const bytes = new Uint8Array(this.#buffer, 0, this.#at);
       // Large ones take their buffer with them: cheaper than a copy.
       const given = own && bytes.length >= largeBytes;
       if (given || this.#bytes.length > this.#keptBytes) this.#renew(firstBytes);
@@ -150,7 +152,9 @@ export class PlainEncoder {
   }
 
   #text(text: string): void {
-    const { length } = text;
+    // V8 has a dozen kinds of strings. Once it has seen five here, it looks `length` and
+    // `charCodeAt` up in a table for each letter, unless it is sure of a string and of the function.
+    const { length } = `${text}`;
     if (length > longestWritten) return this.#other(text);
     this.#reserve(2 + length);
     const bytes = this.#bytes;
@@ -161,7 +165,7 @@ export class PlainEncoder {
       bytes[at++] = length;
     }
     for (let i = 0; i < length; i++) {
-      const unit = text.charCodeAt(i);
+      const unit = charCodeAt.call(text, i);
       // Its length in bytes is not what stands before it: what has been written does not count.
       if (unit >= 0x80) return this.#other(text);
       bytes[at++] = unit;
@@ -256,8 +260,9 @@ export class PlainEncoder {
   }
 
   #renew(size: number): void {
-    this.#bytes = new Uint8Array(size);
-    this.#view = new DataView(this.#bytes.buffer);
+    this.#buffer = new ArrayBuffer(size);
+    this.#bytes = new Uint8Array(this.#buffer);
+    this.#view = new DataView(this.#buffer);
   }
 }
 
@@ -406,8 +411,9 @@ export class PlainDecoder {
 
   #list(count: number, depth: number): unknown[] {
     this.#mayHold(count, count, depth);
-    const list: unknown[] = [];
-    for (let i = 0; i < count; i++) list.push(this.#value(depth + 1));
+    // Short ones get the room that they need; a long one is believed as far as it has come.
+    const list: unknown[] = count < 16 ? new Array(count) : [];
+    for (let i = 0; i < count; i++) list[i] = this.#value(depth + 1);
     return list;
   }
 
@@ -515,10 +521,10 @@ function textOf(bytes: Uint8Array, start: number, length: number): string {
     if ((a | b | c | d) >= 0x80) return decodeUtf8(bytes, start, end);
     text += String.fromCharCode(a, b, c, d);
   }
-  for (; at < end; at++) {
-    const unit = bytes[at]!;
-    if (unit >= 0x80) return decodeUtf8(bytes, start, end);
-    text += String.fromCharCode(unit);
-  }
-  return text;
+  if (at === end) return text;
+  // One to three are left: the first, the middle and the last are all of them.
+  const a = bytes[at]!, b = bytes[at + end >> 1]!, c = bytes[end - 1]!;
+  if ((a | b | c) >= 0x80) return decodeUtf8(bytes, start, end);
+  if (end - at === 1) return text + String.fromCharCode(a);
+  return text + (end - at === 2 ? String.fromCharCode(a, b) : String.fromCharCode(a, b, c));
 }
