@@ -287,15 +287,15 @@ export class Deadlines implements Disposable {
   /** Puts what was added in this turn into its buckets. */
   readonly #place = (): void => {
     this.#placing = false;
-    if (this.#added.empty) return;
+    const added = this.#added;
+    if (added.empty) return;
     const now = this.#host.now();
     let earliest = Infinity;
     // Most of a turn are of one length, and so of one bucket.
     let ms = -1;
-    let bucket = this.#added;
-    while (!this.#added.empty) {
-      const entry = this.#added.next;
-      entry.unlink();
+    let bucket = added;
+    for (let entry = added.next, next; entry !== added; entry = next) {
+      next = entry.next;
       if (entry.ms !== ms) {
         ms = entry.ms;
         const tick = Math.floor((now + ms) / bucketMs) + 1;
@@ -304,6 +304,7 @@ export class Deadlines implements Disposable {
       }
       entry.join(bucket);
     }
+    added.prev = added.next = added;
     if (earliest < this.#armedTick) this.#arm(earliest);
   };
 

@@ -297,7 +297,10 @@ interface InvocationSetup {
   handled(invocation: Invocation): void;
 }
 
-/** One message or request being handled. */
+/**
+ * One message or request being handled. The ways that need closures are methods of their own: V8
+ * allocates what a closure captures on entering its function, whichever way is taken.
+ */
 class Invocation implements MessageContext, IncomingHandlers, Member {
   static {
     freeMethods(this, "transaction");
@@ -390,9 +393,13 @@ class Invocation implements MessageContext, IncomingHandlers, Member {
 
   /** Runs the handler. Never throws. */
   run(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
+    if (this.#setup.tracing.idle(this.#trace)) this.#handle(handler, bytes);
+    else this.#handleTraced(handler, bytes);
+  }
+
+  #handleTraced(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
     const { tracing } = this.#setup;
     const trace = this.#trace;
-    if (tracing.idle(trace)) return this.#handle(handler, bytes);
     // A message that wants no answer is a span only where it belongs to a trace: there may be many.
     if (this.#exchange !== undefined || trace !== undefined) {
       const kind = this.#exchange === undefined ? "consumer" : "server";
@@ -411,10 +418,12 @@ class Invocation implements MessageContext, IncomingHandlers, Member {
       return this.#fail(error);
     }
     const later = eventual(result);
-    if (later === undefined) {
-      this.#setup.handled(this);
-      return this.#answer(result as Uint8Array | void);
-    }
+    if (later !== undefined) return this.#answerLater(later);
+    this.#setup.handled(this);
+    this.#answer(result as Uint8Array | void);
+  }
+
+  #answerLater(later: Promise<Uint8Array | void>): void {
     later.then((answer) => {
       this.#setup.handled(this);
       this.#answer(answer);
@@ -466,17 +475,19 @@ class Invocation implements MessageContext, IncomingHandlers, Member {
     if (!(answer instanceof Uint8Array) && (answer ?? undefined) !== undefined) {
       return this.#fail(new TypeError(`it answered with ${textOf(answer)} in place of bytes`));
     }
-    const exchange = this.#exchange;
-    if (exchange?.link.full) {
-      // The answer waits here, not in the link: it is what a peer that does not read costs,
-      // and the bound of exchanges bounds it.
-      exchange.link.writable(undefined, answer?.length).then(
-        () => this.#respond(answer),
-        (error) => this.#noRoom(error),
-      );
-      return;
-    }
-    this.#respond(answer);
+    if (this.#exchange?.link.full) this.#waitForRoom(this.#exchange.link, answer);
+    else this.#respond(answer);
+  }
+
+  /**
+   * The answer waits here, not in the link: it is what a peer that does not read costs, and the
+   * bound of exchanges bounds it.
+   */
+  #waitForRoom(link: PeerLink, answer: Uint8Array | void): void {
+    link.writable(undefined, answer?.length).then(
+      () => this.#respond(answer),
+      (error) => this.#noRoom(error),
+    );
   }
 
   /** The link is gone, which the exchange hears as well, or holds as many answers as it may. */

@@ -372,24 +372,24 @@ export class NodeMessenger implements Messenger, Disposable {
       ? tracing.begin({ kind: "client", service: "messenger", method: name, peer })
       : undefined;
     const trace = tracing.outgoing(span);
-    return new Promise((resolve, reject) => {
-      const pending = new PendingRequest(name, peer, resolve, reject, this.#countFailure, span);
-      const deadlineMs = Math.min(maxDeadlineMs, Math.max(1, Math.ceil(leftMs)));
-      try {
-        const exchange = link.open(
-          type,
-          { route, priority, deadlineMs, trace, idempotencyKey, affinityKey, fencingEpoch },
-          bytes,
-          false,
-          pending,
-        );
-        pending.opened(exchange, this.#deadlines.add(leftMs, () => pending.expire()), signal);
-      } catch (error) {
-        this.#failed++;
-        span?.end(withCode(error));
-        reject(error);
-      }
-    });
+    const pending = new PendingRequest(name, peer, this.#countFailure, span);
+    const deadlineMs = Math.min(maxDeadlineMs, Math.max(1, Math.ceil(leftMs)));
+    try {
+      const exchange = link.open(
+        type,
+        { route, priority, deadlineMs, trace, idempotencyKey, affinityKey, fencingEpoch },
+        bytes,
+        false,
+        pending,
+      );
+      pending.opened(exchange, this.#deadlines.add(leftMs, pending.expire.bind(pending)));
+      if (signal !== undefined) pending.heed(signal);
+      return pending.answer;
+    } catch (error) {
+      this.#failed++;
+      span?.end(withCode(error));
+      return Promise.reject(error);
+    }
   }
 
   /** What a name means on the wire; remembered, since the same few are used all the time. */
@@ -426,11 +426,12 @@ const handlerSaysSo = "The other node's handler answered this; its message says 
 
 /** A request under way; settles its promise exactly once. */
 class PendingRequest implements ExchangeHandlers {
+  readonly answer: Promise<Uint8Array<ArrayBuffer>>;
   /** What was asked of whom, for errors; put into words only when one happens. */
   readonly #name: string;
   readonly #node: string;
-  readonly #resolve: (bytes: Uint8Array<ArrayBuffer>) => void;
-  readonly #reject: (error: unknown) => void;
+  #resolve!: (bytes: Uint8Array<ArrayBuffer>) => void;
+  #reject!: (error: unknown) => void;
   readonly #failed: () => void;
   readonly #span: Span | undefined;
   #signal: AbortSignal | undefined;
@@ -440,14 +441,12 @@ class PendingRequest implements ExchangeHandlers {
   #aborted: (() => void) | undefined;
 
   /**
-   * @param failed runs once when it comes to nothing, before `reject`.
+   * @param failed runs once when it comes to nothing, before `answer` rejects.
    * @param span ends with it.
    */
   constructor(
     name: string,
     node: string,
-    resolve: (bytes: Uint8Array<ArrayBuffer>) => void,
-    reject: (error: unknown) => void,
     failed: () => void,
     span?: Span,
   ) {
@@ -455,19 +454,24 @@ class PendingRequest implements ExchangeHandlers {
     this.#node = node;
     this.#failed = failed;
     this.#span = span;
-    this.#resolve = resolve;
-    this.#reject = reject;
+    this.answer = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
   }
 
   get #what(): string {
     return `"${this.#name}" to node "${this.#node}"`;
   }
 
-  /** The exchange is open: from now on the deadline and the signal end it. */
-  opened(exchange: Exchange, deadline: Deadline, signal: AbortSignal | undefined): void {
+  /** The exchange is open: from now on the deadline ends it. */
+  opened(exchange: Exchange, deadline: Deadline): void {
     this.#exchange = exchange;
     this.#deadline = deadline;
-    if (signal === undefined) return;
+  }
+
+  /** So does a signal. */
+  heed(signal: AbortSignal): void {
     this.#signal = signal;
     this.#aborted = () => {
       const message = `${this.#what} was aborted`;
