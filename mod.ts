@@ -31,6 +31,7 @@ import { builtIns } from "./plugins/mod.ts";
 import "./plugin.ts";
 
 export * from "./core/node/public.ts";
+export * from "./service.ts";
 
 /**
  * Makes and starts a node.

@@ -75,8 +75,8 @@ export {
   type SchemaOutput,
   type SchemaResult,
 } from "./core/kernel/schema.ts";
-export { detached } from "./core/node/services/context.ts";
-export { defineService } from "./core/node/services/define.ts";
+export { detached } from "./core/kit/call_context.ts";
+export { defineService } from "./core/kit/define_service.ts";
 export {
   CallError,
   type CallFailure,

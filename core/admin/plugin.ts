@@ -16,7 +16,7 @@ import { z } from "zod";
 import { type Admin, admin, adminRoutes } from "../contracts/admin.ts";
 import { delivery } from "../contracts/messenger.ts";
 import { nodeControl, privatePaths, type Settings, settings } from "../contracts/node.ts";
-import { memberStates, peers } from "../contracts/peers.ts";
+import { memberState, memberStates, peers } from "../contracts/peers.ts";
 import { services } from "../contracts/services.ts";
 import { healthSources } from "../contracts/telemetry.ts";
 import { views } from "../contracts/views.ts";
@@ -40,7 +40,6 @@ import {
 } from "../kit/address.ts";
 import { isKeyNamed } from "../kit/sealing.ts";
 import { ignoreFolder } from "../kit/state_files.ts";
-import { memberState } from "../node/control.ts";
 import { Access, ownToken } from "./access.ts";
 import { AdminApp } from "./app.ts";
 import { clusterRoutes } from "./cluster.ts";

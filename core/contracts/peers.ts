@@ -389,3 +389,12 @@ export const linkRefused: Topic<{
   readonly message: string;
   readonly by: "us" | "peer";
 }> = topic("peers.link_refused");
+
+/** What the first source that knows a node says of it; undefined when nobody knows the node, or nobody decides. */
+export function memberState(sources: Iterable<MemberStates>, id: string): NodeState | undefined {
+  for (const source of sources) {
+    const state = source.stateOf(id);
+    if (state !== undefined) return state;
+  }
+  return undefined;
+}

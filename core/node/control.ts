@@ -5,7 +5,6 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { type NodeControl, nodeControl, privatePaths } from "../contracts/node.ts";
-import type { MemberStates, NodeState } from "../contracts/peers.ts";
 import {
   type HealthReport,
   type HealthSource,
@@ -126,13 +125,4 @@ export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
       };
     },
   });
-}
-
-/** The first answer; undefined when nobody knows the node, or nobody decides. */
-export function memberState(sources: Iterable<MemberStates>, id: string): NodeState | undefined {
-  for (const source of sources) {
-    const state = source.stateOf(id);
-    if (state !== undefined) return state;
-  }
-  return undefined;
 }

@@ -18,7 +18,7 @@ import { type Membership, membership } from "../contracts/membership.ts";
 import { type Region, type RegionOptions, replication } from "../contracts/memory.ts";
 import { drained, type DrainOptions, nodeControl, settings } from "../contracts/node.ts";
 import { delivery } from "../contracts/messenger.ts";
-import { memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
+import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
 import {
   type CallContext,
   type CallOptions,
@@ -53,7 +53,6 @@ import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { CallError } from "../kit/failure.ts";
 import { lastingMethods } from "../kit/free_methods.ts";
 import type { MycnetConfig } from "./config/declaration.ts";
-import { memberState } from "./control.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
 import {

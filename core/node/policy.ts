@@ -29,7 +29,7 @@ import type { Host } from "../kernel/host.ts";
 import { definePlugin, type Plugin } from "../kernel/plugin.ts";
 import { nodePathsIn } from "../kit/state_files.ts";
 import { AuditLog } from "./audit.ts";
-import { serviceName } from "./services/define.ts";
+import { serviceName } from "../kit/define_service.ts";
 
 const most = 1000;
 const any = z.literal("*");

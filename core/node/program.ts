@@ -28,7 +28,7 @@ import type { Kernel } from "../kernel/kernel.ts";
 import { type Capability, capability, definePlugin, type Plugin } from "../kernel/plugin.ts";
 import { parseAddress } from "../kit/address.ts";
 import { CallError } from "../kit/failure.ts";
-import { outsideCalls } from "./services/context.ts";
+import { outsideCalls } from "../kit/call_context.ts";
 
 /** What a node always has, and a program uses most. */
 export interface ProgramLayers {

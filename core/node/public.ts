@@ -1,4 +1,7 @@
-/** What mod.ts shows of core: the node, services, and the types in their signatures. */
+/**
+ * What mod.ts shows of core: the node, messages, and the types in their signatures, each by name.
+ * Whole contracts, with their capability tokens, are shown by plugin.ts.
+ */
 export type {
   MycnetConfig,
   NodeConfig,
@@ -51,12 +54,20 @@ export type {
 } from "../coordination/stores.ts";
 export type { CoordinationOptions, TableComparison } from "../contracts/coordination.ts";
 export { runtimeVersion } from "../contracts/node.ts";
-export * from "./services/mod.ts";
+export { detached } from "../kit/call_context.ts";
 export { codeOf, type ErrorCode, errorCodes, MycnetError } from "../kernel/errors.ts";
-export type * from "../kernel/schema.ts";
+export type { Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 export type { RemovalPlan, RemovalResult, RemoveOptions } from "../contracts/identity.ts";
-export type * from "../contracts/bulk.ts";
-export type * from "../contracts/telemetry.ts";
+export type {
+  BulkHandler,
+  BulkMetadata,
+  BulkOptions,
+  BulkProgress,
+  BulkResult,
+  BulkSource,
+  IncomingBulk,
+} from "../contracts/bulk.ts";
+export type { HealthReport, HealthStatus, NodeHealth } from "../contracts/telemetry.ts";
 export type {
   CoalesceTimes,
   GossipMessage,
@@ -77,12 +88,16 @@ export type {
   SharedRegion,
 } from "../contracts/memory.ts";
 export { writeRegion } from "../kit/region_gate.ts";
-export type * from "../contracts/store.ts";
-export type * from "../contracts/messenger.ts";
-export type * from "../contracts/peers.ts";
-export type { Balancer, Candidate, Selection } from "../contracts/services.ts";
-export type { Host, LogFields, Logger, LogLevel, Timer, Topic } from "../kernel/host.ts";
-export type { LogSink } from "../kernel/host.ts";
+export type {
+  DeadLetter,
+  MessageContext,
+  NamedHandler,
+  Reply,
+  RequestOptions,
+  SendOptions,
+} from "../contracts/messenger.ts";
+export type { LinkInfo, NodeState, PeerInfo } from "../contracts/peers.ts";
+export type { Host, LogFields, Logger, LogLevel, LogSink } from "../kernel/host.ts";
 export type { BootReport, RunningPlugin, StoppedPlugin } from "../kernel/kernel.ts";
 export type { Plugin } from "../kernel/plugin.ts";
 export type {
@@ -93,5 +108,3 @@ export type {
 } from "@mycnet/protocols/identity";
 export type { MessageFields, Priority } from "@mycnet/protocols/frame";
 export type { NegotiatedProfile, ReliabilityLevel } from "@mycnet/protocols/negotiation";
-/** @deprecated The former name of {@linkcode services}. */
-export { services as serviceLayer } from "../contracts/services.ts";

@@ -6,7 +6,7 @@ import { databases } from "../contracts/store.ts";
 import { capability, definePlugin } from "../kernel/plugin.ts";
 import type { Node } from "./node.ts";
 import { linked, TestNodes } from "./node_fakes.ts";
-import { defineService } from "./services/mod.ts";
+import { defineService } from "../../service.ts";
 
 const bank = defineService("bank", {
   version: 1,

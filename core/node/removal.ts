@@ -60,7 +60,7 @@ import { definePlugin, live, type Plugin } from "../kernel/plugin.ts";
 import { freeMethods } from "../kit/free_methods.ts";
 import { RareLog } from "../kit/rare_log.ts";
 import { nodePathsIn } from "../kit/state_files.ts";
-import { fingerprint, namesIn } from "./identity/chain.ts";
+import { fingerprint, namesIn } from "../kit/certificates/chain.ts";
 import {
   type KeptRemovals,
   ownNames,

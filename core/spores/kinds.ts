@@ -14,7 +14,7 @@ import { z } from "zod";
 import type { Identity, Policy } from "../contracts/identity.ts";
 import type { Host } from "../kernel/host.ts";
 import { isFullAddress } from "../kit/address.ts";
-import { namesIn } from "../node/identity/chain.ts";
+import { namesIn } from "../kit/certificates/chain.ts";
 import { readRecord } from "../node/services/record.ts";
 import { deletionMs } from "./tables.ts";
 

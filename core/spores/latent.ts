@@ -11,6 +11,7 @@ import {
   addressesChanged,
   linkDown,
   linkUp,
+  memberState,
   memberStates,
   type PeerLink,
   type Peers,
@@ -35,7 +36,6 @@ import { definePlugin, live, type Plugin } from "../kernel/plugin.ts";
 import { freeMethods } from "../kit/free_methods.ts";
 import { regularly } from "../kit/time.ts";
 import { orAborted, within } from "../kit/within.ts";
-import { memberState } from "../node/control.ts";
 import { ownNames } from "../node/identity/removed.ts";
 import type { NodeEntry } from "./kinds.ts";
 

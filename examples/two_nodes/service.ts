@@ -1,5 +1,5 @@
 /** What the two nodes agree on. */
-import { defineService } from "@mycnet/runtime";
+import { defineService } from "@mycnet/runtime/service";
 import { z } from "zod";
 
 /** Adds up. */

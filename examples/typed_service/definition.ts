@@ -2,7 +2,7 @@
  * The contract that server.ts and client.ts share: schemas check at run time
  * what the types derived from them promise at compile time.
  */
-import { defineService } from "@mycnet/runtime";
+import { defineService } from "@mycnet/runtime/service";
 import { z } from "zod";
 
 /** An entry as it is kept. */

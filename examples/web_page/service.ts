@@ -1,5 +1,5 @@
 /** What the node serves and the page calls. */
-import { defineService } from "@mycnet/runtime";
+import { defineService } from "@mycnet/runtime/service";
 import { z } from "zod";
 
 export const greeter = defineService("greeter", {

@@ -29,7 +29,7 @@ import {
 } from "../../core/contracts/identity.ts";
 import { gossipKeys } from "../../core/contracts/membership.ts";
 import { settings } from "../../core/contracts/node.ts";
-import { memberStates, type Peers, peers } from "../../core/contracts/peers.ts";
+import { memberState, memberStates, type Peers, peers } from "../../core/contracts/peers.ts";
 import { databases } from "../../core/contracts/store.ts";
 import { joinAcceptors } from "../../core/contracts/transport.ts";
 import { requiredDuration } from "../../core/kernel/config.ts";
@@ -39,10 +39,8 @@ import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
 import { nodePaths, readIfThere } from "../../core/kit/state_files.ts";
-import { memberState } from "../../core/node/control.ts";
-import { checkChain, tagsProblem } from "../../core/node/identity/chain.ts";
-import { parsePem } from "../../core/node/identity/credentials.ts";
-import { authorityHash } from "../../core/node/identity/joined.ts";
+import { checkChain, tagsProblem } from "../../core/kit/certificates/chain.ts";
+import { authorityHash, parsePem } from "../../core/kit/certificates/credentials.ts";
 import { Book } from "./invitations/book.ts";
 import { Desk } from "./invitations/desk.ts";
 

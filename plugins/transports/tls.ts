@@ -45,7 +45,7 @@ import {
 import { resolveHostPort } from "../../core/kit/dialling.ts";
 import { AcceptQueue, asListenError, Reception } from "../../core/kit/listening.ts";
 import { clusterPaths, nodePaths } from "../../core/kit/state_files.ts";
-import { watchCredentials } from "../../core/node/identity/watcher.ts";
+import { watchCredentials } from "../../core/kit/certificates/watcher.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
 import { type Beneath, overTcp, TlsConnection } from "./tls/connection.ts";
 import { makeContext, protocolName, type TlsContext, type TlsPolicy } from "./tls/context.ts";

@@ -486,6 +486,8 @@ export class Joins {
 export class Departure {
   readonly #c: Context;
   #step: "here" | "intent" | "swim" | "linger" | "gone" = "here";
+  /** None where nobody is there to whom the word could spread. */
+  #lingerMs = 0;
   #untilMs = Infinity;
 
   /** On the shared context. */
@@ -514,6 +516,7 @@ export class Departure {
     this.#untilMs = this.#c.nowMs;
     this.#c.emit({ type: "status", status: "leaving" });
     if (intent === undefined) return;
+    this.#lingerMs = this.#c.config.leavePropagateMs;
     this.#untilMs = this.#c.nowMs + this.#c.config.broadcastTimeoutMs;
     // The queue is in the middle of its work then: the next step waits for the timer.
     this.#c.broadcast("intents", intent, () => {
@@ -525,7 +528,7 @@ export class Departure {
   swimLeft(): void {
     if (this.#step !== "swim") return;
     this.#step = "linger";
-    this.#untilMs = this.#c.nowMs + this.#c.config.leavePropagateMs;
+    this.#untilMs = this.#c.nowMs + this.#lingerMs;
   }
 
   /** Takes the next step if it is time. */

@@ -256,6 +256,9 @@ Deno.test("leaving ends although nobody takes rumours, and at once when nobody i
   alone.serf.leave(0);
   alone.pass(0);
   assert.equal(alone.swim.left, 1);
+  alone.hear({ type: "leave_sent" });
+  alone.pass(0);
+  assert.equal(alone.serf.status, "left");
 });
 
 Deno.test("forcing a failed member to leave is told to all, and beats what is known of it", () => {

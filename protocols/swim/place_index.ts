@@ -6,7 +6,7 @@
  * look-up visits three places in memory. Here an entry is two bytes, the number of
  * the row, and the row itself tells whether it is the right one: an index of a
  * hundred rows is eight lines of a processor's cache. Open addressing with linear
- * steps; whoever follows in a run closes up when one goes, so there are no graves.
+ * steps; whoever follows in a run closes up when one goes, so no place is ever marked as deleted.
  */
 
 const smallest = 16;

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { AdminFixture, peer } from "../../core/admin/fakes.ts";
 import type { MethodDescription, Services } from "../../core/contracts/services.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { CallError, defineService, serviceError } from "../../core/node/services/mod.ts";
+import { CallError, defineService, serviceError } from "../../service.ts";
 import gateway from "../../plugins/gateways/http.ts";
 import { cli, FakeIo, FakeRuntime, inFolder, input } from "../../core/cli/fakes.ts";
 import { exitCodes } from "../../core/cli/mod.ts";

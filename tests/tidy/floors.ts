@@ -2,7 +2,7 @@
  * Who may import whom. The house has floors: protocols, core/kernel,
  * core/contracts, core/kit, the rooms of core, plugins, and the public face at the root.
  * A file imports only from its own room and from floors below, plugins never
- * import each other, and nothing imports in a circle.
+ * import each other or core/node, and nothing imports in a circle.
  *
  * Tests stand outside the floors, except those of protocols/, which must run
  * wherever protocols/ is published.
@@ -140,6 +140,8 @@ export function checkFloors(
       const below = floorOf(target);
       if (below > floor) {
         say(`imports "${target}" from the floor above: pass it in from there, or move it down`);
+      } else if (floors[floor].name === "plugins" && target.startsWith("core/node/")) {
+        say(`reaches into "${target}": need a capability, or move what is shared to core/kit`);
       } else if (floors[floor].name === "plugins" && below === floor) {
         const sideways = byPath.get(target)?.hasDefaultExport ||
           file.path.split("/")[1] !== target.split("/")[1];

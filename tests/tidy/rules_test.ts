@@ -122,6 +122,13 @@ Deno.test("plugins do not import each other, and share only within their kind", 
   sees(sideways('import "./shared.ts";'));
 });
 
+Deno.test("plugins take what they share from the kit, not from the node", () => {
+  const importing = (path: string) =>
+    floorsOf({ "plugins/a/x.ts": `import "../../${path}";`, [path]: "" });
+  sees(importing("core/node/y.ts"), /reaches into "core\/node\/y.ts"/);
+  sees(importing("core/kit/y.ts"));
+});
+
 Deno.test("protocols/ stands alone, its tests too", () => {
   const protocols = (path: string, text: string) => floorsOf({ ...empty, [path]: text });
   sees(

@@ -16,7 +16,7 @@ import {
   reportOf,
 } from "../../node/certificates/report.ts";
 import { signRequest } from "../../node/identity/authority.ts";
-import { parsePem } from "../../node/identity/credentials.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 import { generatePrivateKey } from "../../node/identity/keys.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { nodePaths } from "../../kit/state_files.ts";
-import { intermediateProblem } from "../../node/identity/chain.ts";
-import { parsePem } from "../../node/identity/credentials.ts";
+import { intermediateProblem } from "../../kit/certificates/chain.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 import { cli, FakeIo, inFolder } from "../fakes.ts";
 import { exitCodes } from "../mod.ts";
 

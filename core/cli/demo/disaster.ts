@@ -11,7 +11,7 @@ import { coordination } from "../../contracts/coordination.ts";
 import { spores } from "../../contracts/spores.ts";
 import { store } from "../../contracts/store.ts";
 import { clusterPaths, nodePaths } from "../../kit/state_files.ts";
-import { defineService } from "../../node/services/mod.ts";
+import { defineService } from "../../kit/define_service.ts";
 import type { NetworkEntry } from "../../spores/kinds.ts";
 import { ofKind } from "../../spores/registry.ts";
 import { DemoCluster, type DemoSetting, type Drill } from "./cluster.ts";

@@ -7,7 +7,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Host } from "../../kernel/host.ts";
 import type { Node } from "../../node/node.ts";
-import { defineService } from "../../node/services/mod.ts";
+import { defineService } from "../../kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";
 
 /** How a child reports. Must not throw. */

@@ -20,9 +20,8 @@ import type { Connection } from "../../contracts/transport.ts";
 import { type ErrorCode, errorCodes, MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { Conversation } from "../../kit/conversation.ts";
-import { checkChain } from "../../node/identity/chain.ts";
-import { parsePem } from "../../node/identity/credentials.ts";
-import { authorityHash } from "../../node/identity/joined.ts";
+import { checkChain } from "../../kit/certificates/chain.ts";
+import { authorityHash, parsePem } from "../../kit/certificates/credentials.ts";
 import { publicKeyOf } from "../../node/identity/keys.ts";
 import type { CliRuntime } from "../runtime.ts";
 

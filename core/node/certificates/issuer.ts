@@ -31,7 +31,7 @@ import { claimOf } from "@mycnet/protocols/claims";
 import { textOf } from "@mycnet/protocols/text";
 import type { SigningAuthority } from "../identity/certificates.ts";
 import { readAuthority, usualIntermediateDays } from "../identity/authority.ts";
-import { fingerprint, tagsProblem, validUntil } from "../identity/chain.ts";
+import { fingerprint, tagsProblem, validUntil } from "../../kit/certificates/chain.ts";
 import { readIntermediate } from "../identity/intermediate.ts";
 import { publicKeyOf } from "../identity/keys.ts";
 

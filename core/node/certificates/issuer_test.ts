@@ -11,8 +11,8 @@ import type { Host } from "../../kernel/host.ts";
 import { createHost } from "../../kernel/real_host.ts";
 import { clusterPaths, nodePaths } from "../../kit/state_files.ts";
 import databasesPlugin from "../databases.ts";
-import { checkChain } from "../identity/chain.ts";
-import { parsePem } from "../identity/credentials.ts";
+import { checkChain } from "../../kit/certificates/chain.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 import { generatePrivateKey, publicKeyOf } from "../identity/keys.ts";
 import { type IssuerParts, NodeIssuer } from "./issuer.ts";
 

@@ -44,8 +44,8 @@ import {
   tagsOf,
   validFrom,
   validUntil,
-} from "../identity/chain.ts";
-import { checkCredentials, parsePem } from "../identity/credentials.ts";
+} from "../../kit/certificates/chain.ts";
+import { checkCredentials, parsePem } from "../../kit/certificates/credentials.ts";
 import { certifySelf } from "../identity/intermediate.ts";
 import { generatePrivateKey, publicKeyOf } from "../identity/keys.ts";
 import type { NodeIssuer } from "./issuer.ts";

@@ -4,7 +4,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { parseSpiffeId } from "@mycnet/protocols/identity";
-import { readExtensions, validFrom, validUntil } from "../identity/chain.ts";
+import { readExtensions, validFrom, validUntil } from "../../kit/certificates/chain.ts";
 
 /** A certificate. */
 export interface CertificateReport {

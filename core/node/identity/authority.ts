@@ -21,8 +21,14 @@ import {
 import { claimOf } from "@mycnet/protocols/claims";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { IssuingHost } from "./certificates.ts";
-import { claimIn, dateProblem, tagsOf, tagsProblem, validUntil } from "./chain.ts";
-import { parsePem } from "./credentials.ts";
+import {
+  claimIn,
+  dateProblem,
+  tagsOf,
+  tagsProblem,
+  validUntil,
+} from "../../kit/certificates/chain.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 import {
   type ClusterPaths,
   clusterPaths,

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { isNodeId } from "@mycnet/protocols/identity";
 import { createHost } from "../../kernel/real_host.ts";
 import { initCluster, type InitOptions, type InitResult } from "./authority.ts";
-import { checkChain } from "./chain.ts";
+import { checkChain } from "../../kit/certificates/chain.ts";
 import { nodePaths } from "../../kit/state_files.ts";
 
 const host = createHost();

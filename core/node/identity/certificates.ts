@@ -6,7 +6,7 @@
  * SPIFFE id; `localhost` and the loopback addresses are there for tools that insist
  * on a host name. An intermediate authority bears the name of the node that holds
  * it, so that everybody can tell who certified whom; no node is known by it, since
- * an authority's certificate is nobody's own (chain.ts). Certificates begin an hour
+ * an authority's certificate is nobody's own (core/kit/certificates). Certificates begin an hour
  * in the past, since clocks differ.
  */
 import "reflect-metadata";
@@ -28,7 +28,12 @@ import {
 import { isIP } from "node:net";
 import type { Host } from "../../kernel/host.ts";
 import { formatSpiffeId, parseSpiffeId, type Principal } from "@mycnet/protocols/identity";
-import { claimUnit, clockToleranceMs, removalsUnit, tagUnit } from "./chain.ts";
+import {
+  claimUnit,
+  clockToleranceMs,
+  removalsUnit,
+  tagUnit,
+} from "../../kit/certificates/chain.ts";
 import { importKeyPair, importPublicKey, keyAlgorithm } from "./keys.ts";
 
 /** What issuing needs of the world. */

@@ -19,8 +19,14 @@ import {
   writeWhole,
 } from "../../kit/state_files.ts";
 import type { IssuingHost, SigningAuthority } from "./certificates.ts";
-import { claimIn, intermediateProblem, readHosts, removalsOf, tagsOf } from "./chain.ts";
-import { parsePem } from "./credentials.ts";
+import {
+  claimIn,
+  intermediateProblem,
+  readHosts,
+  removalsOf,
+  tagsOf,
+} from "../../kit/certificates/chain.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 import { publicKeyOf } from "./keys.ts";
 
 /** How long certificates of servers are valid that running nodes issue, unless it is said. */

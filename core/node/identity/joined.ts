@@ -7,7 +7,6 @@
  * place goes. Which token a node came with stays beside it, so that a machine that runs `mycnet join` at
  * each boot joins once.
  */
-import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { isNodeId, isNodeType, type Principal } from "@mycnet/protocols/identity";
 import type { JoinGrant, JoinToken } from "@mycnet/protocols/joining";
@@ -28,8 +27,8 @@ import {
 } from "../../kit/state_files.ts";
 import { json, lockFolder, placeNode, readClusterId } from "./authority.ts";
 import type { IssuingHost } from "./certificates.ts";
-import { dateProblem, namesIn } from "./chain.ts";
-import { parsePem } from "./credentials.ts";
+import { dateProblem, namesIn } from "../../kit/certificates/chain.ts";
+import { authorityHash, parsePem } from "../../kit/certificates/credentials.ts";
 import { generatePrivateKey } from "./keys.ts";
 import { readRemoved } from "./removed.ts";
 
@@ -50,12 +49,6 @@ export interface JoiningFolder extends Disposable {
   finish(): Promise<void>;
   /** Takes back what was made here, as the token belongs to nobody here: a folder that was not there is gone again. */
   abandon(): Promise<void>;
-}
-
-/** SHA-256 of an authority's public key, as tokens name it. */
-export function authorityHash(authority: ReturnType<typeof parsePem>[number]): string {
-  const key = authority.publicKey.export({ type: "spki", format: "der" });
-  return createHash("sha256").update(key).digest("hex");
 }
 
 /**

@@ -5,8 +5,8 @@ import { testAuthority } from "../../../tests/harness/authority.ts";
 import { tempFolder } from "../../../tests/harness/processes.ts";
 import { createHost } from "../../kernel/real_host.ts";
 import { clusterPaths, nodePaths } from "../../kit/state_files.ts";
-import { parsePem } from "./credentials.ts";
-import { authorityHash, openJoiningFolder } from "./joined.ts";
+import { authorityHash, parsePem } from "../../kit/certificates/credentials.ts";
+import { openJoiningFolder } from "./joined.ts";
 
 Deno.test("a machine that is killed while it joins asks with the same key, until it has joined", async () => {
   await using authority = await testAuthority(["a"]);

@@ -40,14 +40,14 @@ import {
   sealSecrets,
   secretPaths,
 } from "../../kit/state_files.ts";
-import { dateProblem, rememberingChains } from "./chain.ts";
-import { type LoadedCredentials, parsePem } from "./credentials.ts";
+import { dateProblem, rememberingChains } from "../../kit/certificates/chain.ts";
+import { type LoadedCredentials, parsePem } from "../../kit/certificates/credentials.ts";
 import { type Generation, nextGeneration } from "./generation.ts";
 import { certifySelf } from "./intermediate.ts";
 import { lockNode } from "./lock.ts";
 import { readRemoved } from "./removed.ts";
 import { OwnSelf } from "./self.ts";
-import { type CredentialWatcher, watchCredentials } from "./watcher.ts";
+import { type CredentialWatcher, watchCredentials } from "../../kit/certificates/watcher.ts";
 
 // Plugins are handed one.
 freeMethods(Removals);

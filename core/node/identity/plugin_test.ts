@@ -16,7 +16,7 @@ import { issueNode } from "./certificates.ts";
 import { retryMs as generationRetryMs } from "./generation.ts";
 import { generatePrivateKey, publicKeyOf } from "./keys.ts";
 import identityPlugin from "./mod.ts";
-import { rereadPeriodMs } from "./watcher.ts";
+import { rereadPeriodMs } from "../../kit/certificates/watcher.ts";
 
 const nodeA = { id: "node-a", type: "sclerotia" } as const;
 const nodeB = { id: "node-b", type: "sclerotia" } as const;

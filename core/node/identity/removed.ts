@@ -9,8 +9,8 @@ import { X509Certificate } from "node:crypto";
 import type { Identity, Proof } from "../../contracts/identity.ts";
 import type { Host } from "../../kernel/host.ts";
 import { privateMode, readIfThere, writeWhole } from "../../kit/state_files.ts";
-import { nameByFiat, namesIn } from "./chain.ts";
-import { parsePem } from "./credentials.ts";
+import { nameByFiat, namesIn } from "../../kit/certificates/chain.ts";
+import { parsePem } from "../../kit/certificates/credentials.ts";
 
 /** Who this node's certificates name, itself first. */
 export function ownNames({ self, credentials }: Identity): readonly CertifiedName[] {

@@ -31,7 +31,7 @@ import { errorFields, type Host } from "../../kernel/host.ts";
 import { hasIp, holderOf } from "../../kit/address.ts";
 import { InputBudget } from "../../kit/input_budget.ts";
 import { type Newcomer, Newcomers, shortage } from "../../kit/listening.ts";
-import { nameByFiat } from "../identity/chain.ts";
+import { nameByFiat } from "../../kit/certificates/chain.ts";
 import { LatencyMeter } from "../latency.ts";
 import { type CompressionCounters, newCompressionCounters } from "../links/compression.ts";
 import { Link, privateSlot } from "../links/link.ts";

@@ -10,6 +10,7 @@ import { settings, settingsChanged } from "../../contracts/node.ts";
 import {
   addressesChanged,
   announcedGossip,
+  memberState,
   memberStates,
   type PeerHint,
   type Peers,
@@ -21,7 +22,6 @@ import { networkFault, transport } from "../../contracts/transport.ts";
 import { liveConfig } from "../../kernel/config.ts";
 import type { Host } from "../../kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../kernel/plugin.ts";
-import { memberState } from "../control.ts";
 import { ownNames } from "../identity/removed.ts";
 import { zstdAvailable } from "../links/compression.ts";
 import { peersConfig } from "./config.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import type { ExchangeHandlers, IncomingExchange, PeerLink } from "../../contracts/peers.ts";
-import { defineService } from "../services/mod.ts";
+import { defineService } from "../../../service.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { FakeNet, FakeNode } from "../net_fakes.ts";

@@ -16,7 +16,7 @@ import type { Recent } from "../../kit/recent.ts";
 import { backoffMs, type Deadlines, type TurnClock } from "../../kit/time.ts";
 import type { Tracing } from "../../kit/tracing.ts";
 import type { TakeOver } from "../program.ts";
-import type { Ambient } from "./context.ts";
+import type { Ambient } from "../../kit/call_context.ts";
 import type { RelatedCalls } from "./failover.ts";
 import type { Routing, RoutingTarget } from "./routing.ts";
 import type { ServerNode } from "./server_node.ts";

@@ -18,7 +18,7 @@ import type { Host, Timer } from "../../kernel/host.ts";
 import { rest } from "../../kit/input_budget.ts";
 import { ownOf } from "../../kit/slab.ts";
 import type { Deadlines, TurnClock } from "../../kit/time.ts";
-import { outsideCalls } from "./context.ts";
+import { outsideCalls } from "../../kit/call_context.ts";
 import type { ServedCall } from "./served_call.ts";
 
 /** How long the handlers of one turn may have taken, in ms, when one more begins. */

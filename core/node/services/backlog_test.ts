@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import type { CallOptions } from "../../contracts/services.ts";
 import { cluster, FakeNetwork } from "./fakes.ts";
-import { type CallError, defineService } from "./mod.ts";
+import { type CallError, defineService } from "../../../service.ts";
 import { z } from "zod";
 
 const compute = defineService("compute", {

@@ -10,7 +10,7 @@ import { Tracing } from "../../kit/tracing.ts";
 import { FakeHost } from "../fakes.ts";
 import { cluster, FakeNetwork, server } from "./fakes.ts";
 import { MiddlewareChain } from "./middleware.ts";
-import { type CallError, defineService } from "./mod.ts";
+import { type CallError, defineService } from "../../../service.ts";
 import { ServiceServer } from "./server.ts";
 
 Deno.test("more methods than are remembered can be called by name, all of them as often as one likes", async () => {

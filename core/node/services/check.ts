@@ -15,7 +15,7 @@ import { abortFor, eventual } from "../../kernel/callback.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import { errorFields, type Host } from "../../kernel/host.ts";
 import { regularly } from "../../kit/time.ts";
-import { outsideCalls } from "./context.ts";
+import { outsideCalls } from "../../kit/call_context.ts";
 
 /** How services are asked. */
 export interface CheckSettings {

@@ -4,7 +4,7 @@
  * Options are looked for in this order: of the call, of the client, of the
  * method's definition. A call made while serving another one inherits that
  * one's metadata (its own keys win), priority, and at most what is left of its
- * deadline and its retry budget (context.ts).
+ * deadline and its retry budget (core/kit/call_context.ts).
  *
  * A client of a definition is a plain object with a function for each method. Whoever has no
  * definition calls by name.
@@ -41,8 +41,8 @@ import {
   type MethodTarget,
   takenOver,
 } from "./attempts.ts";
-import { type Ambient, ambientCall, makingCalls } from "./context.ts";
-import { kindOf } from "./define.ts";
+import { type Ambient, ambientCall, makingCalls } from "../../kit/call_context.ts";
+import { kindOf } from "../../kit/define_service.ts";
 import type { Directory } from "./directory.ts";
 import { type Failover, failoverOf } from "./failover.ts";
 import { hedgedCall } from "./hedged_call.ts";

@@ -17,7 +17,8 @@ import {
   signed,
   view,
 } from "./fakes.ts";
-import { type AnySchema, defineService } from "./mod.ts";
+import type { AnySchema } from "../../contracts/services.ts";
+import { defineService } from "../../../service.ts";
 
 /** The record of a node as it travels, signed by whoever sends it. */
 function recordOf(signer: FakeNode, node: string, said = {}, over: Partial<SporeFields> = {}) {

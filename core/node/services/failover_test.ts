@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { ClientOptions } from "../../contracts/services.ts";
 import { cluster, failureOf, server, work } from "./fakes.ts";
-import { CallError } from "./mod.ts";
+import { CallError } from "../../../service.ts";
 
 const first = { id: "first", select: () => 0 };
 const affinity = "cart 7";

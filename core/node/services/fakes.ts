@@ -41,7 +41,7 @@ import { LinkExchange } from "../../spores/latent.ts";
 import { NodeSpores } from "../../spores/spores.ts";
 import { FakeHost } from "../fakes.ts";
 import { NodePolicy } from "../policy.ts";
-import { CallError, defineService } from "./mod.ts";
+import { CallError, defineService } from "../../../service.ts";
 import { type LayerSettings, ServiceNode } from "./plugin.ts";
 
 export { FakeHost } from "../fakes.ts";

@@ -15,7 +15,7 @@ import { codeOf } from "../../kernel/errors.ts";
 import type { SchemaResult } from "../../kernel/schema.ts";
 import { freeMethods } from "../../kit/free_methods.ts";
 import { parseValue } from "../../kit/parsing.ts";
-import { inputError } from "./define.ts";
+import { inputError } from "../../kit/define_service.ts";
 import { encodeBody } from "./wire.ts";
 
 type Items<T> = AsyncIterable<T> | Iterable<T>;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { FakeNetwork } from "./fakes.ts";
-import { CallError, defineService, serviceError } from "./mod.ts";
+import { CallError, defineService, serviceError } from "../../../service.ts";
 
 const bank = defineService("bank", {
   version: 1,

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { createTestCluster } from "../../../testing.ts";
 import { services } from "../../contracts/services.ts";
-import { defineService } from "./define.ts";
+import { defineService } from "../../kit/define_service.ts";
 import { MethodMeter } from "./meter.ts";
 
 Deno.test("a server counts calls by method, and errors by code, those at the door too", async () => {

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { FakeNetwork } from "./fakes.ts";
-import { CallError, defineService, detached } from "./mod.ts";
+import { CallError, defineService } from "../../../service.ts";
+import { detached } from "../../kit/call_context.ts";
 
 const outer = defineService("outer", {
   version: 1,

@@ -56,7 +56,7 @@ import {
   unreached,
   wireDeadline,
 } from "./attempts.ts";
-import type { Nested } from "./context.ts";
+import type { Nested } from "../../kit/call_context.ts";
 import { ItemQueue, UploadSender } from "./items.ts";
 import type { ServerNode } from "./server_node.ts";
 import { decodeBody } from "./wire.ts";

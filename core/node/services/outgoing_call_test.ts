@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { callRetried } from "../../contracts/services.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { CallError, defineService } from "./mod.ts";
+import { CallError, defineService } from "../../../service.ts";
 import { cluster, failureOf, FakeNetwork, never, server, work } from "./fakes.ts";
 
 Deno.test("an idempotent call moves to another server when its link breaks", async () => {

@@ -24,6 +24,7 @@ import {
   addressesChanged,
   linkDown,
   linkUp,
+  memberState,
   memberStates,
   type NodeState,
   peerDown,
@@ -73,7 +74,6 @@ import { defaultResultLimits, KeyedRequests } from "../../kit/keyed.ts";
 import { Recent } from "../../kit/recent.ts";
 import { Deadlines, TurnClock } from "../../kit/time.ts";
 import { Tracing } from "../../kit/tracing.ts";
-import { memberState } from "../control.ts";
 import { type CallCounts, type KeyedPlace, Parking } from "./attempts.ts";
 import {
   type AppearanceOptions,
@@ -86,7 +86,7 @@ import {
   type StreamOptions,
 } from "./client.ts";
 import { ServiceCheck } from "./check.ts";
-import { describeService } from "./define.ts";
+import { describeService } from "../../kit/define_service.ts";
 import { Directory } from "./directory.ts";
 import { DirectoryGossip } from "./directory_gossip.ts";
 import { RelatedCalls } from "./failover.ts";

@@ -14,7 +14,7 @@ import latentPlugin from "../../spores/latent.ts";
 import sporesPlugin from "../../spores/plugin.ts";
 import policyPlugin from "../policy.ts";
 import { cluster, FakeNetwork, server } from "./fakes.ts";
-import { defineService } from "./mod.ts";
+import { defineService } from "../../../service.ts";
 import servicesPlugin from "./plugin.ts";
 
 const greeter = defineService("greeter", {

@@ -5,7 +5,7 @@ import { z } from "zod";
 import type { ServiceRecord } from "../../contracts/services.ts";
 import { isFullAddress } from "../../kit/address.ts";
 import { maxReason } from "./check.ts";
-import { serviceName } from "./define.ts";
+import { serviceName } from "../../kit/define_service.ts";
 
 const maxAddresses = 32;
 const maxServices = 1024;

@@ -3,7 +3,12 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { Readable } from "node:stream";
 import { z } from "zod";
 import { FakeNetwork, type FakeNode } from "./fakes.ts";
-import { type CallContext, defineService, type Handlers, type Middleware } from "./mod.ts";
+import {
+  type CallContext,
+  defineService,
+  type Handlers,
+  type Middleware,
+} from "../../../service.ts";
 
 const feed = defineService("feed", {
   version: 1,

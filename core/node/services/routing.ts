@@ -44,7 +44,7 @@ import { RareLog } from "../../kit/rare_log.ts";
 import { Shares } from "../../kit/shares.ts";
 import { backoffMs } from "../../kit/time.ts";
 import { worse } from "../control.ts";
-import { outsideCalls } from "./context.ts";
+import { outsideCalls } from "../../kit/call_context.ts";
 import { farAway, type RoutingCounts, ServerNode, Way } from "./server_node.ts";
 
 /** The directory as routing reads it. */

@@ -4,7 +4,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import type { IncomingExchange, MessageHandler } from "../../contracts/peers.ts";
 import { encodeFailure } from "../../kit/failure.ts";
 import { cluster, failureOf, FakeNetwork, server, work } from "./fakes.ts";
-import { defineService } from "./mod.ts";
+import { defineService } from "../../../service.ts";
 
 Deno.test("calls go round all servers, this node among them", async () => {
   const { network, caller, nodes, client } = cluster(2);

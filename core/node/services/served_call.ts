@@ -42,8 +42,8 @@ import { freeMethods } from "../../kit/free_methods.ts";
 import { parseValue, sentenceOf } from "../../kit/parsing.ts";
 import { copyOf } from "../../kit/slab.ts";
 import type { Deadline, Deadlines, TurnClock } from "../../kit/time.ts";
-import { type Ambient, type Nested, serveWithin } from "./context.ts";
-import { inputError } from "./define.ts";
+import { type Ambient, type Nested, serveWithin } from "../../kit/call_context.ts";
+import { inputError } from "../../kit/define_service.ts";
 import { ItemQueue, ParsedUpload, type Source, sourceOf } from "./items.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { decodeBody, encodeBody, encodeBodyShared, unread } from "./wire.ts";
@@ -84,7 +84,7 @@ export interface ServedMethod {
   readonly streams: boolean;
   readonly uploads: boolean;
   readonly kind: MiddlewareCall["kind"];
-  /** True once a call of it may go on after its handler has returned (context.ts). */
+  /** True once a call of it may go on after its handler has returned (core/kit/call_context.ts). */
   lasting: boolean;
   // deno-lint-ignore no-explicit-any -- the types of handlers were checked where they were passed to serve.
   readonly handler: (input: any, context: any) => unknown;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { FakeNetwork, type FakeNode } from "./fakes.ts";
-import { CallError, defineService, isServiceError, serviceError } from "./mod.ts";
+import { CallError, defineService, isServiceError, serviceError } from "../../../service.ts";
 
 const greeter = defineService("greeter", {
   version: 1,

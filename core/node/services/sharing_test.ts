@@ -4,7 +4,7 @@ import type { Balancer } from "../../contracts/services.ts";
 import { eachSubject } from "../../kit/balancing.ts";
 import { RouteRules } from "./routing.ts";
 import { cluster, failureOf, FakeNetwork, type FakeNode, server, work } from "./fakes.ts";
-import { CallError } from "./mod.ts";
+import { CallError } from "../../../service.ts";
 
 /** A caller whose calls go by the rules of `adaptive`, linked to so many servers. */
 function adaptiveCluster(servers: number, settings: Record<string, unknown> = {}) {

@@ -1,7 +1,12 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { FakeNetwork, type FakeNode, windowBytes } from "./fakes.ts";
-import { type CallContext, CallError, defineService, type UploadContext } from "./mod.ts";
+import {
+  type CallContext,
+  CallError,
+  defineService,
+  type UploadContext,
+} from "../../../service.ts";
 
 const feed = defineService("feed", {
   version: 1,

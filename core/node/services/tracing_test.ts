@@ -3,7 +3,7 @@ import { z } from "zod";
 import { carriedTrace, carryTrace } from "../../kit/tracing.ts";
 import { contextOf, FakeTracers } from "../../kit/tracing_fakes.ts";
 import { cluster, failureOf, FakeNetwork, server, work } from "./fakes.ts";
-import { defineService } from "./mod.ts";
+import { defineService } from "../../../service.ts";
 
 const hop = defineService("hop", {
   version: 1,

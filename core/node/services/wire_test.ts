@@ -4,7 +4,7 @@ import fc from "fast-check";
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { FakeNetwork } from "./fakes.ts";
-import { defineService } from "./mod.ts";
+import { defineService } from "../../../service.ts";
 import { decodeMetadata, encodeMetadata } from "./wire.ts";
 
 Deno.test("metadata comes out as it went in, with the depth that users cannot write", () => {

@@ -37,7 +37,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { outsideCalls } from "../../../core/node/services/context.ts";
+import { outsideCalls } from "../../../core/kit/call_context.ts";
 import { batchBytes, coordinationService, type GroupStatus, maxReads } from "./service.ts";
 
 /** How long a session lives without its node, in ms: what a lock of a dead holder costs the next one. */

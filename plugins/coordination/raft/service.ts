@@ -27,7 +27,7 @@ import type { TableView } from "../../../core/contracts/coordination.ts";
 import type { Handlers, ServiceDefinition } from "../../../core/contracts/services.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
-import { defineService } from "../../../core/node/services/define.ts";
+import { defineService } from "../../../core/kit/define_service.ts";
 import { type Member, NotLeading } from "./member.ts";
 
 /** How often whoever follows a quiet table is told how far it is, in ms. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { ask, post, token } from "../../../core/admin/fakes.ts";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
-import { CallError } from "../../../core/node/services/mod.ts";
+import { CallError } from "../../../service.ts";
 import httpGateway from "../http.ts";
 import { GatewayFixture, refused } from "./fakes.ts";
 import { CallsUnderWay } from "./under_way.ts";

@@ -32,8 +32,8 @@ import { Conversation } from "../../../core/kit/conversation.ts";
 import { attempt } from "../../../core/kit/dialling.ts";
 import { type Newcomer, Newcomers, shortage } from "../../../core/kit/listening.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
-import { namesIn } from "../../../core/node/identity/chain.ts";
-import { parsePem } from "../../../core/node/identity/credentials.ts";
+import { namesIn } from "../../../core/kit/certificates/chain.ts";
+import { parsePem } from "../../../core/kit/certificates/credentials.ts";
 import type { Book } from "./book.ts";
 
 /** How many may be joining for longer than a moment. */

@@ -7,7 +7,7 @@ import type { Connection } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { attempt } from "../../../core/kit/dialling.ts";
-import { parsePem } from "../../../core/node/identity/credentials.ts";
+import { parsePem } from "../../../core/kit/certificates/credentials.ts";
 import { PeerTrust } from "./authenticate.ts";
 import { overTcp, TlsConnection } from "./connection.ts";
 import type { TlsPolicy } from "./context.ts";

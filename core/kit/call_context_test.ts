@@ -1,5 +1,11 @@
 import assert from "node:assert/strict";
-import { type Ambient, ambientCall, makingCalls, outsideCalls, serveWithin } from "./context.ts";
+import {
+  type Ambient,
+  ambientCall,
+  makingCalls,
+  outsideCalls,
+  serveWithin,
+} from "./call_context.ts";
 
 function call(): Ambient & { finished: boolean } {
   return {

@@ -19,12 +19,12 @@ import type {
   ServiceDefinition,
   ServiceDescription,
   ServiceParts,
-} from "../../contracts/services.ts";
-import { parseDuration } from "../../kernel/config.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { SchemaIssue } from "../../kernel/schema.ts";
-import { CallError } from "../../kit/failure.ts";
-import { problemsOf, sentenceOf } from "../../kit/parsing.ts";
+} from "../contracts/services.ts";
+import { parseDuration } from "../kernel/config.ts";
+import { MycnetError } from "../kernel/errors.ts";
+import type { SchemaIssue } from "../kernel/schema.ts";
+import { CallError } from "./failure.ts";
+import { problemsOf, sentenceOf } from "./parsing.ts";
 
 /**
  * Defines a service.
@@ -32,7 +32,7 @@ import { problemsOf, sentenceOf } from "../../kit/parsing.ts";
  * @example
  * ```ts
  * import { z } from "zod";
- * import { defineService } from "./define.ts";
+ * import { defineService } from "./define_service.ts";
  *
  * const greeter = defineService("greeter", {
  *   version: 1,

@@ -3,11 +3,11 @@
  * the key belongs to the certificate, the certificate leads to an authority, is
  * valid now, and names a node.
  */
-import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
+import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../contracts/identity.ts";
 import { MycnetError } from "../../kernel/errors.ts";
-import { opened } from "../../kit/state_files.ts";
+import { opened } from "../state_files.ts";
 import type { Principal } from "@mycnet/protocols/identity";
 import { checkChain, validFrom } from "./chain.ts";
 
@@ -132,4 +132,10 @@ function invalid(path: string, message: string, cause?: unknown): MycnetError {
     `${path}: ${message}`,
     cause === undefined ? undefined : { cause },
   );
+}
+
+/** SHA-256 of an authority's public key, as tokens name it. */
+export function authorityHash(authority: X509Certificate): string {
+  const key = authority.publicKey.export({ type: "spki", format: "der" });
+  return createHash("sha256").update(key).digest("hex");
 }

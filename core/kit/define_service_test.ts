@@ -7,8 +7,8 @@ import {
   isServiceError,
   type ServiceError,
   serviceError,
-} from "./mod.ts";
-import type { AnySchema } from "../../contracts/services.ts";
+} from "../../service.ts";
+import type { AnySchema } from "../contracts/services.ts";
 
 const text = z.string();
 const shop = defineService("shop", {
