@@ -33,12 +33,12 @@ export async function startBare(
   kind: SocketKind | "memory",
   cluster: BenchCluster,
   placement: Placement = "free",
-  copies = false,
+  work: Pick<BareArgument, "copies" | "floor"> = {},
 ): Promise<BarePair> {
   await using stack = new AsyncDisposableStack();
   const argument = (id: string, address?: string): BareArgument => ({
     kind,
-    copies,
+    ...work,
     ...(kind === "tls" && { files: cluster.files(id) }),
     ...(address !== undefined && { address }),
   });

@@ -151,7 +151,7 @@ Deno.test("the bench of one-way messages has a row for each promise and kind of 
 Deno.test("the bench of streams of bytes sets them beside a bare copy", async () => {
   const report = await benchBulk(tiny);
   assert.deepEqual(report.rows.map((it) => it.transport), ["tcp", "tls"]);
-  assertFigures(report, ["ratio", "rate", "bareRate"]);
+  assertFigures(report, ["ratio", "floor", "rate", "bareRate"]);
 });
 
 Deno.test("the bench of priorities tells what a stream and calls leave each other", async () => {

@@ -7,7 +7,8 @@
  * Ours is `node.bulk.send` of chunks of 64 KiB, checksums included, until the
  * receiver has read all; the copy is chunks of 64 KiB written to a socket until
  * its reader has read all. Both readers use one buffer again and again, where the
- * socket lets them: node:tls does not.
+ * socket lets them: node:tls does not. The floor is that copy with a checksum and one
+ * copy in memory at each end (bare/floor.ts).
  */
 import { startBare } from "./bare.ts";
 import type { BenchCluster } from "./lib/cluster.ts";
@@ -42,6 +43,7 @@ export async function benchBulk(options: BenchOptions): Promise<Report> {
     columns: [
       { key: "transport", title: "over" },
       { key: "ratio", title: "ours/bare" },
+      { key: "floor", title: "floor/bare" },
       { key: "target", title: "target" },
       { key: "rate", title: "MB/s" },
       { key: "bareRate", title: "bare MB/s" },
@@ -55,10 +57,15 @@ async function measure(
   cluster: BenchCluster,
   { seconds, rounds, placement }: BenchOptions,
 ): Promise<Report["rows"][number]> {
-  await using bare = await startBare(socketOf[transport], cluster, placement, true);
+  await using bare = await startBare(socketOf[transport], cluster, placement, { copies: true });
+  await using floor = await startBare(socketOf[transport], cluster, placement, {
+    copies: true,
+    floor: true,
+  });
   await using ours = await startPair({ transport, cluster, placement, program: trafficProgram });
   const sides = (ms: number) => ({
     bare: () => bare.caller.ask<number>("copy", ms),
+    floor: () => floor.caller.ask<number>("copy", ms),
     ours: async () => {
       const options: MixedOptions = { bulk: true, ms };
       return (await ours.caller.ask<Mixed>("mixed", options)).bytesPerSecond!;
@@ -69,6 +76,7 @@ async function measure(
   return {
     transport,
     ratio: medianRatio(results.ours, results.bare),
+    floor: medianRatio(results.floor, results.bare),
     target,
     rate: median(results.ours) / 1e6,
     bareRate: median(results.bare) / 1e6,

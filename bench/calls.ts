@@ -10,6 +10,8 @@
  * `request` is `node.request` with 64 bytes; `typed call` is a service's method
  * with zod schemas and MessagePack both ways; `bare + MessagePack` is the bare
  * echo with the same values encoded and decoded on both sides, and nothing else.
+ * Processor time is set beside that for typed calls, and beside the echo for requests;
+ * so is that of their floors (bare/floor.ts).
  * Where the two processes run makes a factor of two (lib/cores.ts), so they are
  * placed; the processor time of a call, both processes together, hardly depends on
  * that, nor on what else the machine does.
@@ -51,6 +53,8 @@ export async function benchCalls(options: BenchOptions): Promise<Report> {
       { key: "barePerSecond", title: "bare calls/s" },
       { key: "cpu", title: "CPU ns/call" },
       { key: "bareCpu", title: "bare CPU ns" },
+      { key: "cpuRatio", title: "CPU ours/bare" },
+      { key: "floor", title: "CPU floor/bare" },
       { key: "p50", title: "p50 µs" },
       { key: "bareP50", title: "bare p50" },
       { key: "p99", title: "p99 µs" },
@@ -66,6 +70,7 @@ async function measure(
   { seconds, rounds, inFlight: levels, placement }: BenchOptions,
 ): Promise<Report["rows"]> {
   await using bare = await startBare(socketOf[transport], cluster, placement);
+  await using floor = await startBare(socketOf[transport], cluster, placement, { floor: true });
   await using ours = await startPair({ transport, cluster, placement });
   const side =
     (pair: typeof ours | typeof bare, what: string, inFlight: number, ms: number) => () =>
@@ -75,6 +80,8 @@ async function measure(
     message: side(ours, "message", inFlight, ms),
     typed: side(ours, "typed", inFlight, ms),
     coded: side(bare, "coded", inFlight, ms),
+    messageFloor: side(floor, "message", inFlight, ms),
+    typedFloor: side(floor, "coded", inFlight, ms),
   });
   await alternate(2, sides(256, seconds * 200)); // Warms up: compilers have their fill before it counts.
   const rows: Report["rows"][number][] = [];
@@ -84,6 +91,7 @@ async function measure(
       results[name].map((it) => it[key]);
     for (const [name, what] of Object.entries(subjects)) {
       const key = name as keyof typeof subjects;
+      const bareCpu = of(key === "typed" ? "coded" : "bare", "cpuNs");
       rows.push({
         transport,
         inFlight,
@@ -92,7 +100,9 @@ async function measure(
         perSecond: Math.round(median(of(key, "perSecond"))),
         barePerSecond: Math.round(median(of("bare", "perSecond"))),
         cpu: median(of(key, "cpuNs")),
-        bareCpu: median(of("bare", "cpuNs")),
+        bareCpu: median(bareCpu),
+        cpuRatio: medianRatio(of(key, "cpuNs"), bareCpu),
+        ...(key !== "coded" && { floor: medianRatio(of(`${key}Floor`, "cpuNs"), bareCpu) }),
         p50: median(of(key, "p50Us")),
         bareP50: median(of("bare", "p50Us")),
         p99: median(of(key, "p99Us")),

@@ -97,7 +97,7 @@ export async function unshaped(transport: SocketTransport, options: BenchOptions
   const [what, rounds] = [`synchronisation over ${transport}, MB/s`, Math.ceil(options.rounds / 4)];
   await ours();
   if (transport === "tls") {
-    await using bare = await startBare("tls", stage.cluster, options.placement, true);
+    await using bare = await startBare("tls", stage.cluster, options.placement, { copies: true });
     const copy = async () => await bare.caller.ask<number>("copy", options.seconds * 200) / 1e6;
     const found = await alternate(rounds, { ours, copy });
     return row(what, found.ours, "a bare copy", found.copy, "0.9");

@@ -119,13 +119,13 @@ function frames(sink: Sink): (bytes: Uint8Array) => void {
   };
 }
 
-/** Answers every frame of a connection with a frame of the same body. */
-export function serveEcho(socket: BareSocket): void {
+/** Answers every frame of a connection with a frame of the same body. @param handle what coded values pass. */
+export function serveEcho(socket: BareSocket, handle = (value: unknown) => value): void {
   const output = new Output(socket);
   socket.open(frames((type, number, bytes, start, end) => {
     if (type === rawFrame) output.frame(type, number, bytes, start, end);
     else if (type === codedFrame) {
-      const body = encodeShared(decode(bytes.subarray(start, end)));
+      const body = encodeShared(handle(decode(bytes.subarray(start, end))));
       output.frame(type, number, body, 0, body.length);
     }
   }));
@@ -134,19 +134,21 @@ export function serveEcho(socket: BareSocket): void {
 /** Makes calls over one connection. */
 export class EchoCaller {
   readonly #output: Output;
-  readonly #done: ((() => void) | undefined)[] = [];
+  readonly #done: (((answer: unknown) => void) | undefined)[] = [];
   readonly #free: number[] = [];
 
-  /** Takes the connection over. */
-  constructor(socket: BareSocket) {
+  /** Takes the connection over. @param views true: the bytes of answers are handed on. */
+  constructor(socket: BareSocket, views = false) {
     this.#output = new Output(socket);
     socket.open(frames((type, number, bytes, start, end) => {
-      if (type === codedFrame) decode(bytes.subarray(start, end));
+      let answer: unknown;
+      if (type === codedFrame) answer = decode(bytes.subarray(start, end));
+      else if (views) answer = bytes.subarray(start, end);
       const done = this.#done[number];
       if (done === undefined) throw new Error("an answer to no call");
       this.#done[number] = undefined;
       this.#free.push(number);
-      done();
+      done(answer);
     }));
   }
 

@@ -4,8 +4,8 @@
  * is measured, its timers and probes would be noise.
  */
 import { createNode, defineService, type Node, type NodeOptions } from "../../mod.ts";
-import { z } from "zod";
 import type { BenchTransport } from "./options.ts";
+import { order } from "./order.ts";
 
 /** How a bench's node differs from the next one. */
 export interface BenchNode {
@@ -62,15 +62,6 @@ export async function startNode(
   if (seed !== undefined) await node.cluster.join([seed]);
   return node;
 }
-
-/** What a typed call sends and gets back. */
-export const order = z.object({
-  id: z.int(),
-  symbol: z.string(),
-  quantity: z.int().positive(),
-  price: z.number().positive(),
-  tags: z.array(z.string()),
-});
 
 /** The typed echo: input and output are parsed, encoded and decoded on their way. */
 export const orders = defineService("orders", {

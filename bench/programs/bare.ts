@@ -24,24 +24,29 @@ export interface BareArgument {
   readonly address?: string;
   /** Copy bytes instead of calling. Default false. */
   readonly copies?: boolean;
+  /** Do what ours cannot do without as well (bare/floor.ts). Default false. */
+  readonly floor?: boolean;
   /** How many connections to open beside the one that calls. Default none. */
   readonly idle?: number;
 }
 
 if (import.meta.main) {
-  const { kind, files, address, copies = false, idle = 0 } = programArgument<BareArgument>();
+  const argument = programArgument<BareArgument>();
+  const { kind, files, address, copies = false, idle = 0 } = argument;
+  const floor = argument.floor ? await import("../bare/floor.ts") : undefined;
+  const wrap = (copies ? floor?.checksumming : floor?.keeping) ?? ((it: BareSocket) => it);
   const held: BareSocket[] = [];
   let ready = "";
   let caller: EchoCaller | undefined;
   if (kind === "memory") {
-    const [near, far] = memoryPair();
-    serveEcho(far);
-    caller = new EchoCaller(near);
+    const [near, far] = memoryPair().map(wrap);
+    serveEcho(far, floor?.parsedTwice);
+    caller = new EchoCaller(near, argument.floor);
   } else if (address === undefined) {
     const listener = await listen(kind, files, (socket) => {
       held.push(socket);
-      if (copies) takeCopies(socket);
-      else serveEcho(socket);
+      if (copies) takeCopies(wrap(socket));
+      else serveEcho(wrap(socket), floor?.parsedTwice);
     });
     ready = listener.address;
   } else {
@@ -50,14 +55,15 @@ if (import.meta.main) {
       held.push(socket);
       socket.open(() => {});
     }
-    const socket = await connect(kind, files, address);
+    const socket = wrap(await connect(kind, files, address));
     held.push(socket);
-    if (!copies) caller = new EchoCaller(socket);
+    if (!copies) caller = new EchoCaller(socket, argument.floor);
   }
   const starts: Record<string, Start> = {
     message: (done) => caller!.call(sampleBytes, done),
     coded: (done) => caller!.callCoded(sampleOrder, done),
   };
+  if (floor) { for (const name in starts) starts[name] = floor.promised(starts[name]); }
   await serveCommands(ready, {
     load: (options) => load(starts, options as LoadOptions),
     flood: (ms) => caller!.flood(oneWayBytes, ms as number),
