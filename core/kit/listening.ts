@@ -82,6 +82,8 @@ export class Reception {
         take(await listener.accept());
       } catch (error) {
         if (signal.aborted) return;
+        // Anybody can reset a connection before its turn comes, and nothing is short for that.
+        if (error instanceof Deno.errors.NotConnected) continue;
         await this.#host.sleep(this.failed(error), signal).catch(() => {});
       }
     }

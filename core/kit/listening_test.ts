@@ -221,3 +221,20 @@ Deno.test("there are never more than twice as many, and nobody after the end", (
   newcomers[Symbol.dispose]();
   assert.deepEqual([newcomers.size, left.length], [0, 1000]);
 });
+
+Deno.test("a connection that was reset before its turn is no shortage", async () => {
+  const host = new FakeHost();
+  const reception = new Reception(host, () => "127.0.0.1:1");
+  const stop = new AbortController();
+  let tries = 0;
+  const accept = () =>
+    tries++ < 3 ? Promise.reject(new Deno.errors.NotConnected()) : Promise.resolve({});
+  const accepting = reception.accept(
+    { accept } as Deno.TcpListener,
+    stop.signal,
+    () => stop.abort(),
+  );
+  await host.advance(1);
+  assert.deepEqual(reception.health(), { status: "healthy" });
+  await accepting;
+});

@@ -5,8 +5,9 @@
  * Theory of operation. It shares neither port nor token with admin, so that nothing which
  * administers is ever within a client's reach. public/access.ts says who a request is of and what
  * that client sees; http/calls.ts makes the call. `/readyz` is for balancers in front. A changed
- * configuration counts from the next request on; only another address or other paths of
- * certificates start the plugin anew. The certificate's files are looked at every two seconds and
+ * configuration counts from the next request on; only another address, other paths of
+ * certificates or another bound on connections (public/front.ts) start the plugin anew.
+ * The certificate's files are looked at every two seconds and
  * taken over when they fit together; until then the old ones serve, and health says why.
  */
 import { textOf } from "@mycnet/protocols/text";
@@ -35,6 +36,7 @@ import { HttpCalls, pathOf } from "./http/calls.ts";
 import { OnceOnly } from "./http/under_way.ts";
 import { Access, type Peer, preflight, showTo } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
+import { behind, Front } from "./public/front.ts";
 
 const needs = { services, settings, control: nodeControl };
 type GatewayScope = Scope<Config, typeof needs>;
@@ -44,6 +46,11 @@ type Answer = (request: Request, peer: Peer) => Promise<Response>;
 const lookMs = 2000;
 /** How long the last answers may take to leave once the calls have ended, in ms. */
 const lastAnswersMs = 1000;
+
+/** Plain HTTP is on loopback or behind a proxy, and is spared the cost of a front. */
+function mostConnections({ maxConnections, tls }: Config): number | false {
+  return maxConnections ?? (tls !== undefined && 4096);
+}
 
 function tokenPaths({ tokens }: Config): string[] {
   return Object.values(tokens).flatMap((it) => it.tokenPath ?? []);
@@ -74,8 +81,15 @@ function listen({ host, config, needs, own, contribute }: GatewayScope, answer: 
   const { host: named, port } = parseHostPort(config.bindAddress);
   const read = () => config.tls && readKeyPair(baseDir, config.tls);
   const bind = { host: named || "0.0.0.0", port };
-  const server = own(
-    new AdminServer(host, bind, answer, lastAnswersMs, {
+  const most = mostConnections(config);
+  const front = most ? own(new Front(host, bind, most, () => server.bound.port)) : undefined;
+  if (front) contribute(healthSources, () => front.reception.health());
+  const asked = (request: Request, info: Deno.ServeHandlerInfo<Deno.NetAddr>) => {
+    const peer = front ? front.asked(info) : info;
+    return peer ? answer(request, peer) : Promise.resolve(new Response(null, { status: 421 }));
+  };
+  const server: AdminServer = own(
+    new AdminServer(host, front ? behind : bind, asked, lastAnswersMs, {
       name: "the gateway",
       tls: read(),
       isPublic: true,
@@ -94,7 +108,9 @@ function listen({ host, config, needs, own, contribute }: GatewayScope, answer: 
       }
     }));
   }
-  return `${config.tls ? "https" : "http"}://${formatHostPort(bind.host, server.bound.port)}`;
+  return `${config.tls ? "https" : "http"}://${
+    formatHostPort(bind.host, (front ?? server.bound).port)
+  }`;
 }
 
 /** What answers requests, and counts them. It never rejects. */
@@ -144,7 +160,11 @@ const plugin: Plugin<PublicGateway> = definePlugin({
   needs,
   config,
   permissions: (it) => ({
-    net: [it.bindAddress, ...(it.jwt?.jwksUrl ? [new URL(it.jwt.jwksUrl).host] : [])],
+    net: [
+      it.bindAddress,
+      ...(mostConnections(it) ? [behind.host] : []),
+      ...(it.jwt?.jwksUrl ? [new URL(it.jwt.jwksUrl).host] : []),
+    ],
     read: [...tokenPaths(it), ...Object.values(it.tls ?? {})],
     write: tokenPaths(it),
   }),
@@ -166,7 +186,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const address = listen(scope, answering(scope, calls, () => access));
     scope.own(calls); // After the server, so that it ends first and its answers still leave.
     scope.onReconfigure((next) => {
-      const socket = ({ bindAddress, tls }: Config) => JSON.stringify([bindAddress, tls]);
+      const socket = (it: Config) => JSON.stringify([it.bindAddress, it.tls, mostConnections(it)]);
       if (socket(next) !== socket(config)) return false;
       access = access.successor = accessBy(next);
       calls.limits = next;

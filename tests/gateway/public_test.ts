@@ -1,8 +1,9 @@
 import { type CallError, client, type ClientOptions } from "@mycnet/client";
 import { exportJWK, generateKeyPair, SignJWT, UnsecuredJWT } from "jose";
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
-import { views } from "../../core/contracts/views.ts";
 import plugin from "../../plugins/gateways/public.ts";
 import { networkOf } from "../../plugins/gateways/public/access.ts";
 import { tempFolder } from "../harness/processes.ts";
@@ -270,9 +271,6 @@ Deno.test("a stream ends when its client may no longer open it, and those of oth
     return { authorization: `Bearer ${text}` };
   };
   await using it = await openShop({ tokens: two, jwt, anonymous: ["shop"] });
-  const set = (key: string, value: unknown) =>
-    it.front.get(views)
-      .act(it.front.id, { do: "config", key: `plugins.public-gateway.${key}`, value }, "test");
   const own = it.gateway.use(({ headers }) => headers.has("x-key") ? { name: "ada" } : undefined);
   const kept = [await follow(it.url, headers), await follow(it.url, await signed(600))];
   const ended = [
@@ -282,10 +280,32 @@ Deno.test("a stream ends when its client may no longer open it, and those of oth
     await follow(it.url, {}),
   ];
   own[Symbol.dispose]();
-  await set("tokens.bar.token", `${other}-next`);
-  await set("anonymous", ["shop/who"]);
+  await it.change({ tokens: { ...two, bar: { token: `${other}-next` } }, anonymous: ["shop/who"] });
   for (const { rest } of ended) assert.match(await rest, /event: error\n.*unauthenticated/);
-  await set("tokens.till.services", []);
-  await set("jwt.services", []);
+  await it.change({ tokens: { till: { token, services: [] } }, jwt: { ...jwt, services: [] } });
   for (const { rest } of kept) assert.match(await rest, /event: error\n.*permission_denied/);
+});
+
+Deno.test("silent connections beyond the limit cost no stream, no other address and no newcomer", async () => {
+  await using it = await openShop({ maxConnections: 6, anonymous: ["shop"] });
+  using sockets = new DisposableStack();
+  const from = async (localAddress: string) => {
+    const socket = connect({ host: "127.0.0.1", port: Number(new URL(it.url).port), localAddress });
+    sockets.defer(() => socket.destroy());
+    await once(socket.on("error", () => {}).resume(), "connect");
+    return socket;
+  };
+  const { rest } = await follow(it.url, headers);
+  const all = [await from("127.0.0.2")];
+  while (all.length <= 20) all.push(await from("127.0.0.1"));
+  const open = () => all.flatMap((it, at) => it.closed ? [] : at);
+  await soon(() => assert.deepEqual(open(), [0, 17, 18, 19, 20]));
+  all[0].write("POST /services/shop/who HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n");
+  let answer = "";
+  all[0].on("data", (bytes) => answer += bytes);
+  await soon(() => assert.match(answer, /anonymous:127\.0\.0\.2/));
+  assert.equal(await as(it.url).echo(1), 1);
+  assert.equal(await Promise.race([rest, "goes on"]), "goes on");
+  await it.front.stop();
+  await rest;
 });

@@ -62,6 +62,9 @@ export async function openShop(config: object = {}) {
     front,
     gateway,
     url: `${gateway.address}/services/shop`,
+    /** Declares these fields of the gateway anew. */
+    change: (fields: object) =>
+      front.reconfigure({ plugins: { "public-gateway": { ...own, ...fields } } }),
     /** The first `wait` or `follow` has begun. */
     begun: begun.promise,
     /** Its signal has aborted. */

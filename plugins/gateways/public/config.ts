@@ -83,6 +83,8 @@ export const config = z.strictObject({
     perSecond: z.number().positive().describe("In the long run."),
     burst: z.number().min(1).optional().describe("At once. Default: what a second allows."),
   }).default({ perSecond: 1000 }).describe("How many requests each client may make."),
+  maxConnections: z.union([z.int().min(1), z.literal(false)]).optional()
+    .describe("Open at once; false: any number. Default: 4096 with tls, else left to the proxy."),
   maxTimeout: duration("60s").describe("The longest that a client may give a call."),
   ...limitsConfig,
 }).superRefine(({ bindAddress, tls, insecure, services, anonymous }, context) => {
