@@ -3,6 +3,8 @@
  *
  * What would lose is put aside before anything is verified. Each kind has room of its own in each
  * tier, so values cannot crowd out services, and no origin takes more than half of a latent kind's.
+ * The last tenth is for origins that hold at most 1/200. Shares that follow what is free would depend on
+ * the order of arrival, and leave the copies unequal long before they are full.
  *
  * A bound spore outlives its origin for a while, since a lost link proves nothing. Each node notes how
  * long ago anybody heard of an origin, and believes the youngest age that it is told. So ages only grow
@@ -195,15 +197,16 @@ export class SporeTable {
     const { maxRecords, maxBytes } = this.#setup.config();
     const before = this.#tiers[spore.tier].get(spore.key)?.spore;
     const freed = before === undefined ? [] : this.#accounts(before);
-    const fits = this.#accounts(spore).every((account, at) => {
+    const [all, own] = this.#accounts(spore).map((account, at) => {
       const { records = 0, bytes = 0 } = promised?.get(account) ?? this.#used.get(account) ?? {};
-      const share = at === 0 ? 1 : 0.5;
       const replaces = freed[at] === account;
       const moreBytes = sporeBytes(spore) - (replaces ? sporeBytes(before!) : 0);
       promised?.set(account, { records: records + (replaces ? 0 : 1), bytes: bytes + moreBytes });
-      return (replaces || records < maxRecords * share) &&
+      return (share: number) =>
+        (replaces || records < maxRecords * share) &&
         (moreBytes <= 0 || bytes + moreBytes <= maxBytes * share);
     });
+    const fits = own === undefined || own(1 / 200) ? all(1) : own(0.5) && all(0.9);
     if (fits) return undefined;
     const reason =
       `there is no room for another spore of the kind "${spore.kind}" by ${spore.origin}`;

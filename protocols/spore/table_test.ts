@@ -130,7 +130,7 @@ Deno.test("merging is commutative, associative and idempotent", () => {
 });
 
 Deno.test("one origin takes half of a kind's room at most, and nothing of another kind's", () => {
-  for (const bound of [{ maxRecords: 4 }, { maxBytes: 5000 }]) {
+  for (const bound of [{ maxRecords: 4 }, { maxBytes: 5400 }]) {
     const table = tableOf({ config: () => ({ ...defaultSporeTableConfig, ...bound }) });
     const fates = [..."aaabbc"].map((origin, at) =>
       fateOf(table, sporeOf({ origin, subject: `${at}` }))
@@ -138,6 +138,16 @@ Deno.test("one origin takes half of a kind's room at most, and nothing of anothe
     assert.deepEqual(fates, ["merged", "merged", "room", "merged", "merged", "room"]);
     assert.equal(fateOf(table, sporeOf({ subject: "0", sequence: 1 })), "merged");
     assert.equal(fateOf(table, sporeOf({ kind: "node", subject: "a" })), "merged");
+  }
+});
+
+Deno.test("ten origins that write all they can leave room for one more", () => {
+  for (const bound of [{ maxRecords: 400 }, { maxBytes: 500_000 }]) {
+    const table = tableOf({ config: () => ({ ...defaultSporeTableConfig, ...bound }) });
+    let count = 0;
+    const write = (origin: string) => fateOf(table, sporeOf({ origin, subject: `${count++}` }));
+    for (const origin of "abcdefghij") while (write(origin) === "merged");
+    assert.deepEqual([..."kkk"].map(write), ["merged", "merged", "room"]);
   }
 });
 
