@@ -65,3 +65,19 @@ Deno.test("what a node remembers is bounded, and a storm of retries does not pus
   );
   assert.equal(recorder.events.after().items[0].type, "node_failed");
 });
+
+Deno.test("a node that floods the timeline is thinned, and pushes out only its own", async () => {
+  const host = new FakeHost();
+  const survey = crowd(host, 3, (id, after) => {
+    const count = id === "node-3" ? 100 : after ? 0 : 1;
+    return { events: { items: Array(count).fill({ at: 0, type: "it" }), last: "1", dropped: 0 } };
+  });
+  for (let round = 0; round < 500; round++, await host.advance(roundMs)) await survey.cluster();
+  const all = await Array.fromAsync(survey.events({ tail: Infinity }));
+  assert.deepEqual(all.slice(0, 3).map((it) => it.seenBy), ["node-1", "node-2", "node-3"]);
+  assert.equal(all.length, 2000);
+  await host.advance(roundMs);
+  const next = await Array.fromAsync(survey.events({ after: all.at(-1)!.id }));
+  assert.equal(next.length, 6);
+  assert.partialDeepStrictEqual(next, [{ type: "lagged", seenBy: "node-3", dropped: 95 }]);
+});

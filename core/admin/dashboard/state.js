@@ -127,7 +127,14 @@ function take({ text, events, series }) {
   if (events.length > 0) {
     // A node that has started anew tells those of the others again, under other ids.
     const all = [...state.events, ...events].map((it) => [JSON.stringify({ ...it, id: 0 }), it]);
-    state.events = [...new Map(all).values()].slice(-keptEvents);
+    state.events = [...new Map(all).values()];
+    // As on the node: whoever has told the most loses his oldest.
+    const told = [...Map.groupBy(state.events, (it) => it.seenBy).values()];
+    const gone = new Set();
+    while (state.events.length - gone.size > keptEvents) {
+      gone.add(told.reduce((a, b) => b.length > a.length ? b : a).shift());
+    }
+    state.events = state.events.filter((it) => !gone.has(it));
   }
   const unwell = cluster.nodes.filter(({ health }) => health !== "healthy").length;
   document.title = `${unwell > 0 ? `(${unwell}) ` : ""}${cluster.cluster} · mycnet`;

@@ -8,8 +8,9 @@
  * shows at once even where a node's turn comes rarely.
  *
  * A digest brings the events since the last. They are numbered anew here, in one history, in which
- * each reader has a place and no queue.
+ * each reader has a place and no queue. No node fills it at the cost of others.
  */
+import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
 import type { ClusterEvent, ClusterView, Views } from "../../contracts/views.ts";
 import { codeOf } from "../../kernel/errors.ts";
@@ -56,6 +57,7 @@ export class Survey {
   readonly #asked = new Map<string, Asked>();
   readonly #history: History<ClusterEvent>;
   readonly #arrived: (OwnEvent & { readonly seenBy: string })[] = [];
+  readonly #rate = new RateLimiter({ perSecond: 5, burst: 500 });
   #round: Promise<ClusterView> | undefined;
   #dueMs = -Infinity;
 
@@ -93,7 +95,7 @@ export class Survey {
   ): AsyncIterable<ClusterEvent> {
     for await (const { at, seenFrom } of follow ? this.watch(follow) : [this.cluster()]) {
       const { items, last, dropped } = this.#history.after(after ?? this.#history.place(tail));
-      if (dropped > 0) {
+      if (dropped > 0 && after !== undefined) {
         const id = this.#history.place(items.length);
         yield { id, seenBy: seenFrom, at, type: "lagged", dropped };
       }
@@ -121,7 +123,7 @@ export class Survey {
     await within<unknown>(host, patienceMs, answers, () => {});
 
     for (const event of this.#arrived.splice(0).sort((a, b) => a.at - b.at)) {
-      this.#history.add({ ...event, id: this.#history.place(-1) });
+      this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);
     }
     const known = new Map(members().map((it) => [it.id, it]));
     const told = new Map<string, Told>();
@@ -141,7 +143,8 @@ export class Survey {
   async #ask(id: string, asked: Asked): Promise<void> {
     try {
       const { events, ...digest } = await this.#parts.digest(id, asked.latest?.events.last);
-      const { items, dropped } = events;
+      const items = events.items.filter(() => this.#rate.take(id, this.#parts.host.now()) === 0);
+      const dropped = events.dropped + events.items.length - items.length;
       if (dropped > 0) this.#arrived.push({ seenBy: id, at: digest.at, type: "lagged", dropped });
       for (const event of items) this.#arrived.push({ ...event, seenBy: id });
       asked.earlier = asked.latest?.startedAt === digest.startedAt ? asked.latest : undefined;
