@@ -1,9 +1,10 @@
 /**
  * What a node may do to others, by who it is.
  *
- * There are two acts: to *send* messages of a class, and to *serve* something by its name. What no
- * rule allows is refused, and rules only ever allow. The usual ones let full nodes and semi-nodes do
- * everything, as the cluster is theirs; a hyphae, which is a client and may run on anybody's machine,
+ * Rules are about four acts: to *send* messages of a class, to *serve* something by its name, to *hold*
+ * a replicated memory, and to *read* a node's log or configuration. What no rule allows is refused, and
+ * rules only ever allow. The usual ones let full nodes do everything, as the cluster is theirs, and
+ * semi-nodes send and serve everything; a hyphae, which is a client and may run on anybody's machine,
  * may call services, send messages of its own and streams of bytes, and say how it does. No rule lets
  * any but a full node speak for the group that decides.
  *
@@ -14,8 +15,11 @@
 import { type MessageClass, messageClasses } from "./frame/types.ts";
 import type { NodeType, Principal } from "./identity.ts";
 
-/** What a node does to others: `send` messages of a class, `serve` something by its name, `call` a service. */
-export type Act = "send" | "serve" | "call";
+/** What a node does to others: one of the acts of an {@linkcode AllowRule}, or to `call` a service. */
+export type Act = "send" | "serve" | "hold" | "read" | "call";
+
+/** The views of a node that may have a program's data in them, and so take the right to `read`. */
+export const privateViews: readonly string[] = ["logs", "config"];
 
 /** Nodes that a rule is about: those to whom all applies that it says. */
 export interface Who {
@@ -52,10 +56,15 @@ export interface AllowRule extends Who {
   readonly send?: readonly (MessageClass | "*")[] | undefined;
   /** Names of services that they may serve; `*` for all. */
   readonly serve?: readonly string[] | undefined;
+  /** Names of regions and virtual machines that they may open, back, move and end; `*` for all. */
+  readonly hold?: readonly string[] | undefined;
+  /** Which of the {@linkcode privateViews} they may read; `*` for all. */
+  readonly read?: readonly string[] | undefined;
 }
 
 /** What holds without any configuration. */
 export const usualRules: readonly AllowRule[] = [
+  { types: ["sclerotia"], hold: ["*"], read: ["*"] },
   { types: ["sclerotia", "rhizomorph"], send: ["*"], serve: ["*"] },
   { types: ["hyphae"], send: ["service", "health", "bulk"] },
 ];
@@ -66,7 +75,7 @@ export const sendClasses: readonly MessageClass[] = (Object.keys(messageClasses)
 
 /**
  * Decides.
- * @param what the class of a message, or the name of a service.
+ * @param what the class of a message, or the name of a service, a memory or a view.
  * @returns why not, as a sentence; undefined: it may.
  */
 export function refusalOf(
@@ -79,12 +88,15 @@ export function refusalOf(
   if (act === "serve" && what === "mycnet.coordination" && type !== "sclerotia") {
     return `"${id}" is a ${type}, and only full nodes decide for the cluster`;
   }
+  if (type === "hyphae" && (act === "hold" || act === "read")) {
+    return `"${id}" is a hyphae, which no rule lets ${act} "${what}"`;
+  }
   for (const rule of rules) {
     const allowed: readonly string[] = rule[act] ?? [];
     if (!allowed.includes(what) && !allowed.includes("*")) continue;
     if (isAbout(rule, { type, id })) return undefined;
   }
-  const done = act === "serve" ? `serve "${what}"` : `send messages of the class "${what}"`;
+  const done = act === "send" ? `send messages of the class "${what}"` : `${act} "${what}"`;
   return `"${id}" is a ${type}, which may not ${done} unless the policy here allows it`;
 }
 

@@ -95,10 +95,12 @@ export interface Policy {
   /**
    * Decides whether a node may do something.
    * @param who as a handshake or a signature has proved it.
-   * @param what for `send` a class of messages, for `serve` the name of a service.
+   * @param what for `send` a class of messages, else the name of a service, a memory or a view.
    * @returns why not, as a sentence; undefined: it may.
    */
   refusal(who: Principal, act: Exclude<Act, "call">, what: string): string | undefined;
+  /** Decides likewise, and writes a refusal down. @throws `permission_denied`. */
+  demand(who: Principal, act: Exclude<Act, "call">, what: string): void;
   /** Who may call a service of this node, by its configuration; undefined: that is for its program to say. */
   callers(service: string): readonly AllowedCaller[] | undefined;
   /**

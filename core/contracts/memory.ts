@@ -281,3 +281,6 @@ export interface Region extends AsyncDisposable {
    */
   commit(): Promise<RegionCommit>;
 }
+
+/** The one key among the records of memories that is longer than any name. A removal writes it second. */
+export const removedMemoriesKey: string = "removed".padEnd(201, ".");

@@ -189,7 +189,7 @@ export async function createNodeWith(builtIns: BuiltIns, options: NodeOptions = 
         const entriesOf = (config: MycnetConfig) =>
           resolveEntries(builtIns, config, base, (it) => loadWithin(host, it));
         const entries = await entriesOf(wanted);
-        if (set !== undefined) checkConfined(await entriesOf(next), entries);
+        if (wanted !== next) checkConfined(await entriesOf(next), entries);
         return await kernel.apply(adapt([
           ...await fitted(entries, wanted),
           { id: "node", plugin: control },

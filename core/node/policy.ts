@@ -18,6 +18,7 @@ import {
   type Act,
   type AllowedCaller,
   type AllowRule,
+  privateViews,
   refusalOf,
   sendClasses,
   usualRules,
@@ -25,6 +26,7 @@ import {
 import { z } from "zod";
 import { identity, type Policy, policy, policyChanged } from "../contracts/identity.ts";
 import { healthSources, metricsSources } from "../contracts/telemetry.ts";
+import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import { definePlugin, type Plugin } from "../kernel/plugin.ts";
 import { nodePathsIn } from "../kit/state_files.ts";
@@ -43,6 +45,10 @@ const rule = z.strictObject({
     .describe("Classes of messages that they may send to this node; * for all."),
   serve: z.array(z.union([any, z.string().regex(serviceName)])).max(most).optional()
     .describe("Services of theirs that this node calls; * for all."),
+  hold: z.array(z.string().min(1).max(200)).max(most).optional()
+    .describe("Regions and virtual machines that they may open, back, move and end; * for all."),
+  read: z.array(z.enum(["*", ...privateViews])).optional()
+    .describe("Whether they may read this node's logs, and its config; * for both."),
 });
 
 const caller = z.strictObject({
@@ -82,7 +88,7 @@ const plugin: Plugin<Policy> = definePlugin({
     contribute(metricsSources, {
       category: "communication",
       read: () => ({
-        messages_denied: node.counts.send,
+        messages_denied: node.counts.send + node.counts.hold + node.counts.read,
         offers_denied: node.counts.serve,
         calls_denied: node.counts.call,
       }),
@@ -110,6 +116,8 @@ const allowed = "Allow it in plugins.policy.allow, here and on every node that i
 const remedies: Readonly<Record<Act, string>> = {
   send: allowed,
   serve: allowed,
+  hold: "Allow it by `hold` in plugins.policy.allow, on the full nodes and on all that hold it.",
+  read: "Ask a full node, or allow it by `read` in plugins.policy.allow of the node that is read.",
   call: "Name it among those who may: `allow` of the service, or plugins.policy.callers.",
 };
 
@@ -117,7 +125,7 @@ const remedies: Readonly<Record<Act, string>> = {
 export class NodePolicy implements Policy {
   revision = 0;
   /** What was refused since the node started. */
-  readonly counts: Record<Act, number> = { send: 0, serve: 0, call: 0 };
+  readonly counts: Record<Act, number> = { send: 0, serve: 0, hold: 0, read: 0, call: 0 };
   readonly #host: Pick<Host, "now" | "log" | "emit">;
   readonly #audit: Pick<AuditLog, "note"> | undefined;
   #rules: readonly AllowRule[];
@@ -143,6 +151,13 @@ export class NodePolicy implements Policy {
 
   refusal(who: Principal, act: Exclude<Act, "call">, what: string): string | undefined {
     return refusalOf(this.#rules, who, act, what);
+  }
+
+  demand(who: Principal, act: Exclude<Act, "call">, what: string): void {
+    const reason = this.refusal(who, act, what);
+    if (reason === undefined) return;
+    this.refused(who, act, what, reason);
+    throw new MycnetError("permission_denied", reason, { remedy: remedies[act] });
   }
 
   callers(service: string): readonly AllowedCaller[] | undefined {

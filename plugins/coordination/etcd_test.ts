@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import type { Coordination } from "../../core/contracts/coordination.ts";
+import { etcdPrefix, toEtcd } from "../../core/kit/etcd.ts";
 import { coordinationConformance } from "../../tests/conformance/coordination.ts";
 import { etcdMissing, EtcdServer } from "../../tests/harness/etcd.ts";
+import { tempFolder } from "../../tests/harness/processes.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
 import plugin from "./etcd.ts";
@@ -61,4 +63,42 @@ Deno.test("a watch that breaks as soon as it is confirmed misses nothing", {
   });
   await Array.fromAsync(engine.value.watch("t", again.signal));
   assert.equal(begins[1], begins[0]);
+});
+
+Deno.test("the role of the guide keeps a node from the runtime's tables, and from no other", {
+  ignore: Boolean(etcdMissing()),
+}, async () => {
+  await using server = await EtcdServer.start();
+  await using folder = await tempFolder();
+  const [passwordPath, password] = [`${folder.path}/password`, "a-secret-of-ours"];
+  await Deno.writeTextFile(passwordPath, password);
+  for (const name of ["root", "others"]) {
+    await server.call("auth/user/add", { name, password });
+    await server.call("auth/role/add", { name });
+    await server.call("auth/user/grant", { user: name, role: name });
+  }
+  const guide = await Deno.readTextFile(new URL("../../docs/coordination.md", import.meta.url));
+  const lines = guide.replaceAll("$P", guide.match(/^P=(\S+)/m)![1]);
+  for (
+    const [, name, right, from, to] of lines.matchAll(/grant-permission (\S+) (\S+) (\S+) (\S+)/g)
+  ) {
+    const range = to === "--prefix"
+      ? etcdPrefix(from)
+      : { key: toEtcd(from), range_end: toEtcd(to) };
+    await server.call("auth/role/grant", {
+      name,
+      perm: { permType: right.toUpperCase(), ...range },
+    });
+  }
+  await server.call("auth/enable", {});
+  await using engine = await startPlugin<Coordination>(plugin, {
+    config: { ...server.config, username: "others", passwordPath },
+    needs: { settings: { ...testSettings(), cluster: "local" } },
+  });
+  const write = (table: string) => engine.value.commit({ then: [{ table, key: "x" }] });
+  for (const table of ["cron", "election/a", "election/z", "lock/a", "store/a"]) await write(table);
+  for (const table of ["spores", "election/spores.seed", "memory", "recovery"]) {
+    await assert.rejects(write(table), { code: "permission_denied" });
+    await engine.value.read(table);
+  }
 });

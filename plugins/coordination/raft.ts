@@ -13,9 +13,8 @@ import {
   type Coordination,
   coordination,
   quorumChanged,
-  type QuorumEvent,
 } from "../../core/contracts/coordination.ts";
-import { identity } from "../../core/contracts/identity.ts";
+import { identity, policy } from "../../core/contracts/identity.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { settings } from "../../core/contracts/node.ts";
 import { peers } from "../../core/contracts/peers.ts";
@@ -25,6 +24,7 @@ import { type HealthReport, healthSources } from "../../core/contracts/telemetry
 import { duration } from "../../core/kernel/config.ts";
 import { KeptLease } from "../../core/coordination/kept_lease.ts";
 import { coordinationRoutes } from "../../core/coordination/routes.ts";
+import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { clusterPaths, publicMode, readIfThere, writeWhole } from "../../core/kit/state_files.ts";
 import { packParts, unpackParts } from "./raft/backup.ts";
@@ -36,7 +36,7 @@ const plugin: Plugin<Coordination> = definePlugin({
   name: "raft",
   summary: "The cluster agrees: locks, elections, jobs that run once, shared stores.",
   provides: coordination,
-  needs: { identity, messenger, peers, services, settings, store: maybe(store) },
+  needs: { identity, policy, messenger, peers, services, settings, store: maybe(store) },
   config: z.strictObject({
     voters: z.union([z.literal(1), z.literal(3), z.literal(5), z.literal(7)]).optional()
       .describe(
@@ -61,6 +61,7 @@ const plugin: Plugin<Coordination> = definePlugin({
       new Seat({
         host,
         identity,
+        policy: needs.policy,
         peers,
         messenger,
         services,
@@ -75,8 +76,10 @@ const plugin: Plugin<Coordination> = definePlugin({
       }),
     );
     contribute(adminRoutes, stateRoutes(seat));
-    const missing = () => seat.voters.filter((it) => it !== identity.self.id && !peers.link(it));
-    const touch = new QuorumTouch(missing, (event) => host.emit(quorumChanged, event));
+    const isSilent = (node: string) =>
+      !peers.link(node) || peers.vitals(node)?.health === "unhealthy";
+    const missing = () => seat.voters.filter((it) => it !== identity.self.id && isSilent(it));
+    const touch = own(new QuorumTouch(host, missing));
     own(new KeptLease(host, client, (isHeld) => touch.changed(isHeld)));
     contribute(healthSources, () => seat.health());
     contribute(healthSources, () => touch.health());
@@ -85,21 +88,42 @@ const plugin: Plugin<Coordination> = definePlugin({
 });
 export default plugin;
 
-/** Tells when this node has lost touch with the majority, and when it is back. */
-class QuorumTouch {
-  readonly #missing: () => readonly string[];
-  readonly #tell: (event: QuorumEvent) => void;
-  #isLost = false;
+/** How long a node has for a new lease before it looks who is missing, in ms. */
+const doubtMs = 2000;
 
-  constructor(missing: () => readonly string[], tell: (event: QuorumEvent) => void) {
+/**
+ * Tells when this node has lost touch with the majority, and when it is back. A lease also ends by a
+ * recovery, or because this process stood still: a partition takes that it lasts, and somebody is missing.
+ */
+class QuorumTouch implements Disposable {
+  readonly #host: Host;
+  readonly #missing: () => readonly string[];
+  #isLost = false;
+  #isTold = false;
+  #looking: Disposable | undefined;
+
+  constructor(host: Host, missing: () => readonly string[]) {
+    this.#host = host;
     this.#missing = missing;
-    this.#tell = tell;
   }
 
   changed(isHeld: boolean): void {
-    if (isHeld !== this.#isLost) return;
     this.#isLost = !isHeld;
-    this.#tell({ reached: isHeld, missing: isHeld ? [] : this.#missing() });
+    this.#looking?.[Symbol.dispose]();
+    if (isHeld) return this.#tell([]);
+    this.#looking = this.#host.every(doubtMs, () => {
+      if (!this.#isTold) this.#tell(this.#missing());
+    });
+  }
+
+  [Symbol.dispose](): void {
+    this.#looking?.[Symbol.dispose]();
+  }
+
+  #tell(missing: readonly string[]): void {
+    const isApart = missing.length > 0;
+    if (isApart !== this.#isTold) this.#host.emit(quorumChanged, { reached: !isApart, missing });
+    this.#isTold = isApart;
   }
 
   health(): HealthReport {

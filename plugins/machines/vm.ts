@@ -13,6 +13,7 @@
 import { dirname, join } from "node:path";
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
+import { policy } from "../../core/contracts/identity.ts";
 import {
   type MemorySpec,
   type MemoryStatus,
@@ -75,7 +76,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
   name: "vm",
   summary: "Virtual machines that go on at a second node when theirs dies.",
   provides: virtualMachines,
-  needs: { settings, replication, messenger },
+  needs: { settings, policy, replication, messenger },
   config: z.strictObject({
     qemu: z.string().min(1).default("qemu-system-x86_64").describe("The program."),
     accelerator: z.enum(["kvm", "tcg"]).optional()
@@ -109,7 +110,13 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
     };
     const machines = own(new Machines(site, replication, messenger));
     own(replication.keep(kind, (spec) => machines.standBy(spec)));
-    own(messenger.handle(orderName, async (bytes) => toJson(await machines.obey(fromJson(bytes)))));
+    own(messenger.handle(orderName, async (bytes, { from }) => {
+      const wanted = checked(order, fromJson(bytes));
+      if (wanted.do !== "status" && from.id !== settings.id) {
+        scope.needs.policy.demand(from, "hold", wanted.name);
+      }
+      return toJson(await machines.obey(wanted));
+    }));
     own({ [Symbol.asyncDispose]: () => machines.evacuate() });
     contribute(adminRoutes, vmRoutes(machines));
     contribute(metricsSources, {
@@ -210,8 +217,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
   }
 
   /** Does what a node asks of a machine that runs here. */
-  async obey(given: unknown): Promise<unknown> {
-    const wanted = checked(order, given);
+  async obey(wanted: z.output<typeof order>): Promise<unknown> {
     const machine = [...this.#here].find((it) => it.isPrimary && it.hardware.name === wanted.name);
     if (machine === undefined) {
       throw new MycnetError("unavailable", `"${wanted.name}" is moving, or was lost with its node`);

@@ -11,7 +11,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import { coordination } from "../../core/contracts/coordination.ts";
-import { identity, nodeRemoval } from "../../core/contracts/identity.ts";
+import { identity, nodeRemoval, policy, policyChanged } from "../../core/contracts/identity.ts";
 import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { duties } from "../../core/contracts/node.ts";
@@ -31,7 +31,15 @@ const plugin: Plugin<Replication> = definePlugin({
   name: "replication",
   summary: "Memory that outlives its machine: a second node holds it, and takes over.",
   provides: replication,
-  needs: { identity, peers, messenger, coordination, nodeRemoval, exchange: memoryExchange },
+  needs: {
+    identity,
+    policy,
+    peers,
+    messenger,
+    coordination,
+    nodeRemoval,
+    exchange: memoryExchange,
+  },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
       .describe("The sizes of all regions on this node together, backups included."),
@@ -39,14 +47,16 @@ const plugin: Plugin<Replication> = definePlugin({
       .describe("How written pages are found; auto: by the kernel where it can tell."),
   }),
   setup(scope): Replication {
-    const { host, own, contribute, needs: { identity, peers, messenger, exchange } } = scope;
+    const { host, own, contribute, needs: { identity, policy, peers, messenger, exchange } } =
+      scope;
     const ask = asking(messenger);
-    const witnesses = new Witnesses(peers, scope.needs.nodeRemoval, ask);
+    const witnesses = new Witnesses({ ...scope.needs, ask });
     const records = new Records(host, scope.needs.coordination, witnesses);
-    const parts = { host, self: identity.self, peers, exchange, records, ask };
+    const parts = { host, self: identity.self, policy, peers, exchange, records, ask };
     const memories = own(new Memories(parts, scope.lasting("remains", () => []), scope.closing));
     const regions = new Regions(parts, memories, liveConfig(scope), scope.signal);
     own(peers.handle(messageTypes["memory.control"], answering(memories.answer.bind(memories))));
+    own(host.on(policyChanged, () => memories.led().forEach(([, it]) => it.police())));
     contribute(adminRoutes, memoryRoutes(memories));
     contribute(healthSources, () => memoryHealth(memories, records));
     contribute(duties, () => {

@@ -9,6 +9,7 @@ import type { Node, NodeEvent } from "../../mod.ts";
 import { createTestCluster } from "../../testing.ts";
 
 const bytes = 64 * 4096;
+const policy = { allow: [{ types: ["rhizomorph"], hold: ["*"] }] };
 
 /** One full node, which decides, and rhizomorphs. It has no room for regions unless it is alone. */
 const clusterOf = (size: number, config: object = {}) =>
@@ -17,6 +18,7 @@ const clusterOf = (size: number, config: object = {}) =>
       log: () => {},
       node: { type: index === 0 ? "sclerotia" : "rhizomorph" },
       plugins: {
+        policy,
         replication: { ...config, ...(index === 0 && size > 1 && { maxRegionBytes: 0 }) },
       },
     }),
@@ -103,7 +105,11 @@ Deno.test("without a backup commits say so, or wait for one if it is required", 
   const waiting = strict.commit();
   assert.equal((await (await a.memory("lax", { bytes })).commit()).backup, undefined);
   assert.match(a.health().reasons.join(), /"lax" has no backup \(there is no other node\)/);
-  await cluster.add({ node: { type: "rhizomorph" }, plugins: { replication: {} }, log: () => {} });
+  await cluster.add({
+    node: { type: "rhizomorph" },
+    plugins: { policy, replication: {} },
+    log: () => {},
+  });
   assert.equal((await waiting).backup, "node-2");
 });
 
@@ -115,7 +121,7 @@ Deno.test("who has the only copy says so to a rolling restart, until there is a 
   assert.match(`${await owed(a)}`, /^to back up "orders"/);
   const b = await cluster.add({
     node: { type: "rhizomorph" },
-    plugins: { replication: {} },
+    plugins: { policy, replication: {} },
     log() {},
   });
   await region.commit();
@@ -134,7 +140,7 @@ Deno.test("the metrics are those of the guide, and they and an event tell of a l
       Object.fromEntries([...needs.all].map((it) => [it.name, [...it.read()][0]?.value])),
   });
   await using cluster = await clusterOf(2);
-  const plugins = { replication: {}, scraper: { use } };
+  const plugins = { policy, replication: {}, scraper: { use } };
   const node = await cluster.add({ node: { type: "rhizomorph" }, plugins, log() {} });
   const scrape = node.get(scraping);
   await (await node.memory("orders", { bytes, requireBackup: true })).commit();
@@ -151,7 +157,7 @@ Deno.test("a region whose copies are gone is not taken for a new one unasked", a
   const region = await cluster.nodes[1].memory("orders", { bytes });
   await cluster.remove(cluster.nodes[1]);
   const node = { id: "node-2", type: "rhizomorph" } as const;
-  const again = await cluster.add({ node, plugins: { replication: {} }, log: () => {} });
+  const again = await cluster.add({ node, plugins: { policy, replication: {} }, log: () => {} });
   await assert.rejects(again.memory("orders", { bytes }), { code: "memory_lost" });
   assert.ok((await again.memory("orders", { bytes, ifLost: "empty" })).epoch > region.epoch);
 });
@@ -198,7 +204,7 @@ Deno.test("what is wrong with opening a region is said", async () => {
   await fails(await cluster.add({ log: () => {} }), {}, "plugin_missing", /replication/);
   const client = await cluster.add({
     node: { type: "hyphae" },
-    plugins: { replication: {} },
+    plugins: { policy, replication: {} },
     log: () => {},
   });
   await fails(client, {}, "permission_denied", /hyphae/);

@@ -38,7 +38,8 @@ Deno.test("a region among processes", async (t) => {
     { id: "a", type: "sclerotia" },
     ...holders.map((id) => ({ id, type: "rhizomorph" as const })),
   ]);
-  await cluster.declare("a", [], { plugins: { replication: { maxRegionBytes: 0 } } });
+  const policy = { allow: [{ types: ["rhizomorph"], hold: ["*"] }] };
+  await cluster.declare("a", [], { plugins: { policy, replication: { maxRegionBytes: 0 } } });
   await using decider = await cluster.start("a");
   const running = new Map<string, Child>();
   await using stack = new AsyncDisposableStack();
@@ -47,7 +48,9 @@ Deno.test("a region among processes", async (t) => {
     running.set(id, stack.use(startDeno(args)));
   };
   for (const id of holders) {
-    await cluster.declare(id, ["a", ...holders], { plugins: { replication: {}, relay: {} } });
+    await cluster.declare(id, ["a", ...holders], {
+      plugins: { policy, replication: {}, relay: {} },
+    });
     start(id);
   }
   const anybody = (event: Line["event"], epoch: number) =>

@@ -186,9 +186,8 @@ scenario("writes that fail while no session can be opened are not kept", once, a
 
 scenario("the runtime's own tables are written by those who keep them", once, async (sim) => {
   await founder(sim);
-  const tables = ["spores", "election/spores.seed", "memory", "election/mine"];
+  const tables = ["spores", "election/spores.seed", "memory", "recovery", "election/mine"];
   const no = "permission_denied";
-  const expected = { hyphae: [no, no, no, true], rhizomorph: [no, no, true, true] };
   for (const type of ["hyphae", "rhizomorph"] as const) {
     const engine = (await client(sim, type, type)).value.get(coordination);
     for (const branch of ["then", "else"]) {
@@ -196,7 +195,7 @@ scenario("the runtime's own tables are written by those who keep them", once, as
         engine.commit({ then: [], [branch]: [{ table, key: "x" }] })
           .then((it) => it.held, (error) => error.code)
       );
-      assert.deepEqual(await Promise.all(outcomes), expected[type]);
+      assert.deepEqual(await Promise.all(outcomes), [no, no, no, no, true]);
     }
   }
 });

@@ -219,3 +219,22 @@ for (const harm of ["lost", "damaged"]) {
     assert.equal((await a.value.get(coordination).status()).spare, 1);
   });
 }
+
+scenario("a partition is told when others are silent, not after a pause", once, async (sim) => {
+  const [a, b, c] = await three(sim);
+  const seen: string[] = [];
+  void (async () => {
+    for await (const it of a.value.events()) {
+      if (it.type === "partition_detected") seen.push(`missing ${it.missing}`);
+      if (it.type === "partition_healed") seen.push("healed");
+    }
+  })();
+  for (const ms of [11_000, 90_000]) {
+    a.pause(ms);
+    await sim.run(ms + 10_000);
+  }
+  assert.deepEqual(seen.splice(0), []);
+  for (const it of [b, c]) it.pause(20_000);
+  await sim.run(40_000);
+  assert.deepEqual(seen, ["missing b,c", "healed"]);
+});

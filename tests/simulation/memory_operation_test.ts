@@ -23,6 +23,7 @@ async function site(sim: Simulation, holders = "xyz", more = {}) {
     const plugins = {
       static: { seeds: names.map((it) => `${it}:7000`) },
       file: {},
+      policy: { allow: [{ types: ["rhizomorph"], hold: ["*"] }] },
       raft: { found: name === "a" },
       ...(name !== "a" && {
         "replication": { tracking: "comparison" },
@@ -52,16 +53,19 @@ async function holds(node: SimNode<Node>, value: number) {
   assert.deepEqual([...new Set(region.bytes)], [value]);
 }
 
-/** Makes a backup of all that is agreed. @returns what restores it. */
-async function saved({ value }: SimNode<Node>) {
+async function state({ value }: SimNode<Node>, below = "", init: RequestInit = {}) {
   const path = "/api/v1/coordination/state";
   let routes: AdminRoutes;
   await using _found = value.with(adminRoutes as never, (it: AdminRoutes) => {
     if (it.path === path) routes = it;
   });
-  const ask = (init = {}) => routes.fetch(new Request(`http://a${path}`, init), undefined as never);
-  const body = await (await ask()).bytes();
-  return () => ask({ method: "POST", body });
+  return await routes!.fetch(new Request(`http://a${path}${below}`, init), undefined as never);
+}
+
+/** Makes a backup of all that is agreed. @returns what restores it. */
+async function saved(node: SimNode<Node>) {
+  const body = await (await state(node)).bytes();
+  return () => state(node, "", { method: "POST", body });
 }
 
 const reload = ({ value }: SimNode<Node>, connectionTimeout = 7000) =>
@@ -344,3 +348,61 @@ scenario(
     assert.equal(await status(), undefined);
   },
 );
+
+scenario("a rhizomorph has only the regions that the policy gives it", once, async (sim) => {
+  const { a, x } = await site(sim, "x", { replication: { tracking: "comparison" }, policy: {} });
+  const denied = { code: "permission_denied" };
+  const region = await written(a, 1);
+  assert.equal(region.backup, undefined);
+  assert.match(a.value.health().reasons.join(), /"x" is a rhizomorph, which may not hold "orders"/);
+  const allow = (...hold: string[]) =>
+    a.value.reconfigure({ plugins: { policy: { allow: [{ nodes: ["x"], hold }] } } });
+  await assert.rejects(x.value.memory("own", { bytes }), denied);
+  await allow("own");
+  await (await x.value.memory("own", { bytes, requireBackup: true })).commit();
+  await x.value.get(replication).remove("own");
+  await assert.rejects(open(x), denied);
+  await assert.rejects(x.value.get(replication).remove("orders"), denied);
+  const take = encode({ do: "take", name: "orders" });
+  await assert.rejects(x.value.get(messenger).request("a", "memory.control", take), denied);
+  await allow("orders");
+  await sim.until(() => region.backup === "x", 60_000);
+  await allow();
+  await sim.until(() => region.backup === undefined, 60_000);
+});
+
+scenario("no rhizomorph is a backup that the full nodes would not let lead", once, async (sim) => {
+  const { a, x } = await site(sim);
+  const allow = [{ nodes: ["x", "z"], hold: ["*"] }];
+  await a.value.reconfigure({ plugins: { policy: { allow } } });
+  assert.equal((await written(x, 1)).backup, "z");
+});
+
+for (const left of "ab") {
+  scenario(`a region outlives a recovery on the last of three (${left})`, once, async (sim) => {
+    const nodes: Record<string, SimNode<Node>> = {};
+    for (const name of "abc") {
+      const plugins = {
+        static: { seeds: ["a:7000", "b:7000", "c:7000"] },
+        file: {},
+        raft: { found: name === "a" },
+        replication: { tracking: "comparison" },
+      };
+      nodes[name] = await sim.node(name, simulatedNode({ plugins }));
+    }
+    while ((await nodes.a.value.get(coordination).status()).spare < 1) await sim.run(500);
+    {
+      await using region = await open(nodes.a, { backup: "b" });
+      region.bytes.fill(1);
+      await region.commit();
+    }
+    await sim.run(500);
+    const lost = [..."abc"].filter((it) => it !== left);
+    for (const it of lost) nodes[it].crash();
+    await sim.run(20_000);
+    await state(nodes[left], "/recover", { method: "POST" });
+    for (const it of lost) await nodes[left].value.get(nodeRemoval).remove(it);
+    await holds(nodes[left], 1);
+    await written(nodes[left], 2);
+  });
+}

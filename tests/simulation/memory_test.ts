@@ -42,6 +42,7 @@ class Ledger {
         plugins: {
           static: { seeds: names.map((it) => `${it}:7000`) },
           file: {},
+          policy: { allow: [{ types: ["rhizomorph"], hold: ["*"] }] },
           raft: { found: name === "a" },
           relay: { forward: name === "relay" },
           ...(holders.includes(name) && {

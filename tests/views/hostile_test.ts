@@ -1,10 +1,13 @@
 /** What a token, or a node that lies, gets out of the views. */
 import assert from "node:assert/strict";
+import { z } from "zod";
 import { maxListeners } from "../../core/admin/events.ts";
 import { Output } from "../../core/cli/output.ts";
 import { admin } from "../../core/contracts/admin.ts";
+import { authenticator, policy } from "../../core/contracts/identity.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { type ConfigView, views } from "../../core/contracts/views.ts";
+import { definePlugin } from "../../core/kernel/plugin.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { checkConfined } from "../../core/node/views/confined.ts";
 import { Recorder } from "../../core/node/views/recorder.ts";
@@ -202,4 +205,56 @@ Deno.test("what is insecure is switched on by a node's own file alone", () => {
   const entries = [{ id: "partition", plugin: partition, config: { insecure: true } }];
   assert.throws(() => checkConfined([], entries), denied);
   checkConfined(entries, entries);
+});
+
+Deno.test("a rhizomorph reads the log and the configuration of those that let it", async () => {
+  await using it = await lab(1);
+  const [full] = it.cluster.nodes;
+  const semi = await it.cluster.add({ log() {}, node: { type: "rhizomorph" } });
+  const { read, logs } = semi.get(views);
+  const lines = (node?: string) => Array.fromAsync(logs({ node, tail: 100 }));
+  for (const view of ["logs", "config"]) await assert.rejects(read(full.id, view), denied);
+  await assert.rejects(lines(full.id), denied);
+  const told = (await lines()).filter(({ node }) => node === full.id);
+  assert.deepEqual(told.map(({ message }) => message), ["Its log is not shown here"]);
+  await full.reconfigure({
+    plugins: { policy: { allow: [{ nodes: [semi.id], read: ["logs"] }] } },
+  });
+  assert.ok((await lines(full.id)).length > 0);
+  await assert.rejects(read(full.id, "config"), denied);
+});
+
+Deno.test("who may do what is not changed from afar", async () => {
+  const gate = definePlugin({
+    name: "gate",
+    summary: "Lets everybody in.",
+    provides: authenticator,
+    needs: {},
+    config: z.object({}),
+    setup: ({ id }) => ({ id, refuse: () => undefined }),
+  });
+  await using it = await lab(1);
+  const node = await it.cluster.add({
+    log() {},
+    plugins: { gate: { use: gate }, policy: { callers: { bank: [] } } },
+  });
+  const set = (key: string, value: unknown) =>
+    node.get(views).act(node.id, { do: "config", key, value }, "eve");
+  for (
+    const [key, value] of Object.entries({
+      "plugins.policy.allow": [{ send: ["*"] }],
+      "plugins.policy.callers.bank": [{}],
+      "plugins.policy": {},
+      "plugins.admin.tokens.mine": { token, scope: "operate" },
+      "plugins.public-gateway": { services: ["bank"], anonymous: ["bank"] },
+      "plugins.gate": false,
+      "plugins.gate.config.lenient": true,
+      "profiles.sclerotia-hyphae.encryption": "minimal",
+    })
+  ) await assert.rejects(set(key, value), denied, key);
+
+  // What changes nothing today must not hold against the file of tomorrow.
+  await set("plugins.policy.callers", { bank: [] });
+  await node.reconfigure({ plugins: { policy: { callers: { bank: [], vault: [] } } } });
+  assert.deepEqual(node.get(policy).callers("vault"), []);
 });

@@ -1,14 +1,20 @@
 /** `mycnet policy`: whether a node may do something, by the configuration at hand. */
 import type { z } from "zod";
 import { isNodeId, isNodeType, nodeTypes } from "@mycnet/protocols/identity";
-import { callRefusal, refusalOf, sendClasses, usualRules } from "@mycnet/protocols/policy";
+import {
+  callRefusal,
+  privateViews,
+  refusalOf,
+  sendClasses,
+  usualRules,
+} from "@mycnet/protocols/policy";
 import { MycnetError } from "../../kernel/errors.ts";
 import { didYouMean } from "../../kernel/nearest.ts";
 import { policyConfig } from "../../node/policy.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../command.ts";
 import { configOf } from "../state_folder.ts";
 
-const acts = ["send", "serve", "call"] as const;
+const acts = ["send", "serve", "hold", "read", "call"] as const;
 
 /** The policy that a `mycnet` key declares. @throws `config_invalid`, naming the field. */
 function readPolicy(value: unknown): z.output<typeof policyConfig> {
@@ -28,6 +34,8 @@ export const policy: Command = defineCommand({
   usage: [
     "policy check <type>[/<id>] send <class>",
     "policy check hyphae/camera-1 serve camera",
+    "policy check rhizomorph/elm hold orders",
+    "policy check rhizomorph/elm read logs",
     "policy check rhizomorph call bank --tag role=teller",
   ],
   details:
@@ -49,7 +57,9 @@ export const policy: Command = defineCommand({
     const [operation, who = "", act = "", what] = positionals;
     const usage = (message: string) => new MycnetError("usage", message);
     if (operation !== "check" || what === undefined) {
-      throw usage("say whom and what: mycnet policy check <type>[/<id>] <send|serve|call> <what>");
+      throw usage(
+        `say whom and what: mycnet policy check <type>[/<id>] <${acts.join("|")}> <what>`,
+      );
     }
     const [type, id = "any"] = who.split("/");
     if (!isNodeType(type) || !isNodeId(id)) {
@@ -62,9 +72,12 @@ export const policy: Command = defineCommand({
     if (act === "call") {
       const named = Object.hasOwn(callers, what) ? callers[what] : undefined;
       reason = named && callRefusal(named, { cluster: "any", type, id }, tags, what);
-    } else if (act === "send" || act === "serve") {
+    } else if (act === "send" || act === "serve" || act === "hold" || act === "read") {
       if (act === "send" && !(sendClasses as readonly string[]).includes(what)) {
         throw usage(`there is no class "${what}"${didYouMean(what, sendClasses)}`);
+      }
+      if (act === "read" && !privateViews.includes(what)) {
+        throw usage(`${what}: ${privateViews.join(", ")} expected`);
       }
       reason = refusalOf([...usualRules, ...allow], { type, id }, act, what);
     } else throw usage(`${act}: ${acts.join(", ")} expected`);

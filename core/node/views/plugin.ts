@@ -6,12 +6,14 @@
  * does not depend on where one asks. Questions are answered past the messenger and the services, which
  * a node that drains has paused, and stand in no directory.
  *
- * Full nodes and semi-nodes may read; only full nodes may have others act. A hyphae, which may run
- * on anybody's machine, does neither and tells nobody else of itself.
+ * Full nodes and semi-nodes may read, logs and configuration as the policy says; only full nodes may have
+ * others act. A hyphae, which may run on anybody's machine, does neither and tells nobody else of itself.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { messageTypes } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
+import { privateViews } from "@mycnet/protocols/policy";
+import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { isHearsay } from "../../admin/views.ts";
 import { tableUsed } from "../../contracts/coordination.ts";
@@ -151,8 +153,11 @@ class NodeViews implements Views {
     const { host, signal } = this.#parts;
     const ends = anySignal(follow, signal);
     const places = new Map<string, string>();
+    const refusing = new Set<string>();
     for (let isFirst = true; !ends.aborted; isFirst = false) {
-      const known = this.#members().filter((it) => isFirst || !it.isHearsay);
+      const known = this.#members().filter((it) =>
+        (isFirst || !it.isHearsay) && !refusing.has(it.id)
+      );
       for (const id of places.keys()) if (!known.some((it) => it.id === id)) places.delete(id);
       const ids = node ? [node] : known.filter(tells).slice(0, askedInRound).map(({ id }) => id);
       const most = isFirst ? tail : kept;
@@ -171,8 +176,14 @@ class NodeViews implements Views {
       }));
       // Later it may be restarting, which is what its log is followed for.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
-      const lines = answers.flatMap((it) => it.status === "fulfilled" ? it.value : [])
-        .sort((a, b) => a.at - b.at);
+      const lines = answers.flatMap((it, i): LogLine[] => {
+        if (it.status === "fulfilled") return it.value;
+        if (codeOf(it.reason) !== "permission_denied") return [];
+        if (node) throw it.reason;
+        refusing.add(ids[i]);
+        const [message, fields] = ["Its log is not shown here", { reason: textOf(it.reason) }];
+        return [{ node: ids[i], at: host.wallTime(), level: "warn", message, fields }];
+      }).sort((a, b) => a.at - b.at);
       yield* isFirst ? lines.slice(-tail) : lines;
       if (follow === undefined) return;
       await host.sleep(roundMs, ends).catch(() => {});
@@ -195,6 +206,8 @@ class NodeViews implements Views {
         if (peer.type !== "sclerotia") this.#refuse(peer, "may not steer others");
         question.by += ` at ${peer.id}`;
       }
+      const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
+      if (privateViews.includes(view)) this.#parts.policy.demand(peer, "read", view);
       exchange.respond(encode(await this.#answer(question)));
     } catch (error) {
       exchange.fail(encodeFailure(failureOf(error, "it failed")));

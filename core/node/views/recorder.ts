@@ -6,7 +6,7 @@ import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
 import { isDeepStrictEqual } from "node:util";
 import type { ConfigView, LogLine } from "../../contracts/views.ts";
-import { MycnetError } from "../../kernel/errors.ts";
+import { codeOf, MycnetError } from "../../kernel/errors.ts";
 import { createLogger, type Host, type LogFields, type LogLevel } from "../../kernel/host.ts";
 import { type Slot, slot } from "../../kernel/plugin.ts";
 import type { NodeEvent } from "../events.ts";
@@ -103,10 +103,19 @@ export class Recorder {
     override: Override | undefined,
     run: (config: object) => Promise<T>,
   ): Promise<T> {
-    const overrides = overridden(this.#overrides, override);
+    let overrides = overridden(this.#overrides, override);
     let wanted = declared as Tree;
     for (const [key, value] of overrides) wanted = withValue(wanted, key.split("."), value);
-    const result = await run(wanted);
+    const result = await run(wanted).catch((error) => {
+      if (override || overrides.size === 0 || codeOf(error) !== "permission_denied") throw error;
+      // What was harmless over the former declaration must neither undo this one nor keep it out.
+      this.host.log.warn("What was set from afar gives way to the declaration.", {
+        keys: [...overrides.keys()],
+        reason: textOf(error),
+      });
+      overrides = new Map();
+      return run(wanted = declared as Tree);
+    });
     const isChanged = !isDeepStrictEqual(wanted, this.#wanted);
     this.#wanted = wanted;
     this.#overrides = overrides;

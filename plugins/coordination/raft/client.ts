@@ -162,10 +162,15 @@ export class GroupClient implements Coordination, AsyncDisposable {
           throw new CallError("permission_denied", "another node holds what it writes");
         }
         if (refused === "reserved") {
-          throw new CallError("permission_denied", "it writes a table of the runtime's own", {
-            remedy:
-              'Spores and elections named "spores.*" are for full nodes, memory for no hyphae.',
-          });
+          throw new CallError(
+            "permission_denied",
+            "this node may not write that record of the runtime",
+            {
+              remedy:
+                'Spores and elections named "spores.*" are for full nodes. Regions and virtual ' +
+                "machines take `hold` in plugins.policy.allow of the full nodes.",
+            },
+          );
         }
         if (refused === "early") {
           throw new MycnetError("lock_held", "locks from before a recovery may still be held");

@@ -25,7 +25,7 @@ import {
   type RaftStored,
 } from "@mycnet/protocols/raft";
 import { textOf } from "@mycnet/protocols/text";
-import type { Identity } from "../../../core/contracts/identity.ts";
+import type { Identity, Policy } from "../../../core/contracts/identity.ts";
 import type { Messenger } from "../../../core/contracts/messenger.ts";
 import { peerDown, type Peers } from "../../../core/contracts/peers.ts";
 import type { Services } from "../../../core/contracts/services.ts";
@@ -57,6 +57,7 @@ const restarts = { initial: 1000, cap: 60_000, least: 0.5 };
 export interface SeatSetup {
   readonly host: Host;
   readonly identity: Identity;
+  readonly policy: Policy;
   readonly peers: Peers;
   readonly messenger: Messenger;
   readonly services: Services;
@@ -380,6 +381,7 @@ export class Seat implements AsyncDisposable {
       coordinationService,
       coordinationHandlers({
         member: () => this.#member,
+        policy: this.#setup.policy,
         admit: (id, node) => this.#admit(id, node),
       }),
       { drainTimeoutMs: 0 },

@@ -20,10 +20,12 @@ import {
   transactionSize,
   unpackTransaction,
 } from "@mycnet/protocols/coordination";
-import { isNodeId, type NodeType } from "@mycnet/protocols/identity";
+import { isNodeId, type Principal } from "@mycnet/protocols/identity";
 import { defaultRaftConfig, type RaftMember } from "@mycnet/protocols/raft";
 import { z } from "zod";
 import type { TableView } from "../../../core/contracts/coordination.ts";
+import type { Policy } from "../../../core/contracts/identity.ts";
+import { removedMemoriesKey } from "../../../core/contracts/memory.ts";
 import type { Handlers, ServiceDefinition } from "../../../core/contracts/services.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
@@ -120,6 +122,8 @@ export const coordinationService = defineService("mycnet.coordination", {
 export interface ServiceSetup {
   /** The member that runs on this node; undefined while it starts anew. */
   readonly member: () => Member | undefined;
+  /** Says who may write which record of a memory. */
+  readonly policy: Policy;
   /** Lets a node join, if it is needed. */
   readonly admit: (member: number, node: string) => boolean;
 }
@@ -128,7 +132,7 @@ type MethodsOf<D> = D extends ServiceDefinition<infer M> ? M : never;
 
 /** The handlers of {@linkcode coordinationService}. */
 export function coordinationHandlers(
-  { member: running, admit }: ServiceSetup,
+  { member: running, policy, admit }: ServiceSetup,
 ): Handlers<ServiceDefinition<MethodsOf<typeof coordinationService>>> {
   /** Bytes that wait for a majority, by who wrote them. */
   const undecided = new Shares(defaultRaftConfig.maxUncommittedBytes);
@@ -172,7 +176,8 @@ export function coordinationHandlers(
         }
         return null;
       }),
-    commit: (input, { caller }) => leading((member) => commit(member, undecided, caller, input)),
+    commit: (input, { caller }) =>
+      leading((member) => commit(member, undecided, policy, caller, input)),
     read: (keys) => leading((member) => read(member, keys)),
     async *list({ table }, { caller }) {
       const { revision, entries } = await leading(async (member) => {
@@ -205,13 +210,15 @@ export function coordinationHandlers(
 async function commit(
   member: Member,
   undecided: Shares,
-  { id: owner, type }: { id: string; type: NodeType },
+  policy: Policy,
+  caller: Principal,
   { session, answered, commits }: {
     session: number;
     answered: number;
     commits: [number, unknown][];
   },
 ): Promise<CommandOutcome[]> {
+  const owner = caller.id;
   const commands = commits.map(([sequence, packed], i) => {
     const transaction = unpackTransaction(packed);
     if (transaction === undefined) {
@@ -232,7 +239,7 @@ async function commit(
     }
     try {
       return await Promise.all(commands.map((it) => {
-        const refused = refusal(member, type, it.transaction);
+        const refused = refusal(member, policy, caller, it.transaction);
         if (refused === undefined) return member.propose(it);
         return { revision: member.state.revision, held: false, refused };
       }));
@@ -247,14 +254,22 @@ async function commit(
 /** Why a transaction is kept out of the log; the others of its message go on. */
 function refusal(
   { state }: Member,
-  writer: NodeType,
+  policy: Policy,
+  writer: Principal,
   { then, else: other = [] }: Transaction,
 ): CommandRefusal | undefined {
-  for (const { table, value } of [...then, ...other]) {
+  for (const { table, key, value } of [...then, ...other]) {
     if (table === recoveryMark.table) return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
-    if (isOfSpores && writer !== "sclerotia") return "reserved";
-    if (table === "memory" && writer === "hyphae") return "reserved";
+    if (isOfSpores && writer.type !== "sclerotia") return "reserved";
+    if (table === "memory") {
+      const name = key === removedMemoriesKey && then[0]?.table === table ? then[0].key : key;
+      const reason = policy.refusal(writer, "hold", name);
+      if (reason !== undefined) {
+        policy.refused(writer, "hold", name, reason);
+        return "reserved";
+      }
+    }
     // Writers of spores tell two histories apart by themselves, and nodes find the new one by them.
     if (state.hasFormerHolders && value !== undefined && isLockTable(table) && !isOfSpores) {
       return "early";

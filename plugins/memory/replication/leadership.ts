@@ -8,9 +8,10 @@
  * A node becomes the backup in four steps: it prepares a replica, is filled, acknowledges one checkpoint
  * that was taken after that, and is written into the record. The backup before it stays until then.
  */
-import type { NodeDescription } from "@mycnet/protocols/identity";
+import type { NodeDescription, Principal } from "@mycnet/protocols/identity";
 import { pageLimits, type ReplicaName, takenOver, withBackup } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
+import type { Policy } from "../../../core/contracts/identity.ts";
 import {
   memoryChanged,
   type MemoryEvent,
@@ -40,6 +41,7 @@ export interface Parts {
   readonly host: Host;
   readonly self: NodeDescription;
   readonly peers: Peers;
+  readonly policy: Policy;
   readonly exchange: MemoryExchange;
   readonly records: Records;
   readonly ask: Ask;
@@ -61,6 +63,7 @@ export interface LeadershipSetup {
 }
 
 interface Feed extends ReplicaName {
+  readonly holder: Principal;
   readonly channel: PageChannel;
   /** Resolves once the channel has ended and no output has to wait for it; or all is over. */
   readonly dropped: Promise<void>;
@@ -224,6 +227,13 @@ export class Leadership implements Primary {
     return this.#write(() => undefined);
   }
 
+  /** Sends nothing more to those whom a changed policy does not let hold it. */
+  police(): void {
+    for (const { holder, channel } of this.#feeds) {
+      if (this.#parts.policy.refusal(holder, "hold", this.#name)) channel[Symbol.dispose]();
+    }
+  }
+
   status(): PrimaryStatus {
     const feed = [...this.#feeds].at(-1);
     return {
@@ -279,7 +289,17 @@ export class Leadership implements Primary {
       }, () => {});
   }
 
+  /** Who a node is by its handshake. @throws `permission_denied` unless it may hold this memory. */
+  async #holder(node: string): Promise<Principal> {
+    const { peers, policy } = this.#parts;
+    const { peer } = await peers.connect(node, { signal: this.signal });
+    const reason = policy.refusal(peer, "hold", this.#name);
+    if (reason === undefined) return peer;
+    throw new MycnetError("permission_denied", reason);
+  }
+
   async #feed({ node, id }: ReplicaName, mayBeNamed: boolean): Promise<Feed> {
+    const holder = await this.#holder(node);
     const channel = await this.#parts.exchange.connect(
       node,
       channelId(id, this.epoch),
@@ -289,7 +309,7 @@ export class Leadership implements Primary {
     channel.signal.throwIfAborted();
     const dropped = new Promise((ended) => channel.signal.addEventListener("abort", ended))
       .then(() => this.#drop(feed));
-    const feed: Feed = { node, id, channel, dropped, mayBeNamed };
+    const feed: Feed = { node, id, holder, channel, dropped, mayBeNamed };
     this.#feeds.add(feed);
     return feed;
   }
@@ -381,6 +401,7 @@ export class Leadership implements Primary {
     let spare: Feed | undefined;
     this.#isRecruiting = true;
     try {
+      await this.#holder(node);
       await ask(node, { do: "prepare", name: this.#name, id, epoch: this.epoch }, this.signal);
       const feed = spare = await this.#feed({ node, id }, false);
       await this.#fill(feed);

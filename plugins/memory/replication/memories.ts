@@ -1,4 +1,5 @@
 /** The replicas of one node: how they come to be, and what other nodes may ask about them. */
+import type { Principal } from "@mycnet/protocols/identity";
 import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { topic, within } from "../../../core/kernel/host.ts";
@@ -145,7 +146,12 @@ export class Memories implements AsyncDisposable {
   }
 
   /** Answers another node. */
-  async answer(from: string, question: Question): Promise<unknown> {
+  async answer(asker: Principal, question: Question): Promise<unknown> {
+    const { policy, self } = this.#parts;
+    const from = asker.id;
+    if (from !== self.id && !["has", "later", "status"].includes(question.do)) {
+      policy.demand(asker, "hold", question.name);
+    }
     const holding = this.#holdings.get(question.name);
     switch (question.do) {
       case "offer":
@@ -175,7 +181,7 @@ export class Memories implements AsyncDisposable {
     // When a whole cluster stops, nobody is left to wait for.
     const last = Promise.withResolvers<void>();
     using _looking = host.every(50, () => {
-      if (this.#neighbours().length === 0) last.resolve();
+      if (this.#holdings.keys().every((it) => this.#neighbours(it).length === 0)) last.resolve();
     });
     await Promise.all([...this.#holdings.values()].map(async (holding) => {
       if (this.#closing.aborted) {
@@ -190,14 +196,15 @@ export class Memories implements AsyncDisposable {
   async #isForgotten(name: string, version: number): Promise<boolean> {
     const { ask, self } = this.#parts;
     const question = { do: "later", name, version, recovery: 0 } as const;
-    const answers = [self.id, ...this.#neighbours()]
+    const answers = [self.id, ...this.#neighbours(name)]
       .map((node) => ask(node, question, this.#stop.signal).catch(() => false));
     return (await Promise.all(answers)).includes(true);
   }
 
-  /** The linked nodes that could hold a replica. */
-  #neighbours(): string[] {
-    const links = this.#parts.peers.links().filter((it) => it.usable && it.peer.type !== "hyphae");
+  /** The linked nodes that could hold a replica of a memory. */
+  #neighbours(name: string): string[] {
+    const { peers, policy } = this.#parts;
+    const links = peers.links().filter((it) => it.usable && !policy.refusal(it.peer, "hold", name));
     return [...new Set(links.map((it) => it.peer.id))];
   }
 
@@ -207,12 +214,15 @@ export class Memories implements AsyncDisposable {
     if (record.primary.node !== from || record.epoch !== epoch) {
       throw new MycnetError("lease_lost", `"${from}" is not the primary of "${name}"`);
     }
+    // A backup that could not take over would be none.
+    const { self, records } = this.#parts;
+    if (self.type !== "sclerotia") await records.checkWritable(name, this.#stop.signal);
     // A replica of before may not have noticed yet that it is out.
     const former = this.#holdings.get(name);
     if (former?.id !== record.backup?.id) await former?.decide("its primary begins anew");
     await former?.verify();
     if (this.#holdings.has(name)) {
-      throw new MycnetError("already_exists", `"${this.#parts.self.id}" holds "${name}" already`);
+      throw new MycnetError("already_exists", `"${self.id}" holds "${name}" already`);
     }
     const spec = checkSpec(record);
     const holding = this.#hold(record, id, await this.#keeper(spec.kind)(spec));

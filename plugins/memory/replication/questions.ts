@@ -1,5 +1,6 @@
 /** What nodes ask each other about memories, as requests of the type `memory.control`. */
 import { decode, encode } from "@mycnet/protocols/codec";
+import type { Principal } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Messenger } from "../../../core/contracts/messenger.ts";
@@ -70,10 +71,12 @@ export function asking(messenger: Messenger): Ask {
 }
 
 /** Answers past the messenger, which a node that drains has paused. */
-export function answering(answer: (from: string, question: Question) => unknown): MessageHandler {
+export function answering(
+  answer: (from: Principal, question: Question) => unknown,
+): MessageHandler {
   return {
     request(exchange, _fields, body) {
-      Promise.try(() => answer(exchange.link.peer.id, questionSchema.parse(decode(body))))
+      Promise.try(() => answer(exchange.link.peer, questionSchema.parse(decode(body))))
         .then((value) => exchange.respond(encode(value ?? null)))
         .catch((error) => exchange.fail(encodeFailure(failureOf(error, textOf(error)))));
       return { item() {}, end() {}, writable() {}, closed() {} };

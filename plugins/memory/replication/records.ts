@@ -15,7 +15,10 @@ import { type MemoryRoles, pageBytes } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { MemorySpec } from "../../../core/contracts/memory.ts";
+import {
+  type MemorySpec,
+  removedMemoriesKey as removedKey,
+} from "../../../core/contracts/memory.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
@@ -23,8 +26,6 @@ import { backOff } from "../../../core/kit/time.ts";
 import type { Witnesses } from "./witnesses.ts";
 
 const table = "memory";
-/** Longer than any name. */
-const removedKey = "removed".padEnd(201, ".");
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 
 const size = `must be a positive multiple of ${pageBytes}`;
@@ -157,6 +158,11 @@ export class Records {
       then: [{ table, key, value: encode(defined(record)) }],
     }, { signal });
     return held && recovery === this.#recovery;
+  }
+
+  /** Writes nothing. @throws `permission_denied` unless this node may write a record; `no_quorum`. */
+  async checkWritable(key: string, signal: AbortSignal): Promise<void> {
+    await this.#engine.commit({ then: [], else: [{ table, key, value: undefined }] }, { signal });
   }
 
   /** Deletes a record. False: something came between. @throws `no_quorum`. */

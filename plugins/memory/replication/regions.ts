@@ -31,7 +31,7 @@ const askEveryMs = 250;
 /** How long opening waits for a takeover, at least, in ms. */
 const patienceMs = 30_000;
 /** What asking again does not mend. */
-const final = ["invalid_argument", "memory_lost", "overloaded"];
+const final = ["invalid_argument", "memory_lost", "overloaded", "permission_denied"];
 
 /** What `plugins.replication` says of regions. */
 export interface RegionsConfig {
@@ -137,7 +137,9 @@ export class Regions {
       });
     if (node === this.#parts.self.id) throw unavailable("its backup has not taken over yet");
     const prospect = await this.#parts.ask(node, { do: "want", name, waits }, signal)
-      .catch((error) => Promise.reject(unavailable(textOf(error)))) as Prospect;
+      .catch((error) => {
+        throw codeOf(error) === "permission_denied" ? error : unavailable(textOf(error));
+      }) as Prospect;
     if (prospect === "absent") throw unavailable("it is not the primary");
     if (prospect === "busy") {
       throw new MycnetError("lock_held", `the region "${name}" is open on "${node}"`, {

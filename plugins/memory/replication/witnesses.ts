@@ -3,24 +3,27 @@
  *
  * Only the replicas of a record can have changed it, so their nodes have to answer. One that is silent
  * may be dead, or may have gone on out of reach, and no wait tells which: it takes an operator, who starts
- * it again or removes it. As it may have had an heir by then, all others are asked too.
+ * it again or removes it. As it may have had an heir by then, all who may hold it are heard too.
  */
-import type { NodeRemoval } from "../../../core/contracts/identity.ts";
+import type { MemoryRoles } from "@mycnet/protocols/pages";
+import type { NodeRemoval, Policy } from "../../../core/contracts/identity.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { MemoryRoles } from "@mycnet/protocols/pages";
 import type { Ask } from "./questions.ts";
+
+interface Parts {
+  readonly peers: Peers;
+  readonly policy: Policy;
+  readonly nodeRemoval: NodeRemoval;
+  readonly ask: Ask;
+}
 
 /** See the head of this file. */
 export class Witnesses {
-  readonly #peers: Peers;
-  readonly #removal: NodeRemoval;
-  readonly #ask: Ask;
+  readonly #parts: Parts;
 
-  constructor(peers: Peers, removal: NodeRemoval, ask: Ask) {
-    this.#peers = peers;
-    this.#removal = removal;
-    this.#ask = ask;
+  constructor(parts: Parts) {
+    this.#parts = parts;
   }
 
   /**
@@ -33,18 +36,21 @@ export class Witnesses {
     recovery: number,
     signal: AbortSignal,
   ): Promise<void> {
+    const { peers, policy, nodeRemoval, ask } = this.#parts;
     const needed = [primary, backup, next.backup].flatMap((it) => it?.node ?? [])
-      .filter((node) => !this.#removal.plan(node).isRemoved);
+      .filter((node) => !nodeRemoval.plan(node).isRemoved);
     const hear = async (node: string) => {
-      const answer = await this.#ask(node, { do: "later", name, version, recovery }, signal)
+      const answer = await ask(node, { do: "later", name, version, recovery }, signal)
         .catch(() => undefined);
-      if (answer === false || answer === undefined && !needed.includes(node)) return;
+      const peer = peers.link(node)?.peer;
+      const objects = answer === true && peer && !policy.refusal(peer, "hold", name);
+      if (needed.includes(node) ? answer === false : !objects) return;
       const help = answer
         ? "it has to reach the full nodes"
         : `start it, or if it is gone for good: \`mycnet remove ${node}\``;
       throw new MycnetError("unavailable", `"${node}" may know more than was restored; ${help}`);
     };
     await Promise.all(needed.map(hear));
-    await Promise.all(this.#peers.ids().filter((it) => !needed.includes(it)).map(hear));
+    await Promise.all(peers.ids().filter((it) => !needed.includes(it)).map(hear));
   }
 }
