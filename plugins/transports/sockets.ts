@@ -21,9 +21,9 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, isWildcard, listenAt, parseHostPort } from "../../core/kit/address.ts";
 import { attempt } from "../../core/kit/dialling.ts";
-import { AcceptQueue, asListenError, Reception } from "../../core/kit/listening.ts";
+import { asListenError } from "../../core/kit/listening.ts";
 import { bindBackend, maxUdpBytes, UdpSocket } from "./sockets/udp.ts";
-import { TcpConnection } from "./tcp/connection.ts";
+import { TcpEndpoint } from "./tcp/endpoint.ts";
 
 /** How often another free port is tried. */
 const maxTries = 20;
@@ -41,7 +41,7 @@ const plugin: Plugin<Sockets> = definePlugin({
   setup({ id, needs: { faults }, host, own, contribute }): Sockets {
     const ports = new Set<SystemPort>();
     contribute(healthSources, () => {
-      const reports = [...ports].map((it) => it.reception.health());
+      const reports = [...ports].map((it) => it.tcp.reception.health());
       return reports.find(({ status }) => status !== "healthy") ?? { status: "healthy" };
     });
     own({
@@ -66,15 +66,10 @@ class SystemPort implements Port {
   readonly id: string;
   readonly maxBytes = maxUdpBytes;
   readonly address: string;
-  readonly reception: Reception;
+  readonly tcp: TcpEndpoint;
   readonly #host: Host;
   readonly #faults: Iterable<NetworkFault>;
   readonly #udp: UdpSocket;
-  readonly #listener: Deno.TcpListener;
-  readonly #queue: AcceptQueue;
-  readonly #stopping = new AbortController();
-  readonly #connections = new Set<TcpConnection>();
-  readonly #accepting: Promise<void>;
   readonly #closed: () => void;
   #stopped: Promise<void> | undefined;
 
@@ -93,14 +88,8 @@ class SystemPort implements Port {
     this.#faults = faults;
     this.address = address;
     this.#udp = udp;
-    this.#listener = tcp;
-    this.#queue = new AcceptQueue(host);
-    this.reception = new Reception(host, () => address);
-    this.#accepting = this.reception.accept(
-      tcp,
-      this.#stopping.signal,
-      (socket) => this.#queue.push(this.#connection(socket)),
-    );
+    this.tcp = new TcpEndpoint(id, host, closeTimeoutMs, () => address);
+    this.tcp.listen(tcp);
   }
 
   /** @param closed runs when the port is closed. */
@@ -146,19 +135,13 @@ class SystemPort implements Port {
 
   dial(to: string, options: { signal: AbortSignal; timeoutMs: number }): Promise<Connection> {
     return attempt({ host: this.#host, address: to, ...options }, (attempt) => {
-      const { host, port } = parseHostPort(to);
-      if (this.#stopping.signal.aborted) throw new Error("the port is closed");
-      if (this.#isCut(to)) return; // Nobody answers: the time runs out.
-      const signal = AbortSignal.any([attempt.signal, this.#stopping.signal]);
-      Deno.connect({ hostname: host === "" ? "127.0.0.1" : host, port, signal }).then((socket) => {
-        if (signal.aborted) return socket.close();
-        attempt.succeed(this.#connection(socket));
-      }, attempt.fail);
+      // Beyond a cut nobody answers: the time runs out.
+      if (!this.#isCut(to)) this.tcp.connect(to, attempt);
     });
   }
 
   accept(handler: (connection: Connection) => void): Disposable {
-    return this.#queue.accept(handler);
+    return this.tcp.queue.accept(handler);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -166,11 +149,7 @@ class SystemPort implements Port {
   }
 
   async #stop(): Promise<void> {
-    this.#stopping.abort();
-    this.#listener.close();
-    this.#queue[Symbol.dispose]();
-    for (const connection of [...this.#connections]) connection.destroy();
-    await Promise.all([this.#accepting, this.#udp[Symbol.asyncDispose]()]);
+    await Promise.all([this.tcp[Symbol.asyncDispose](), this.#udp[Symbol.asyncDispose]()]);
     this.#closed();
   }
 
@@ -178,20 +157,5 @@ class SystemPort implements Port {
   #isCut(address: string): boolean {
     for (const fault of this.#faults) if (fault.isCut(address)) return true;
     return false;
-  }
-
-  #connection(socket: Deno.TcpConn): TcpConnection {
-    const connection: TcpConnection = new TcpConnection({
-      host: this.#host,
-      transport: this.id,
-      socket,
-      closeTimeoutMs,
-      gone: () => {
-        this.#connections.delete(connection);
-        this.#queue.forget(connection);
-      },
-    });
-    this.#connections.add(connection);
-    return connection;
   }
 }

@@ -1,0 +1,74 @@
+/** The TCP connections of one plugin, dialled and accepted: what `tcp` and `sockets` share. */
+import type { Connection } from "../../../core/contracts/transport.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { parseHostPort } from "../../../core/kit/address.ts";
+import type { Attempt } from "../../../core/kit/dialling.ts";
+import { AcceptQueue, Reception } from "../../../core/kit/listening.ts";
+import { TcpConnection } from "./connection.ts";
+
+/** Disposing of it closes its listener and destroys its connections. */
+export class TcpEndpoint implements AsyncDisposable {
+  readonly reception: Reception;
+  /** Where inbound connections wait. */
+  readonly queue: AcceptQueue;
+  readonly #id: string;
+  readonly #host: Host;
+  readonly #closeTimeoutMs: number;
+  readonly #connections = new Set<TcpConnection>();
+  readonly #stopping = new AbortController();
+  #listener: Deno.TcpListener | undefined;
+  #accepting: Promise<void> | undefined;
+
+  /** @param address where it listens, for health and the log. */
+  constructor(id: string, host: Host, closeTimeoutMs: number, address: () => string) {
+    this.#id = id;
+    this.#host = host;
+    this.#closeTimeoutMs = closeTimeoutMs;
+    this.queue = new AcceptQueue(host);
+    this.reception = new Reception(host, address);
+  }
+
+  /** Takes charge of a listener. */
+  listen(listener: Deno.TcpListener): void {
+    this.#listener = listener;
+    this.#accepting = this.reception.accept(
+      listener,
+      this.#stopping.signal,
+      (socket) => this.queue.push(this.#connection(socket)),
+    );
+  }
+
+  /** Carries out an attempt to connect to `host:port`. */
+  connect(address: string, attempt: Attempt<Connection>): void {
+    const { host, port } = parseHostPort(address);
+    if (this.#stopping.signal.aborted) throw new Error("the transport has stopped");
+    const signal = AbortSignal.any([attempt.signal, this.#stopping.signal]);
+    Deno.connect({ hostname: host === "" ? "127.0.0.1" : host, port, signal }).then((socket) => {
+      if (signal.aborted) return socket.close();
+      attempt.succeed(this.#connection(socket));
+    }, attempt.fail);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopping.abort();
+    this.#listener?.close();
+    this.queue[Symbol.dispose]();
+    for (const connection of [...this.#connections]) connection.destroy();
+    await this.#accepting;
+  }
+
+  #connection(socket: Deno.TcpConn): TcpConnection {
+    const connection = new TcpConnection({
+      host: this.#host,
+      transport: this.#id,
+      socket,
+      closeTimeoutMs: this.#closeTimeoutMs,
+      gone: (connection) => {
+        this.#connections.delete(connection);
+        this.queue.forget(connection);
+      },
+    });
+    this.#connections.add(connection);
+    return connection;
+  }
+}
