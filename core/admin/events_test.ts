@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { memberEvent } from "../contracts/membership.ts";
 import { peerDown, peerUp } from "../contracts/peers.ts";
 import { codeOf } from "../kernel/errors.ts";
-import { FakeHost } from "../node/fakes.ts";
+import { FakeHost } from "../kernel/fakes.ts";
 import { event, eventsRoute, eventStream, maxListeners } from "./events.ts";
 
 const node = { cluster: "c", type: "sclerotia", id: "b", generation: 7, version: "1" } as const;

@@ -6,7 +6,7 @@
 import { join } from "node:path";
 import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
-import { nodePaths, opened, sealed } from "../kit/state_files.ts";
+import { nodePaths, opened, readIfThere, sealed, unlessMissing } from "../kit/state_files.ts";
 import { textOf } from "@mycnet/protocols/text";
 
 /** Where a running node can be asked. */
@@ -135,12 +135,7 @@ export async function noteAddress(
   }
   return {
     async [Symbol.asyncDispose]() {
-      try {
-        if (await Deno.readTextFile(path) === text) await Deno.remove(path);
-      } catch (error) {
-        // Gone already is as good as removed.
-        if (!(error instanceof Deno.errors.NotFound)) throw error;
-      }
+      if (await readIfThere(path) === text) await Deno.remove(path).catch(unlessMissing);
     },
   };
 }

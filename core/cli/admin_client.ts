@@ -9,7 +9,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { adminNotePath, adminTokenPath, readNote } from "../admin/files.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
-import { readSecret } from "../kit/state_files.ts";
+import { entriesIn, readSecret } from "../kit/state_files.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
 import { stateFolder } from "./state_folder.ts";
 
@@ -64,16 +64,12 @@ async function readToken(stateDir: string, id: string): Promise<string | undefin
 /** Every node with a note in the state folder, by id. */
 async function notedNodes(stateDir: string): Promise<readonly NotedNode[]> {
   const found: NotedNode[] = [];
-  try {
-    for await (const { name } of Deno.readDir(`${stateDir}/nodes`)) {
-      const note = await readNote(adminNotePath(stateDir, name));
-      if (note === undefined) continue;
-      found.push({ id: name, address: note.address, token: await readToken(stateDir, name) });
-    }
-  } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw error;
+  for (const { name } of await entriesIn(`${stateDir}/nodes`)) {
+    const note = await readNote(adminNotePath(stateDir, name));
+    if (note === undefined) continue;
+    found.push({ id: name, address: note.address, token: await readToken(stateDir, name) });
   }
-  return found.sort((a, b) => a.id < b.id ? -1 : 1);
+  return found;
 }
 
 /** Fetches with a limit in time until the answer's head; the limit is an error of ours. */
@@ -89,7 +85,7 @@ async function fetchWithin(
   // It goes on to cancel the body. A listener would have to go once that is read, and many requests
   // may be made of one signal.
   const ended = AbortSignal.any([signal, own.signal]);
-  const timer = host.after(limitMs, () => {
+  using _timer = host.after(limitMs, () => {
     own.abort(new MycnetError("timeout", `${url} did not answer within ${limitMs} ms`));
   });
   try {
@@ -102,8 +98,6 @@ async function fetchWithin(
       `no node answers at ${new URL(url).origin}: ${textOf(reason)}`,
       { cause: error },
     );
-  } finally {
-    timer[Symbol.dispose]();
   }
 }
 
@@ -119,19 +113,11 @@ async function answers({ runtime, signal }: Context, { address }: AdminTarget): 
   }
 }
 
-function badUrl(text: string): MycnetError {
-  return new MycnetError("usage", `--admin ${JSON.stringify(text)}: write http://host:port`);
-}
-
 /** The origin of a URL as the user wrote it; `host:port`, as `mycnet node --admin` takes it, is one. */
 function originOf(text: string): string {
   const url = /^[\w.-]+:\d+$|^\[[\da-f:]+\]:\d+$/i.test(text) ? `http://${text}` : text;
-  if (!/^https?:\/\//.test(url)) throw badUrl(text);
-  try {
-    return new URL(url).origin;
-  } catch {
-    throw badUrl(text);
-  }
+  if (/^https?:\/\//.test(url) && URL.canParse(url)) return new URL(url).origin;
+  throw new MycnetError("usage", `--admin ${JSON.stringify(text)}: write http://host:port`);
 }
 
 /** One of the nodes with notes. */
@@ -213,12 +199,8 @@ export function errorOf(document: unknown, otherwise: string): MycnetError {
 /** What a node said no with. */
 async function refusal(response: Response, url: string): Promise<MycnetError> {
   const { status, headers } = response;
-  let document: unknown;
-  try {
-    document = JSON.parse(await response.text());
-  } catch {
-    // Not ours: the status has to do.
-  }
+  // Where it is not ours, the status has to do.
+  const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
   // The endpoint itself asks for a token; a service that answers `unauthenticated` means something else.
   if (status !== 401 || !headers.has("www-authenticate")) return error;

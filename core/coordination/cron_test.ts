@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import type { TableWrite } from "@mycnet/protocols/coordination";
 import { MycnetError } from "../kernel/errors.ts";
-import { type FakeHost, fakeHost } from "../kernel/fakes.ts";
+import { fakeHost } from "../kernel/fakes.ts";
 import { type CronContext, type CronOptions, cronRecords, runCron } from "./cron.ts";
 import { FakeGroup, ttlMs } from "./fakes.ts";
 
@@ -13,7 +13,7 @@ function cluster(pattern = "0 * * * *", startMs = Date.UTC(2023, 10, 14, 22, 13)
   let count = 0;
   const fake = fakeHost();
   const wallTime = () => startMs + fake.now();
-  const host = { ...fake, id: () => `${count++}`, wallTime } as FakeHost;
+  const host = Object.assign(fake, { id: () => `${count++}`, wallTime });
   const group = new FakeGroup(host);
   const ran: string[] = [];
   const join = (

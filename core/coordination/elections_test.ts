@@ -6,7 +6,7 @@ import { FakeGroup, ttlMs } from "./fakes.ts";
 /** Candidates whose work lasts until they are told to stop; `log` says who was in office when. */
 function cluster() {
   let count = 0;
-  const host = { ...fakeHost(), id: () => `${count++}` };
+  const host = Object.assign(fakeHost(), { id: () => `${count++}` });
   const group = new FakeGroup(host);
   const log: string[] = [];
   const serve = (owner: string) => async ({ signal }: Office) => {
@@ -34,7 +34,8 @@ Deno.test("one node at a time is elected, and the next one begins when its work 
   const ended = b.candidate[Symbol.asyncDispose]();
   await host.advance(1000);
   await ended;
-  assert.equal(host.timers, 0);
+  for (const { engine } of [a, b]) engine.end(); // Sessions have timers of their own.
+  assert.equal(host.pendingTimers, 0);
 });
 
 Deno.test("the work moves when its node is cut off, and ends there first", async () => {

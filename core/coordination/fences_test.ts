@@ -6,7 +6,7 @@ import { takeLock } from "./locks.ts";
 
 function cluster() {
   let count = 0;
-  const host = { ...fakeHost(), id: () => `${count++}` };
+  const host = Object.assign(fakeHost(), { id: () => `${count++}` });
   const group = new FakeGroup(host);
   const take = (owner: string) => takeLock({ host, engine: group.node(owner), owner }, "invoice");
   const done: number[] = [];

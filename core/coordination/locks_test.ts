@@ -5,7 +5,7 @@ import { type LockOptions, type LockSetup, takeLock } from "./locks.ts";
 
 /** Nodes of one cluster that take one lock. */
 function cluster() {
-  const host = { ...fakeHost(), id: () => `${count++}` } as FakeHost;
+  const host = Object.assign(fakeHost(), { id: () => `${count++}` });
   let count = 0;
   const group = new FakeGroup(host);
   const node = (owner: string) => {

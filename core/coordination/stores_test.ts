@@ -9,7 +9,7 @@ const schema = z.object({ limit: z.number().int(), note: z.string().default("") 
 
 function cluster() {
   let count = 0;
-  const host = { ...fakeHost(), id: () => `${count++}` };
+  const host = Object.assign(fakeHost(), { id: () => `${count++}` });
   const group = new FakeGroup(host);
   const open = (owner: string) => {
     const engine = group.node(owner);

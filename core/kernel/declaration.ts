@@ -179,7 +179,8 @@ function combined(errors: readonly unknown[]): unknown {
   return new MycnetError(code, messages.join("\n"), { cause: new AggregateError(errors) });
 }
 
-function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
+/** True for an object that is no list. */
+export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 

@@ -221,7 +221,7 @@ Deno.test("applies asked for all at once, and a stop at any moment, leave nothin
         assert.equal(world.running.size, 0);
         assert.deepEqual(world.violations, []);
         assert.deepEqual(kernel.running(), []);
-        assert.equal(host.timers, 0);
+        assert.equal(host.pendingTimers, 0);
       },
     ),
     { numRuns: 200 },

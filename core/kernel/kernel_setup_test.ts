@@ -50,7 +50,7 @@ Deno.test("a setup that hangs fails at its time limit, named, and the previous d
     ["A plugin's set-up was abandoned", "An abandoned set-up finished after all"],
   );
   await kernel.stop();
-  assert.equal(host.timers, 0);
+  assert.equal(host.pendingTimers, 0);
 });
 
 Deno.test("the time limit is thirty seconds unless told otherwise", async () => {

@@ -64,7 +64,7 @@ Deno.test("a stop that hangs is given up at its time limit and the others stop",
   gate.reject(new Error("and then it failed"));
   await host.barrier();
   assert.equal(host.lines.at(-1)?.message, "A stop that took too long failed in the end");
-  assert.equal(host.timers, 0);
+  assert.equal(host.pendingTimers, 0);
 });
 
 Deno.test("stopping interrupts a setup under way, refuses what waits, and is final", async () => {
@@ -91,7 +91,7 @@ Deno.test("stopping interrupts a setup under way, refuses what waits, and is fin
   await stopped;
   assert.deepEqual(codes, ["closed", "closed", "closed"]);
   assert.deepEqual(trace, ["+a", "+b", "-b", "-a"]);
-  assert.equal(host.timers, 0);
+  assert.equal(host.pendingTimers, 0);
 });
 
 Deno.test("a kernel is stopped at the end of its block", async () => {

@@ -275,7 +275,7 @@ Deno.test("the report says how long each start and stop took", async () => {
   await host.advance(30);
   assert.deepEqual((await emptied).stopped, [{ id: "a", plugin: "makes-a", stopMs: 30 }]);
   await kernel.stop();
-  assert.equal(host.timers, 0);
+  assert.equal(host.pendingTimers, 0);
 });
 
 Deno.test("a plugin around a value provides that value and takes no configuration", async () => {

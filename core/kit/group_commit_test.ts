@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../kernel/errors.ts";
-import { FakeHost } from "../node/fakes.ts";
+import { FakeHost } from "../kernel/fakes.ts";
 import { GroupCommit, type GroupedDisk } from "./group_commit.ts";
 
 /** A disk that notes its groups, and how each of them ends. */

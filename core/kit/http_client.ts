@@ -11,6 +11,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { Permissions } from "../kernel/plugin.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
+import { jsonOr } from "./parsing.ts";
 import { within } from "./within.ts";
 
 /** The largest answer that is read, in bytes. */
@@ -174,7 +175,7 @@ export class HttpClient implements Disposable {
         const response = await this.#fetch(question, signal);
         let text = "";
         for await (const part of textParts(response)) text += part;
-        return { status: response.status, headers: response.headers, body: jsonOr(text) };
+        return { status: response.status, headers: response.headers, body: jsonOr(text, text) };
       },
     );
   }
@@ -198,12 +199,12 @@ export class HttpClient implements Disposable {
         const end = part.lastIndexOf("\n");
         if (end !== -1) { // Else a line without end would be looked through with each of its parts.
           const lines = (rest + part.slice(0, end)).split("\n");
-          for (const line of lines) if (line !== "") yield jsonOr(line);
+          for (const line of lines) if (line !== "") yield jsonOr(line, line);
           rest = "";
         }
         rest += part.slice(end + 1);
       }
-      if (rest !== "") yield jsonOr(rest);
+      if (rest !== "") yield jsonOr(rest, rest);
     } catch (error) {
       throw signal.aborted ? signal.reason : error;
     } finally {
@@ -262,13 +263,5 @@ async function* textParts({ body }: Response): AsyncGenerator<string> {
       throw new MycnetError("too_large", `the answer has more than ${maxAnswerBytes} bytes`);
     }
     yield decoder.decode(bytes, { stream: true });
-  }
-}
-
-function jsonOr(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
   }
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Connection } from "../contracts/transport.ts";
-import { FakeHost } from "../node/fakes.ts";
+import { FakeHost } from "../kernel/fakes.ts";
 import { attempt } from "./dialling.ts";
 import {
   AcceptQueue,

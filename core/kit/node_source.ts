@@ -26,6 +26,7 @@ import { isFullAddress } from "./address.ts";
 import { freeMethods } from "./free_methods.ts";
 import { RareLog } from "./rare_log.ts";
 import { backOff } from "./time.ts";
+import { Condition } from "./within.ts";
 
 /** Nodes of one source that are looked at. */
 const maxNodes = 10_000;
@@ -74,7 +75,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
   readonly #following: Promise<void>;
   #nodes: readonly DiscoveredNode[] | undefined;
   #shown = "";
-  readonly #watching = new Set<() => void>();
+  readonly #watching = new Condition();
   #latest: readonly Entry[] | undefined;
   #pause: Timer | undefined;
   #heardMs: number;
@@ -110,22 +111,8 @@ export class NodeSource implements Discovery, AsyncDisposable {
     throw signal.aborted ? signal.reason : new MycnetError("closed", `${this.id} has stopped`);
   }
 
-  async *watch(signal: AbortSignal): AsyncGenerator<readonly DiscoveredNode[]> {
-    const ended = AbortSignal.any([signal, this.#stop.signal]);
-    let wake = () => {};
-    const woken = () => wake();
-    ended.addEventListener("abort", woken);
-    this.#watching.add(woken);
-    try {
-      let told: readonly DiscoveredNode[] | undefined;
-      while (!ended.aborted) {
-        if (this.#nodes !== undefined && this.#nodes !== told) yield told = this.#nodes;
-        else await new Promise<void>((resolve) => wake = resolve);
-      }
-    } finally {
-      this.#watching.delete(woken);
-      ended.removeEventListener("abort", woken);
-    }
+  watch(signal: AbortSignal): AsyncGenerator<readonly DiscoveredNode[]> {
+    return this.#watching.follow(() => this.#nodes, AbortSignal.any([signal, this.#stop.signal]));
   }
 
   /** Resolves once the node is known, or could not be made so at first: that is tried on until it is disposed of. */
@@ -212,7 +199,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
     if (shown === this.#shown) return;
     this.#shown = shown;
     this.#nodes = inOrder(nodes, () => this.#host.random()).slice(0, maxNodes);
-    for (const wake of this.#watching) wake();
+    this.#watching.changed();
   }
 
   /** Runs something that should never end, again and again until the signal aborts. */

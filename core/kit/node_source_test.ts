@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { DiscoveredNode } from "../contracts/discovery.ts";
-import { FakeHost } from "../node/fakes.ts";
+import { FakeHost } from "../kernel/fakes.ts";
 import { type Entry, inOrder, NodeSource, readRegistration } from "./node_source.ts";
 
 const node = (id: string, port = 1): DiscoveredNode => ({ id, addresses: [`tls://h:${port}`] });

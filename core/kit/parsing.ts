@@ -1,5 +1,5 @@
 /**
- * Parsing with schemas, and what is told of a value that one refuses.
+ * Parsing JSON, parsing with schemas, and what is told of a value that one refuses.
  *
  * Most schemas answer at once; then nothing here allocates a promise. One that answers later is
  * awaited. A schema that throws is treated as one that complained: the value goes no further either way.
@@ -77,4 +77,18 @@ export function sentenceOf(issues: readonly SchemaIssue[]): string {
   return problemsOf(issues)
     .map(({ path, message }) => path === "" ? message : `${path}: ${message}`)
     .join("; ");
+}
+
+/** What a text says as JSON; `otherwise` if it is none. */
+export function jsonOr(text: string, otherwise: unknown): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return otherwise;
+  }
+}
+
+/** The fields of a JSON object, unchecked; none if the text is no JSON. */
+export function jsonFields(text: string): Partial<Record<string, unknown>> {
+  return jsonOr(text, undefined) ?? {};
 }

@@ -175,12 +175,23 @@ export async function isUsableFolder(path: string): Promise<boolean> {
 
 /** The text of a file, or undefined if there is none. */
 export async function readIfThere(path: string): Promise<string | undefined> {
-  try {
-    return await Deno.readTextFile(path);
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return undefined;
-    throw error;
-  }
+  return await Deno.readTextFile(path).catch(unlessMissing);
+}
+
+/** What is at a path, itself and not what it points to; undefined for nothing. */
+export function look(path: string): Promise<Deno.FileInfo | undefined> {
+  return Deno.lstat(path).catch(unlessMissing);
+}
+
+/** The entries of a folder, by name; none if there is no such folder. */
+export async function entriesIn(folder: string): Promise<Deno.DirEntry[]> {
+  const entries = await Array.fromAsync(Deno.readDir(folder)).catch(unlessMissing) ?? [];
+  return entries.sort((a, b) => a.name < b.name ? -1 : 1);
+}
+
+/** For `catch`: throws every error again but that there is no such file. */
+export function unlessMissing(error: unknown): undefined {
+  if (!(error instanceof Deno.errors.NotFound)) throw error;
 }
 
 /** The files of a cluster. */

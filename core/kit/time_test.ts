@@ -1,8 +1,7 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { codeOf } from "../kernel/errors.ts";
-import { fakeHost } from "../kernel/fakes.ts";
-import { FakeHost } from "../node/fakes.ts";
+import { FakeHost, fakeHost } from "../kernel/fakes.ts";
 import { backoffMs, type Deadline, Deadlines, regularly, TurnClock } from "./time.ts";
 
 Deno.test("deadlines expire in order, never early, at most a bucket late", async () => {

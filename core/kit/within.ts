@@ -64,6 +64,16 @@ export class Condition {
     for (const look of this.#waiting) look();
   }
 
+  /** Gives a state whenever it is another than the last one given, until the signal aborts. Undefined is none. */
+  async *follow<T>(read: () => T | undefined, signal: AbortSignal): AsyncGenerator<T> {
+    let given: T | undefined;
+    while (!signal.aborted) {
+      const state = read();
+      if (state !== undefined && state !== given) yield given = state;
+      else await this.until(() => read() !== state, signal).catch(() => {});
+    }
+  }
+
   /** Resolves once something has held; rejects with the signal's reason. */
   until(holds: () => boolean, signal: AbortSignal): Promise<void> {
     if (!signal.aborted && holds()) return Promise.resolve();
@@ -80,4 +90,16 @@ export class Condition {
       look();
     });
   }
+}
+
+/** Resolves when the signal aborts. */
+export function untilAborted(signal: AbortSignal): Promise<void> {
+  return signal.aborted
+    ? Promise.resolve()
+    : new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
+}
+
+/** What a sender's own signal fails it with. */
+export function abortedError(signal: AbortSignal): MycnetError {
+  return new MycnetError("aborted", "the caller's signal aborted", { cause: signal.reason });
 }

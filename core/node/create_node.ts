@@ -19,7 +19,7 @@ import {
   resolveDeclaration,
 } from "../kernel/declaration.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { errorFields, type Host } from "../kernel/host.ts";
+import { errorFields, type Host, within } from "../kernel/host.ts";
 import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
@@ -103,16 +103,12 @@ const loadTimeoutMs = 30_000;
 
 /** Loads a module within a limit: one that awaits the node at its top level, say, would never end. */
 async function loadWithin(host: Host, specifier: string): Promise<unknown> {
-  const late = Promise.withResolvers<never>();
-  using _timer = host.after(loadTimeoutMs, () => {
-    late.reject(
-      new MycnetError(
-        "plugin_setup_timeout",
-        `it was not evaluated within ${loadTimeoutMs} ms; look at what it awaits at its top level`,
-      ),
+  return await within(host, loadTimeoutMs, importModule(specifier), () => {
+    throw new MycnetError(
+      "plugin_setup_timeout",
+      `it was not evaluated within ${loadTimeoutMs} ms; look at what it awaits at its top level`,
     );
   });
-  return await Promise.race([importModule(specifier), late.promise]);
 }
 
 /** Of this process, all threads together, in ms. */

@@ -10,7 +10,7 @@
 import type { SendOptions } from "../contracts/messenger.ts";
 import type { LinkUse, PeerLink, Peers } from "../contracts/peers.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
-import { anySignal } from "../kit/within.ts";
+import { abortedError, anySignal } from "../kit/within.ts";
 
 /** Links that are tried when each breaks before anything was queued on it. */
 const linkAttempts = 3;
@@ -88,9 +88,4 @@ export class LinkFinder {
     }
     return dial;
   }
-}
-
-/** What a sender's own signal fails it with. */
-function abortedError(signal: AbortSignal): MycnetError {
-  return new MycnetError("aborted", "the caller's signal aborted", { cause: signal.reason });
 }

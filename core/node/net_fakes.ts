@@ -16,7 +16,8 @@ import {
 import { MycnetError } from "../kernel/errors.ts";
 import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { connectionPair, type FakeConnection, FakeHost } from "./fakes.ts";
+import { FakeHost } from "../kernel/fakes.ts";
+import { connectionPair, type FakeConnection } from "./fakes.ts";
 import type { Link } from "./links/link.ts";
 import { type PeersConfig, peersConfig } from "./peers/config.ts";
 import { NodePeers } from "./peers/peers.ts";

@@ -1,22 +1,15 @@
 /** Whole nodes over memory, for the tests of the node itself. */
 import { builtIns } from "../../plugins/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
-import type { LogFields } from "../kernel/host.ts";
+import type { LoggedLine } from "../kernel/fakes.ts";
 import type { NodeOptions } from "./config/declaration.ts";
 import { createNodeWith } from "./create_node.ts";
 import type { Node } from "./node.ts";
 
-/** One line of a node's log. */
-export interface Line {
-  readonly level: string;
-  readonly message: string;
-  readonly fields: LogFields;
-}
-
 /** A network of nodes that touch neither sockets nor files, unless a test makes them. */
 export class TestNodes {
   readonly network: MemoryNetwork = new MemoryNetwork();
-  readonly lines: Line[] = [];
+  readonly lines: LoggedLine[] = [];
 
   /** What a node that nobody needs to trust is declared as; it listens at `memory://<id>`. */
   options(id: string, over: NodeOptions = {}): NodeOptions {

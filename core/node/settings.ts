@@ -14,8 +14,9 @@ import { duration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { definePlugin, type Plugin } from "../kernel/plugin.ts";
 import { advertiseField, bindField } from "../kit/address.ts";
+import { jsonFields } from "../kit/parsing.ts";
 import { keyPermissions } from "../kit/sealing.ts";
-import { clusterPaths, nodePaths, readIfThere } from "../kit/state_files.ts";
+import { clusterPaths, entriesIn, nodePaths, readIfThere } from "../kit/state_files.ts";
 import type { ProfilesConfig } from "./config/declaration.ts";
 
 // `mycnet.profiles`: what a declaration changes of the table in protocols/negotiation.
@@ -101,15 +102,8 @@ interface StateFolder {
 
 /** The ids of the nodes in a state folder. Whatever else lies there is not looked at. */
 async function nodesIn(folder: string): Promise<string[]> {
-  const ids: string[] = [];
-  try {
-    for await (const { name, isFile } of Deno.readDir(folder)) {
-      if (!isFile && isNodeId(name)) ids.push(name);
-    }
-  } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw error;
-  }
-  return ids.sort();
+  const entries = await entriesIn(folder);
+  return entries.filter((it) => !it.isFile && isNodeId(it.name)).map((it) => it.name);
 }
 
 /** One field of a file of the state folder; undefined if there is no such file. @throws `identity_invalid` for what it may not be. */
@@ -120,12 +114,7 @@ async function readField<T>(
 ): Promise<T | undefined> {
   const text = await readIfThere(path);
   if (text === undefined) return undefined;
-  let value: unknown;
-  try {
-    value = (JSON.parse(text) as Record<string, unknown> | null)?.[field];
-  } catch {
-    // Said below.
-  }
+  const value = jsonFields(text)[field];
   if (sound(value)) return value;
   throw new MycnetError("identity_invalid", `${path} is damaged: its "${field}" makes no sense`, {
     remedy: "Restore the file, or issue the node anew with `mycnet init`.",

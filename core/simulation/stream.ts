@@ -11,6 +11,7 @@
  * sender's retransmissions), or not at all: if the other machine lost power,
  * or the network is cut, an idle end hears nothing for ever.
  */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import { crc32 } from "node:zlib";
 import type { ConnectionHandlers, PeerAuthentication } from "../contracts/transport.ts";
 import { MycnetError } from "../kernel/errors.ts";
@@ -261,7 +262,7 @@ export class StreamEnd implements End {
       pieces.push(next);
       size += next.length;
     }
-    const bytes = pieces.length === 1 ? first : join(pieces, size);
+    const bytes = pieces.length === 1 ? first : joinBytes(pieces);
     this.#guard(() => this.#handlers!.data(bytes));
     bytes.fill(0xdb); // The view was valid during the call only.
   }
@@ -315,17 +316,6 @@ function authenticate(mine: StreamFacts, theirs: StreamFacts): PeerAuthenticatio
     return { kind: "rejected", reason: "the peer presented no certificate" };
   }
   return { kind: "verified", principal: theirs.principal, expiresAt: neverExpires };
-}
-
-function join(pieces: readonly Uint8Array[], size: number): Uint8Array {
-  const bytes = new Uint8Array(size);
-  let offset = 0;
-  for (const piece of pieces) {
-    bytes.set(piece, offset);
-    piece.fill(0xdb);
-    offset += piece.length;
-  }
-  return bytes;
 }
 
 /** Sent and not yet consumed, at most. */

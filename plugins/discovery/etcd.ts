@@ -22,6 +22,7 @@ import {
   toEtcd,
 } from "../../core/kit/etcd.ts";
 import { type Entry, NodeSource, readRegistration } from "../../core/kit/node_source.ts";
+import { jsonOr } from "../../core/kit/parsing.ts";
 
 const config = z.strictObject({
   ...etcdFields,
@@ -92,16 +93,8 @@ export default plugin;
 
 /** The node that a key is of; none if it makes no sense. */
 function entriesOf({ key, value, createRevision }: EtcdEntry, prefix: string): readonly Entry[] {
-  const node = readRegistration(jsonOf(value));
+  const node = readRegistration(jsonOr(value, undefined));
   // The id stands in the key, too, for whom etcd lets write some keys only.
   const fits = node !== undefined && key.startsWith(`${prefix}${node.id}/`);
   return fits ? [{ node, revision: createRevision }] : [];
-}
-
-function jsonOf(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

@@ -10,6 +10,7 @@ import { z } from "zod";
 import { type DiscoveredNode, type Discovery, discovery } from "../../core/contracts/discovery.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { addressField } from "../../core/kit/address.ts";
+import { Condition } from "../../core/kit/within.ts";
 
 const address = addressField().describe("host:port or scheme://host:port.");
 
@@ -44,31 +45,16 @@ const plugin: Plugin<Discovery> = definePlugin({
   }),
   setup(scope) {
     let nodes = scope.config.seeds.map(toNode);
-    let changed = Promise.withResolvers<void>();
+    const watching = new Condition();
     scope.onReconfigure((next) => {
       nodes = next.seeds.map(toNode);
-      changed.resolve();
-      changed = Promise.withResolvers<void>();
+      watching.changed();
       return true;
     });
     return {
       id: scope.id,
       discover: () => Promise.resolve(nodes),
-      async *watch(signal) {
-        const ended = AbortSignal.any([signal, scope.signal]);
-        const aborted = Promise.withResolvers<void>();
-        const abort = () => aborted.resolve();
-        ended.addEventListener("abort", abort, { once: true });
-        try {
-          while (!ended.aborted) {
-            const next = changed.promise;
-            yield nodes;
-            if (!ended.aborted) await Promise.race([next, aborted.promise]);
-          }
-        } finally {
-          ended.removeEventListener("abort", abort);
-        }
-      },
+      watch: (signal) => watching.follow(() => nodes, AbortSignal.any([signal, scope.signal])),
       register: () => Promise.resolve({ [Symbol.asyncDispose]: () => Promise.resolve() }),
     };
   },

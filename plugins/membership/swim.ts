@@ -48,7 +48,7 @@ import {
 } from "../../core/contracts/telemetry.ts";
 import { type Port, type Sockets, sockets, transport } from "../../core/contracts/transport.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
+import { type Host, within } from "../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { machineConfig, swimConfig, type SwimPluginConfig } from "./swim/config.ts";
@@ -371,15 +371,12 @@ async function leaveWithin(
   limitMs: number,
 ): Promise<void> {
   if (limitMs <= 0) return;
-  const late = Promise.withResolvers<false>();
-  using _timer = host.after(limitMs, () => late.resolve(false));
   try {
-    const left = await Promise.race([membership.leave().then(() => true), late.promise]);
-    if (!left) {
+    await within(host, limitMs, membership.leave(), () => {
       host.log.warn("Leaving was cut short: some members will see this node as failed.", {
         limitMs,
       });
-    }
+    });
   } catch (error) {
     host.log.warn("Leaving failed.", { reason: textOf(error) });
   }

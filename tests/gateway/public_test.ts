@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { networkOf } from "../../core/kit/address.ts";
 import plugin from "../../plugins/gateways/public.ts";
-import { networkOf } from "../../plugins/gateways/public/access.ts";
 import { tempFolder } from "../harness/processes.ts";
 import { openShop, type shop, token } from "./shop.ts";
 

@@ -6,7 +6,7 @@ import { createHost } from "../../core/kernel/real_host.ts";
 import { clusterPaths, nodePaths } from "../../core/kit/state_files.ts";
 import { initCluster, type InitOptions, type NewNode } from "../../core/node/identity/authority.ts";
 import { readCredentials } from "../../core/kit/certificates/credentials.ts";
-import identityPlugin from "../../core/node/identity/mod.ts";
+import identityPlugin from "../../core/node/identity/plugin.ts";
 import { testSettings } from "./settings.ts";
 import { type StartedPlugin, startPlugin } from "./start_plugin.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { FakeHost } from "../../core/node/fakes.ts";
+import { FakeHost } from "../../core/kernel/fakes.ts";
 import { History } from "../../core/node/views/history.ts";
 import { kept, Recorder } from "../../core/node/views/recorder.ts";
 import { askedInRound, roundMs } from "../../core/node/views/survey.ts";

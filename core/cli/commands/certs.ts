@@ -5,6 +5,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../kernel/errors.ts";
 import {
   clusterPaths,
+  entriesIn,
   nodePaths,
   readIfThere,
   readSecret,
@@ -32,15 +33,11 @@ const worryingShare = 0.25;
 /** The nodes of a state folder. */
 async function nodesOf(stateDir: string): Promise<readonly Principal[]> {
   const nodes: Principal[] = [];
-  try {
-    for await (const { name } of Deno.readDir(clusterPaths(stateDir).nodes)) {
-      const text = await readIfThere(nodePaths(stateDir, name).node);
-      if (text !== undefined) nodes.push(JSON.parse(text));
-    }
-  } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw error;
+  for (const { name } of await entriesIn(clusterPaths(stateDir).nodes)) {
+    const text = await readIfThere(nodePaths(stateDir, name).node);
+    if (text !== undefined) nodes.push(JSON.parse(text));
   }
-  return nodes.sort((a, b) => a.id < b.id ? -1 : 1);
+  return nodes;
 }
 
 /** The certificate in a file, with those behind it; undefined if there is no such file. */

@@ -1,5 +1,6 @@
 /** `mycnet config`: reads, changes and compares what running nodes are configured with. */
 import type { ClusterView, ConfigView } from "../../contracts/views.ts";
+import { isRecord } from "../../kernel/declaration.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import { didYouMean } from "../../kernel/nearest.ts";
 import { differences } from "../../node/views/recorder.ts";
@@ -11,14 +12,10 @@ const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-nod
 
 const pathOf = (node: string) => `/api/v1/cluster/nodes/${encodeURIComponent(node)}`;
 
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
 function valueAt(config: unknown, key: string): unknown {
   return key.split(".").reduce((value, part) => {
-    if (isObject(value) && Object.hasOwn(value, part)) return value[part];
-    const hint = didYouMean(part, isObject(value) ? Object.keys(value) : []);
+    if (isRecord(value) && Object.hasOwn(value, part)) return value[part];
+    const hint = didYouMean(part, isRecord(value) ? Object.keys(value) : []);
     const remedy = "`mycnet schema` shows the keys and their defaults.";
     throw new MycnetError("not_found", `${key} is not set${hint}`, { remedy });
   }, config);

@@ -7,8 +7,9 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import { join } from "node:path";
 import process from "node:process";
 import { adminTokenPath } from "../../admin/files.ts";
-import type { Host } from "../../kernel/host.ts";
+import { type Host, within } from "../../kernel/host.ts";
 import { readSecret } from "../../kit/state_files.ts";
+import { Condition } from "../../kit/within.ts";
 import { initCluster } from "../../node/identity/authority.ts";
 import type { Node } from "../../node/node.ts";
 import { AdminClient } from "../admin_client.ts";
@@ -62,7 +63,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   /** The admin addresses of the nodes that are up. */
   readonly #ready = new Map<string, string | undefined>();
   readonly #states = new Map<string, State>();
-  readonly #waiting = new Set<() => void>();
+  readonly #reports = new Condition();
   /** The first end of a child that nobody asked for. */
   #failure: string | undefined;
 
@@ -139,7 +140,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
         if (success || this.#killed.has(child)) return;
         const how = signal ?? `exit code ${code}`;
         this.#failure ??= `${id} ended with ${how}: ${child.complaint || "it said nothing"}`;
-        this.#wake();
+        this.#reports.changed();
       });
     }
     await this.until(`${ids.join(", ")} came up`, () => ids.every((id) => this.#ready.has(id)));
@@ -190,24 +191,11 @@ export class DemoCluster<State = never> implements AsyncDisposable {
    */
   async until(what: string, condition: () => boolean): Promise<void> {
     const { host, signal } = this.#setting;
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    const check = () => {
-      if (signal.aborted) reject(signal.reason);
-      else if (this.#failure !== undefined) reject(new Error(this.#failure));
-      else if (condition()) resolve();
-    };
-    using _limit = host.after(stepMs, () => {
-      reject(new Error(`it took more than ${stepMs / 1000} s until ${what}`));
+    const over = this.#reports.until(() => this.#failure !== undefined || condition(), signal);
+    await within(host, stepMs, over, () => {
+      throw new Error(`it took more than ${stepMs / 1000} s until ${what}`);
     });
-    this.#waiting.add(check);
-    signal.addEventListener("abort", check);
-    try {
-      check();
-      await promise;
-    } finally {
-      this.#waiting.delete(check);
-      signal.removeEventListener("abort", check);
-    }
+    if (this.#failure !== undefined) throw new Error(this.#failure);
   }
 
   #heard(id: string, report: Report): void {
@@ -215,11 +203,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     if (report.kind === "state") this.#states.set(id, report.state as State);
     if (report.kind === "fatal") this.#failure ??= `${id}: ${report.message}`;
     this.onReport(id, report);
-    this.#wake();
-  }
-
-  #wake(): void {
-    for (const check of [...this.#waiting]) check();
+    this.#reports.changed();
   }
 
   /** Clients end first, while there is somebody to answer them. */

@@ -9,8 +9,8 @@
 import { z } from "zod";
 import { coordination, type CoordinationStatus } from "../../contracts/coordination.ts";
 import { codeOf } from "../../kernel/errors.ts";
+import { untilAborted } from "../../kit/within.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
-import { aborted } from "./worker.ts";
 
 /** What a node has done and seen. Times are wall-clock ms, of the one machine that all run on. */
 interface State {
@@ -104,7 +104,7 @@ const drill: Drill<State> = {
         const now = host.wallTime();
         if (lock.held) time.until = now;
       });
-      await aborted(AbortSignal.any([signal, lock.signal]));
+      await untilAborted(AbortSignal.any([signal, lock.signal]));
       state.isHolding = false;
     };
     const count = async () => {

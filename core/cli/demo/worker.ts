@@ -6,6 +6,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Host } from "../../kernel/host.ts";
+import { untilAborted } from "../../kit/within.ts";
 import type { Node } from "../../node/node.ts";
 import { defineService } from "../../kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";
@@ -45,7 +46,7 @@ export async function serveQuotes(node: Node, tell: Tell, signal: AbortSignal): 
   });
   const events = tellEvents(node, tell, () => {});
   tell({ kind: "ready", node: node.id, admin: node.adminAddress });
-  await aborted(signal);
+  await untilAborted(signal);
   await node.stop("the demo is over");
   await events;
 }
@@ -144,13 +145,6 @@ export async function callQuotes(
   report();
   await node.stop("the demo is over");
   await events;
-}
-
-/** Resolves when the signal aborts. */
-export function aborted(signal: AbortSignal): Promise<void> {
-  return signal.aborted
-    ? Promise.resolve()
-    : new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
 }
 
 // A window of latencies that costs the same whatever the rate: counts in

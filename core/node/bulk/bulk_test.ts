@@ -113,7 +113,7 @@ Deno.test("a link that breaks fails both ends, and the next attempt resumes wher
     try {
       for await (const chunk of transfer.accept(size())) {
         kept.push(chunk);
-        if (size() > 1_500_000 && ends.length === 0) cluster.net.open[0]?.dialer.cut();
+        if (size() > 1_500_000 && ends.length === 0) cluster.open[0]?.dialer.cut();
       }
       ends.push("whole");
     } catch (error) {
@@ -316,7 +316,7 @@ Deno.test("names, labels and totals are checked before anything is sent", async 
     assert.equal(error.code, "invalid_argument");
     assert.match(error.message, message);
   }
-  assert.equal(cluster.net.dials.length, 0);
+  assert.equal(cluster.dials.length, 0);
   const first = a.handle("x", () => Promise.resolve());
   assert.throws(
     () => a.handle("x", () => Promise.resolve()),

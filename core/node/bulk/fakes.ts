@@ -1,7 +1,6 @@
 /** Nodes with transfers over memory and virtual time, for the tests of this room. */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import assert from "node:assert/strict";
-import type { MycnetError } from "../../kernel/errors.ts";
 import { FakeNet, FakeNode } from "../net_fakes.ts";
 import { type BulkConfig, NodeBulk } from "./plugin.ts";
 
@@ -45,14 +44,14 @@ export async function readAll(stream: ReadableStream<Uint8Array>): Promise<Uint8
 }
 
 /** Nodes that know each other's addresses, and their transfers. */
-export class Cluster implements AsyncDisposable {
-  readonly net = new FakeNet();
+export class Cluster extends FakeNet implements AsyncDisposable {
   readonly nodes = new Map<string, FakeNode>();
   readonly bulks = new Map<string, NodeBulk>();
 
   constructor(config: Partial<BulkConfig> = {}, ids = ["a", "b"]) {
+    super();
     for (const id of ids) {
-      const node = new FakeNode(this.net, id);
+      const node = new FakeNode(this, id);
       for (const other of ids) if (other !== id) node.hint(other, other);
       this.nodes.set(id, node);
       const all = { idleTimeout: 30_000, maxTransfers: 64, drainTimeout: 5000, ...config };
@@ -60,22 +59,8 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  get host() {
-    return this.net.host;
-  }
-
   of(id: string): NodeBulk {
     return this.bulks.get(id)!;
-  }
-
-  /** See {@linkcode FakeNet.settled}. */
-  settled<T>(promise: Promise<T>): Promise<T> {
-    return this.net.settled(promise);
-  }
-
-  /** See {@linkcode FakeNet.fails}. */
-  fails(promise: Promise<unknown>): Promise<MycnetError> {
-    return this.net.fails(promise);
   }
 
   /** What both ends count as under way. */
@@ -88,6 +73,6 @@ export class Cluster implements AsyncDisposable {
     for (const node of this.nodes.values()) await node.stop();
     await this.host.advance(10); // What both ends said last is still on the wire.
     assert.equal(this.active, 0, "a transfer was left behind");
-    this.net.checkNothingLeft();
+    this.checkNothingLeft();
   }
 }

@@ -9,7 +9,7 @@
  * where there is a key and a place for it.
  */
 import type { NodeCapacity, NodeType } from "@mycnet/protocols/identity";
-import type { Declaration, DeclaredPlugin } from "../../kernel/declaration.ts";
+import { type Declaration, type DeclaredPlugin, isRecord } from "../../kernel/declaration.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, LogLevel, LogSink } from "../../kernel/host.ts";
 import type { BootReport } from "../../kernel/kernel.ts";
@@ -143,7 +143,7 @@ const lastingPlugins: Declaration = { "file": {}, "raft": {} };
  */
 export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
   const { swim, tls, identity } = plugins;
-  const keyless = isObject(identity) && identity.insecure === true;
+  const keyless = isRecord(identity) && identity.insecure === true;
   const hasKeys = tls !== false && !keyless;
   const gossips = swim === undefined ? hasKeys && node?.bindAddress !== false : swim !== false;
   return {
@@ -158,8 +158,8 @@ export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
 /** The balancers that the configuration of `services` names; a built-in runs without being declared. */
 export function balancersOf({ plugins = {} }: MycnetConfig): string[] {
   const { balancer, routes } = plugins.services as { balancer?: unknown; routes?: unknown } ?? {};
-  const ofServices = isObject(routes) ? Object.values(routes) : [];
-  return [balancer, ...ofServices.map((it) => isObject(it) ? it.balancer : undefined)]
+  const ofServices = isRecord(routes) ? Object.values(routes) : [];
+  return [balancer, ...ofServices.map((it) => isRecord(it) ? it.balancer : undefined)]
     .filter((it) => typeof it === "string");
 }
 
@@ -225,19 +225,16 @@ export const alwaysPresent = [
   "bulk",
 ] as const;
 
-const isObject = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
-
 /** Checks the outermost shape of a value that claims to be a `mycnet` key. @throws `config_invalid` naming the field. */
 export function checkShape(value: unknown, where: string): MycnetConfig {
-  if (!isObject(value)) {
+  if (!isRecord(value)) {
     throw new MycnetError("config_invalid", `${where}: must be an object`);
   }
   for (const key of Object.keys(value)) {
     if (!(keys as readonly string[]).includes(key)) {
       throw new MycnetError("config_invalid", `${where}: ${unknownKey(key, keys)}`);
     }
-    if (!isObject(value[key])) {
+    if (!isRecord(value[key])) {
       throw new MycnetError("config_invalid", `${where}.${key}: must be an object`);
     }
   }

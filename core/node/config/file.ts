@@ -12,6 +12,7 @@ import { basename, dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, Timer } from "../../kernel/host.ts";
+import { jsonOr } from "../../kit/parsing.ts";
 
 /** A configuration file as read. */
 export interface ConfigFile {
@@ -30,11 +31,7 @@ const names = ["deno.json", "deno.jsonc"];
 function parsePlain(text: string): unknown {
   // Such a key, spelt out or escaped, would be an ordinary one here, and has to be refused.
   if (/__proto__|\\u/.test(text)) return undefined;
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
+  return jsonOr(text, undefined);
 }
 
 /**

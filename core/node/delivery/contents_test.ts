@@ -2,8 +2,9 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../contracts/messenger.ts";
 import { KeySealer, type NamedKey, parseKeys } from "../../kit/sealing.ts";
+import { bytes, text } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
-import { bytes, DeliveryNode, MemoryDatabases, outcome, text } from "./fakes.ts";
+import { DeliveryNode, MemoryDatabases, outcome } from "./fakes.ts";
 
 const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8Array(length)) };
 /** What seals with the first of these keys. */

@@ -3,18 +3,9 @@ import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../contracts/messenger.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
+import { bytes, text } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
-import {
-  book,
-  bytes,
-  DeliveryNode,
-  end,
-  MemoryDatabases,
-  numbers,
-  outbox,
-  outcome,
-  text,
-} from "./fakes.ts";
+import { book, DeliveryNode, end, MemoryDatabases, numbers, outbox, outcome } from "./fakes.ts";
 
 /** Two nodes of which the first knows the second. */
 function pair(delivery: Record<string, unknown> = {}): [FakeNet, DeliveryNode, DeliveryNode] {

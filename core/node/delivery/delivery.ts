@@ -40,6 +40,7 @@ import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, Timer } from "../../kernel/host.ts";
 import { copyOf } from "../../kit/slab.ts";
 import { TurnClock } from "../../kit/time.ts";
+import { abortedError } from "../../kit/within.ts";
 import { type Counters, type DeliveryConfig, newCounters } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming.ts";
@@ -51,7 +52,7 @@ import {
   type OutgoingMessage,
 } from "./outgoing_channel.ts";
 import { DeliveryStore, fileName } from "./store.ts";
-import { aborted, OutboxRoom, UnheardNodes } from "./waiting.ts";
+import { OutboxRoom, UnheardNodes } from "./waiting.ts";
 
 /** How often messages are looked for that waited too long, in ms. */
 const expiryMs = 60_000;
@@ -140,7 +141,7 @@ export class NodeDelivery implements Delivery, Disposable {
     options: SendOptions,
   ): Promise<void> {
     if (this.#stop.signal.aborted) return this.#refuse(this.#stop.signal.reason);
-    if (options.signal?.aborted) return this.#refuse(aborted(options.signal));
+    if (options.signal?.aborted) return this.#refuse(abortedError(options.signal));
     const index = laneIndex(options.priority);
     if (level === "guaranteed") {
       const ttl = options.ttl === undefined ? undefined : parseDuration(options.ttl, "ttl");
@@ -327,7 +328,7 @@ export class NodeDelivery implements Delivery, Disposable {
         return heard.then(() => this.#sendGuaranteed(node, index, message, options));
       }
     }
-    if (options.signal?.aborted) return Promise.reject(aborted(options.signal));
+    if (options.signal?.aborted) return Promise.reject(abortedError(options.signal));
     if (!this.#room.has(store, node, length)) {
       if (options.wait === false || !this.#room.mayWait(length)) {
         const waiting = `${store.rows.of(node)} messages of ${store.bytes.of(node)} bytes wait`;

@@ -1,6 +1,7 @@
 // Disks that are full and databases that are old copies.
 import assert from "node:assert/strict";
 import { MycnetError } from "../../kernel/errors.ts";
+import { text } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
 import {
   book,
@@ -11,7 +12,6 @@ import {
   numbers,
   outbox,
   outcome,
-  text,
 } from "./fakes.ts";
 
 Deno.test("a disk that cannot be written fails what was not promised, and what was taken comes again", async () => {

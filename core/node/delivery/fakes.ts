@@ -7,6 +7,7 @@ import type { ArrivedMessage, Taken } from "../../contracts/messenger.ts";
 import type { ErrorCode, MycnetError } from "../../kernel/errors.ts";
 import type { Sealer } from "../../contracts/store.ts";
 import { SimDatabases } from "../../simulation/store.ts";
+import { bytes, text } from "../fakes.ts";
 import { FakeNet, FakeNode, type FakeNodeOptions } from "../net_fakes.ts";
 import { type DeliveryConfig, deliveryConfig } from "./config.ts";
 import { NodeDelivery } from "./delivery.ts";
@@ -36,11 +37,6 @@ export class MemoryDatabases extends SimDatabases {
     return this.files.get(name)!;
   }
 }
-
-/** A text as it is sent. */
-export const bytes = (text: string) => new TextEncoder().encode(text);
-/** And read. */
-export const text = (body: Uint8Array) => new TextDecoder().decode(body);
 
 /** How a node is made. */
 interface DeliveryNodeOptions extends FakeNodeOptions {

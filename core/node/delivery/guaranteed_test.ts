@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import type { SqlStatement } from "../../contracts/store.ts";
 import { codeOf, type MycnetError } from "../../kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
+import { text } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
 import {
   book,
@@ -13,7 +14,6 @@ import {
   numbers,
   outbox,
   outcome,
-  text,
 } from "./fakes.ts";
 
 /** The code of what a function throws. */

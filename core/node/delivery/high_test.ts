@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import { encodeNotices } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
+import { bytes } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
 import { newSenders } from "./delivery.ts";
-import { bytes, DeliveryNode, end, hasCode, numbers, outcome } from "./fakes.ts";
+import { DeliveryNode, end, hasCode, numbers, outcome } from "./fakes.ts";
 
 /** Two nodes, `a` knowing where `b` is. */
 function pair(config: Record<string, unknown> = {}) {

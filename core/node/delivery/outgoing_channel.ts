@@ -16,8 +16,9 @@ import {
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { copyOf } from "../../kit/slab.ts";
+import { abortedError } from "../../kit/within.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
-import { aborted, waiterBytes } from "./waiting.ts";
+import { waiterBytes } from "./waiting.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import type { DeliveryStore, OutboxMessage } from "./store.ts";
 
@@ -83,7 +84,7 @@ export function listen(
   const abort = () => {
     // Once it has left it may be sent again; its sender may change the bytes from now on.
     if (!channel.withdraw(message)) message.body = copyOf(message.body);
-    fail(message, aborted(signal), counters);
+    fail(message, abortedError(signal), counters);
   };
   signal.addEventListener("abort", abort, { once: true });
   message.unlisten = () => signal.removeEventListener("abort", abort);

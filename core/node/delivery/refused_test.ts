@@ -1,8 +1,9 @@
 // Messages that the receiver's policy does not let in.
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
+import { bytes } from "../fakes.ts";
 import { FakeNet } from "../net_fakes.ts";
-import { bytes, DeliveryNode, end, hasCode, outcome } from "./fakes.ts";
+import { DeliveryNode, end, hasCode, outcome } from "./fakes.ts";
 
 Deno.test("an acknowledged message that its sender may not send reaches no handler, and its sender learns why", async () => {
   const net = new FakeNet();

@@ -11,6 +11,7 @@ import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { didYouMean } from "../../kernel/nearest.ts";
 import type { Shares } from "../../kit/shares.ts";
+import { abortedError } from "../../kit/within.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
 
@@ -70,7 +71,7 @@ export class OutboxRoom {
       };
       const abort = () => {
         leave();
-        reject(aborted(signal!));
+        reject(abortedError(signal!));
       };
       const waiter: Waiter = {
         bytes,
@@ -110,11 +111,6 @@ export class OutboxRoom {
 /** A message may be larger than all the room if it is alone. */
 function fits({ rows, bytes }: OutboxSize, node: string, more: number): boolean {
   return rows.total === 0 || rows.fits(node) && bytes.fits(node, more);
-}
-
-/** What a sender whose signal aborted is told. */
-export function aborted(signal: AbortSignal): MycnetError {
-  return new MycnetError("aborted", "the caller's signal aborted", { cause: signal.reason });
 }
 
 /** How long an id may take to become known, in ms. */

@@ -20,6 +20,7 @@ import {
 } from "@mycnet/protocols/identity";
 import { claimOf } from "@mycnet/protocols/claims";
 import { MycnetError } from "../../kernel/errors.ts";
+import { jsonFields } from "../../kit/parsing.ts";
 import type { IssuingHost } from "./certificates.ts";
 import {
   claimIn,
@@ -153,7 +154,7 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
   await sweep(stateDir);
   // Where the root is kept, no node need ever start.
   await sealSecrets([paths.authorityKey, paths.gossipKeyring], host);
-  const existing = await readCluster(paths);
+  const existing = await readClusterId(stateDir);
   if (existing === undefined && options.renewAuthority) {
     throw new MycnetError("identity_missing", `${stateDir} holds no cluster to renew`, {
       remedy: "Renew it where it was created, or name its state folder.",
@@ -210,11 +211,6 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
   };
 }
 
-/** The cluster of a state folder; undefined if there is none. @throws `identity_invalid` if its file is damaged. */
-export function readClusterId(stateDir: string): Promise<string | undefined> {
-  return readCluster(clusterPaths(stateDir));
-}
-
 function check(options: InitOptions): void {
   const { stateDir, cluster, nodes, authorityDays, intermediateDays, nodeDays } = options;
   const invalid = (message: string) => new MycnetError("config_invalid", message);
@@ -268,15 +264,12 @@ async function sweep(stateDir: string): Promise<void> {
   for (const name of left) await Deno.remove(join(stateDir, name), { recursive: true });
 }
 
-async function readCluster(paths: ClusterPaths): Promise<string | undefined> {
+/** The cluster of a state folder; undefined if there is none. @throws `identity_invalid` if its file is damaged. */
+export async function readClusterId(stateDir: string): Promise<string | undefined> {
+  const paths = clusterPaths(stateDir);
   const text = await readIfThere(paths.cluster);
   if (text === undefined) return undefined;
-  let cluster: unknown;
-  try {
-    cluster = (JSON.parse(text) as { cluster?: unknown } | null)?.cluster;
-  } catch {
-    // Said below.
-  }
+  const { cluster } = jsonFields(text);
   if (isNodeId(cluster)) return cluster;
   throw new MycnetError(
     "identity_invalid",
@@ -399,12 +392,8 @@ async function renewRoot(
 /** What a node that exists is. */
 async function typeOf(stateDir: string, id: string): Promise<NodeType> {
   const path = nodePaths(stateDir, id).node;
-  try {
-    const { type } = JSON.parse(await Deno.readTextFile(path));
-    if (isNodeType(type)) return type;
-  } catch {
-    // Said below.
-  }
+  const { type } = jsonFields(await readIfThere(path) ?? "");
+  if (isNodeType(type)) return type;
   throw new MycnetError("identity_invalid", `${path} is damaged: it does not say the node's type`, {
     remedy: "Name it: `mycnet init --id ID --type TYPE --force` writes the file anew.",
   });
@@ -488,7 +477,7 @@ export async function signRequest(
   checkDates(new X509Certificate(authority.certificate), paths, host.wallTime());
   const { issueIntermediate, readRequest } = await certificates();
   const asked = await readRequest(request);
-  const cluster = await readCluster(paths);
+  const cluster = await readClusterId(stateDir);
   if (asked?.principal.type !== "sclerotia" || asked.principal.cluster !== cluster) {
     const whose = asked === undefined
       ? "it is no request by `mycnet certs request`"

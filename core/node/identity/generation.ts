@@ -68,7 +68,6 @@ class KeptGeneration implements Generation {
 }
 
 /**
-/**
  * The first generation that no start can have had, at the wall-clock time `nowMs`: one that is kept, or
  * said by others, is not believed. It grows with the time, so whoever goes above one that is believed
  * leaves room for the next start.

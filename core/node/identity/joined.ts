@@ -13,6 +13,7 @@ import type { JoinGrant, JoinToken } from "@mycnet/protocols/joining";
 import { Removals } from "@mycnet/protocols/removals";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
+import { jsonFields } from "../../kit/parsing.ts";
 import {
   clusterPaths,
   folderMode,
@@ -177,13 +178,8 @@ async function nodesIn(folder: string): Promise<(Principal & { readonly token?: 
   for await (const { name } of Deno.readDir(folder)) {
     const text = await readIfThere(join(folder, name, "node.json")).catch(() => undefined);
     if (text === undefined) continue;
-    let node: Partial<Record<string, unknown>>;
-    try {
-      node = JSON.parse(text);
-    } catch {
-      continue; // Whoever starts that node is told.
-    }
-    const { id, type, cluster, token } = node;
+    // Of one that is damaged, whoever starts that node is told.
+    const { id, type, cluster, token } = jsonFields(text);
     if (isNodeId(id) && isNodeType(type) && isNodeId(cluster)) {
       found.push({ id, type, cluster, token });
     }

@@ -15,7 +15,7 @@ import { clusterPaths, nodePaths } from "../../kit/state_files.ts";
 import { issueNode } from "./certificates.ts";
 import { retryMs as generationRetryMs } from "./generation.ts";
 import { generatePrivateKey, publicKeyOf } from "./keys.ts";
-import identityPlugin from "./mod.ts";
+import identityPlugin from "./plugin.ts";
 import { rereadPeriodMs } from "../../kit/certificates/watcher.ts";
 
 const nodeA = { id: "node-a", type: "sclerotia" } as const;

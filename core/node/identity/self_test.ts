@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { selfChanged } from "../../contracts/identity.ts";
 import { linkUp, type PeerLink } from "../../contracts/peers.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
-import { FakeHost } from "../fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
 import { unbelievableFrom } from "./generation.ts";
 import { OwnSelf } from "./self.ts";
 

@@ -4,7 +4,8 @@ import { createHash } from "node:crypto";
 import type { ExchangeHandlers, MessageHandler } from "../../contracts/peers.ts";
 import type { LinkCloseReason, LinkLimits } from "@mycnet/protocols/link";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { connectionPair, type FakeConnection, FakeHost } from "../fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
+import { connectionPair, type FakeConnection, text } from "../fakes.ts";
 import { LatencyMeter } from "../latency.ts";
 import { Link } from "./link.ts";
 import { NodePolicy } from "../policy.ts";
@@ -13,10 +14,6 @@ import { NodePolicy } from "../policy.ts";
 export const type = 0x03ff;
 /** No body. */
 export const empty = new Uint8Array(0);
-/** Text as a body. */
-export const bytes = (text: string) => new TextEncoder().encode(text);
-/** A body as text. */
-export const text = (body: Uint8Array) => new TextDecoder().decode(body);
 
 /** One end of a link, with what it was told. */
 export class End {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes, linked, text, type } from "./fakes.ts";
+import { bytes, text } from "../fakes.ts";
+import { linked, type } from "./fakes.ts";
 import { copyOf, ownOf, stagedOf } from "../../kit/slab.ts";
 import { Staging } from "./intake.ts";
 

@@ -2,8 +2,9 @@ import assert from "node:assert/strict";
 import type { IncomingExchange, PeerLink } from "../../contracts/peers.ts";
 import { codeOf } from "../../kernel/errors.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { connectionPair, FakeHost } from "../fakes.ts";
-import { bytes, empty, End, linked, noting, quiet, text, type } from "./fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
+import { bytes, connectionPair, text } from "../fakes.ts";
+import { empty, End, linked, noting, quiet, type } from "./fakes.ts";
 
 Deno.test("a goodbye lets both sides' exchanges finish, then closes cleanly", async () => {
   await using t = await linked({}, 5);

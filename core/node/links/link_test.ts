@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import type { IncomingExchange } from "../../contracts/peers.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes, empty, linked, noting, quiet, text, type } from "./fakes.ts";
+import { bytes, text } from "../fakes.ts";
+import { empty, linked, noting, quiet, type } from "./fakes.ts";
 
 Deno.test("a request reaches the handler of its type and the answer reaches the asker", async () => {
   await using t = await linked();

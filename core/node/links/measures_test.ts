@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import type { IncomingExchange } from "../../contracts/peers.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes, empty, linked, noting, quiet, type } from "./fakes.ts";
+import { bytes } from "../fakes.ts";
+import { empty, linked, noting, quiet, type } from "./fakes.ts";
 
 Deno.test("the time of a request runs from its turn to the reading of its answer, in virtual time", async () => {
   await using t = await linked();

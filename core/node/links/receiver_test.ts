@@ -2,7 +2,7 @@ import { noFields } from "@mycnet/protocols/frame";
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import assert from "node:assert/strict";
 import type { IncomingHandlers, MessageHandler } from "../../contracts/peers.ts";
-import { FakeHost } from "../fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
 import { LatencyMeter } from "../latency.ts";
 import { NodePolicy } from "../policy.ts";
 import { LinkExchange } from "./exchange.ts";

@@ -7,7 +7,7 @@ import { FrameReader } from "../../../protocols/frame/reader.ts";
 import { queue, readAll } from "../../../protocols/frame/testing.ts";
 import { FrameWriter } from "../../../protocols/frame/writer.ts";
 import type { Connection } from "../../contracts/transport.ts";
-import { FakeHost } from "../fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
 import { LinkWriter } from "./writer.ts";
 
 const sliceBytes = 1024;

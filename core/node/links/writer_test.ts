@@ -2,8 +2,9 @@ import { noFields } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import type { Connection } from "../../contracts/transport.ts";
-import { FakeHost } from "../fakes.ts";
-import { bytes, linked, type } from "./fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
+import { bytes } from "../fakes.ts";
+import { linked, type } from "./fakes.ts";
 import { type Batch, LinkWriter, type OutputSource, Room } from "./writer.ts";
 
 /** Microtasks have run; no turn of the event loop has. */

@@ -1,7 +1,8 @@
 // The bounds of this room that no other test reaches on its way.
 import assert from "node:assert/strict";
 import { MycnetError } from "../../kernel/errors.ts";
-import { bytes, Cluster, text } from "./fakes.ts";
+import { bytes, text } from "../fakes.ts";
+import { Cluster } from "./fakes.ts";
 
 Deno.test("more names than are remembered work all the same", async () => {
   await using cluster = new Cluster("a", "b");

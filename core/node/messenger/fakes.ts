@@ -1,5 +1,4 @@
 /** Nodes with messengers, for the tests of this room. */
-import type { MycnetError } from "../../kernel/errors.ts";
 import type { NodeType } from "@mycnet/protocols/identity";
 import { FakeNet, FakeNode } from "../net_fakes.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
@@ -7,19 +6,14 @@ import { deliveryConfigOf, MemoryDatabases } from "../delivery/fakes.ts";
 import type { Tracing } from "../../kit/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";
 
-/** A text as it is sent. */
-export const bytes = (text: string) => new TextEncoder().encode(text);
-/** And read. */
-export const text = (body: Uint8Array) => new TextDecoder().decode(body);
-
 /** Nodes that all know each other's addresses, with their messengers. */
-export class Cluster implements AsyncDisposable {
-  readonly net = new FakeNet();
+export class Cluster extends FakeNet implements AsyncDisposable {
   readonly nodes = new Map<string, FakeNode>();
   readonly deliveries = new Map<string, NodeDelivery>();
   readonly messengers = new Map<string, NodeMessenger>();
 
   constructor(...ids: string[]) {
+    super();
     this.addAll(ids, () => undefined);
   }
 
@@ -43,7 +37,7 @@ export class Cluster implements AsyncDisposable {
     type: (id: string) => NodeType | undefined = () => undefined,
   ): void {
     for (const id of ids) {
-      const node = new FakeNode(this.net, id, { type: type(id) });
+      const node = new FakeNode(this, id, { type: type(id) });
       for (const other of ids) if (other !== id) node.hint(other, other);
       this.nodes.set(id, node);
       const delivery = new NodeDelivery({
@@ -59,28 +53,14 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  get host() {
-    return this.net.host;
-  }
-
   of(id: string): NodeMessenger {
     return this.messengers.get(id)!;
-  }
-
-  /** See {@linkcode FakeNet.settled}. */
-  settled<T>(promise: Promise<T>): Promise<T> {
-    return this.net.settled(promise);
-  }
-
-  /** See {@linkcode FakeNet.fails}. */
-  fails(promise: Promise<unknown>): Promise<MycnetError> {
-    return this.net.fails(promise);
   }
 
   async [Symbol.asyncDispose]() {
     for (const messenger of this.messengers.values()) messenger[Symbol.dispose]();
     for (const delivery of this.deliveries.values()) delivery[Symbol.dispose]();
     for (const node of this.nodes.values()) await node.stop();
-    this.net.checkNothingLeft();
+    this.checkNothingLeft();
   }
 }

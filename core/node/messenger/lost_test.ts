@@ -4,10 +4,11 @@ import { z } from "zod";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { NamedHandler } from "../../contracts/messenger.ts";
 import { deliveryConfigOf, MemoryDatabases } from "../delivery/fakes.ts";
+import { bytes } from "../fakes.ts";
 import { bytesHandler, defineMessage, toBytes } from "../messages/define.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
 import { FakeNet, FakeNode } from "../net_fakes.ts";
-import { bytes, Cluster } from "./fakes.ts";
+import { Cluster } from "./fakes.ts";
 import { NodeMessenger } from "./messenger.ts";
 
 Deno.test("whatever the handler of a message without an answer fails with is logged and counted", async () => {

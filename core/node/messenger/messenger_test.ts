@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import type { MessageContext, Reply } from "../../contracts/messenger.ts";
 import { codeOf, MycnetError } from "../../kernel/errors.ts";
+import { bytes, text } from "../fakes.ts";
 import { FakeNode } from "../net_fakes.ts";
-import { bytes, Cluster, text } from "./fakes.ts";
+import { Cluster } from "./fakes.ts";
 import { NoQuorumError } from "./messenger.ts";
 
 Deno.test("a request dials the node, runs the handler there and brings the answer back", async () => {
@@ -156,7 +157,7 @@ Deno.test("a lost link fails what is under way, and the next request dials anew"
   });
   const failing = cluster.fails(cluster.of("a").request("b", "custom.echo", bytes("x")));
   await cluster.host.until(() => running);
-  cluster.net.open[0].dialer.cut();
+  cluster.open[0].dialer.cut();
   assert.equal((await failing).code, "link_lost");
   hang = false;
   const answer = await cluster.settled(cluster.of("a").request("b", "custom.echo", bytes("y")));
@@ -166,7 +167,7 @@ Deno.test("a lost link fails what is under way, and the next request dials anew"
 Deno.test("what is sent to a node that nobody knows yet waits for it within its time", async () => {
   await using cluster = new Cluster("a", "b");
   const a = cluster.nodes.get("a")!;
-  const late = new FakeNode(cluster.net, "late");
+  const late = new FakeNode(cluster, "late");
   const messenger = cluster.of("a");
   const sending = messenger.send("late", "custom.x", bytes("1"), { reliability: "best-effort" });
   const asking = cluster.fails(
@@ -206,7 +207,7 @@ Deno.test("senders of best effort wait while a peer does not read, and fail at o
   let received = 0;
   b.handle("custom.bulk", () => void received++);
   await cluster.settled(a.send("b", "custom.bulk", bytes("open")));
-  const wire = cluster.net.open[0];
+  const wire = cluster.open[0];
   wire.acceptor.pause();
   const chunk = new Uint8Array(256 * 1024);
   let sent = 0;
@@ -234,8 +235,8 @@ Deno.test("a peer that never reads costs a bounded queue and then its link", asy
   const a = cluster.of("a");
   cluster.of("b").handle("custom.bulk", () => {});
   await cluster.settled(a.send("b", "custom.bulk", bytes("open")));
-  cluster.net.open[0].dialer.blackhole();
-  cluster.net.listeners.delete("b");
+  cluster.open[0].dialer.blackhole();
+  cluster.listeners.delete("b");
   const failures = Promise.allSettled(
     Array.from(
       { length: 40 },

@@ -1,7 +1,8 @@
 // Messages that the receiver's policy does not let in.
 import assert from "node:assert/strict";
 import { sendClasses } from "@mycnet/protocols/policy";
-import { bytes, Cluster, text } from "./fakes.ts";
+import { bytes, text } from "../fakes.ts";
+import { Cluster } from "./fakes.ts";
 
 Deno.test("what a hyphae may not send reaches no handler: a request fails with the reason, it is counted and logged once", async () => {
   await using cluster = Cluster.typed({ client: "hyphae", b: "sclerotia" });

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { carriedTrace, carryTrace } from "../../kit/tracing.ts";
 import { contextOf, FakeTracers } from "../../kit/tracing_fakes.ts";
-import { bytes, Cluster } from "./fakes.ts";
+import { bytes } from "../fakes.ts";
+import { Cluster } from "./fakes.ts";
 
 Deno.test("a request is a span at both ends, and what its handler asks is part of the trace", async () => {
   const tracers = new FakeTracers();

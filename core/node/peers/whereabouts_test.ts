@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { addressesChanged } from "../../contracts/peers.ts";
 import { codeOf } from "../../kernel/errors.ts";
-import { FakeHost } from "../fakes.ts";
+import { FakeHost } from "../../kernel/fakes.ts";
 import { type LocalAddress, rankedHosts, Whereabouts } from "./whereabouts.ts";
 
 const lo = { name: "lo", address: "127.0.0.1" };

@@ -1,4 +1,5 @@
 // The bounds of this room that no other test reaches on its way.
+import { FakeHost } from "../../kernel/fakes.ts";
 import { NodePolicy } from "../policy.ts";
 import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";
@@ -7,7 +8,6 @@ import { decodeFailure } from "../../kit/failure.ts";
 import { defaultResultLimits, KeyedRequests } from "../../kit/keyed.ts";
 import { Deadlines, TurnClock } from "../../kit/time.ts";
 import { Tracing } from "../../kit/tracing.ts";
-import { FakeHost } from "../fakes.ts";
 import { cluster, FakeNetwork, server } from "./fakes.ts";
 import { MiddlewareChain } from "./middleware.ts";
 import { type CallError, defineService } from "../../../service.ts";

@@ -33,18 +33,16 @@ import {
 } from "../../contracts/peers.ts";
 import type { Balancer, Candidate } from "../../contracts/services.ts";
 import { MycnetError } from "../../kernel/errors.ts";
-import type { Host, Topic } from "../../kernel/host.ts";
+import { FakeHost, fakeTopics } from "../../kernel/fakes.ts";
+import type { Host } from "../../kernel/host.ts";
 import type { LiveEntry, LiveList } from "../../kernel/plugin.ts";
 import { eachSubject } from "../../kit/balancing.ts";
 import type { Tracing } from "../../kit/tracing.ts";
 import { LinkExchange } from "../../spores/latent.ts";
 import { NodeSpores } from "../../spores/spores.ts";
-import { FakeHost } from "../fakes.ts";
 import { NodePolicy } from "../policy.ts";
 import { CallError, defineService } from "../../../service.ts";
 import { type LayerSettings, ServiceNode } from "./plugin.ts";
-
-export { FakeHost } from "../fakes.ts";
 
 /** The settings of a test node. */
 const testSettings: LayerSettings = {
@@ -148,7 +146,7 @@ export class FakeNetwork implements AsyncDisposable {
       askedMs = this.clock.now();
       return usedMs;
     };
-    const host = { ...hostOf(this.clock), processorTime };
+    const host = { ...this.clock, ...fakeTopics(), processorTime };
     const generation = this.#generation++;
     const self: NodeDescription = {
       cluster: "test",
@@ -241,33 +239,6 @@ export class FakeNetwork implements AsyncDisposable {
 function inTurn(): Balancer {
   const turns = eachSubject(100, () => new RoundRobin<Candidate>(({ health }) => shareOf(health)));
   return { id: "round_robin", select: (nodes, { subject }) => turns(subject).next(nodes) };
-}
-
-/** A host on a shared clock, with events of its own. */
-function hostOf(clock: FakeHost): Host {
-  const handlers = new Map<string, Set<(payload: never) => void>>();
-  return {
-    now: () => clock.now(),
-    wallTime: () => clock.wallTime(),
-    processorTime: () => clock.processorTime(),
-    random: () => clock.random(),
-    randomBytes: (length) => clock.randomBytes(length),
-    id: () => clock.id(),
-    after: (ms, run) => clock.after(ms, run),
-    every: (ms, run) => clock.every(ms, run),
-    sleep: (ms, signal) => clock.sleep(ms, signal),
-    barrier: () => clock.barrier(),
-    log: clock.log,
-    emit: <T>(topic: Topic<T>, payload: T) => {
-      for (const handler of handlers.get(topic.id) ?? []) (handler as (it: T) => void)(payload);
-    },
-    on: <T>(topic: Topic<T>, handler: (payload: T) => void) => {
-      const all = handlers.get(topic.id) ?? new Set();
-      handlers.set(topic.id, all);
-      all.add(handler as (payload: never) => void);
-      return { [Symbol.dispose]: () => void all.delete(handler as (payload: never) => void) };
-    },
-  };
 }
 
 // A service to call, servers that do as they are told, and a caller linked to them.

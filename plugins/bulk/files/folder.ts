@@ -15,6 +15,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { look } from "../../../core/kit/state_files.ts";
 
 /** What ends the names of files that are not complete. */
 export const partSuffix = ".mycnet-part";
@@ -195,16 +196,6 @@ export async function same(
   }
   file.close();
   throw symlink(path);
-}
-
-/** What is there, itself and not what it points to; undefined for nothing. */
-export async function look(at: string): Promise<Deno.FileInfo | undefined> {
-  try {
-    return await Deno.lstat(at);
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return undefined;
-    throw error;
-  }
 }
 
 function missing(path: string): MycnetError {

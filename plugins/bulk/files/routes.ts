@@ -295,14 +295,14 @@ export class Client {
     const reply = `${getPrefix}${host.id()}`;
     const begun = Promise.withResolvers<ReadableStream<Uint8Array<ArrayBuffer>>>();
     begun.promise.catch(() => {});
-    const registration = bulk.handle(reply, (transfer) => {
+    using registration = bulk.handle(reply, (transfer) => {
       if (transfer.from.id !== node) {
         throw new MycnetError("permission_denied", `"${reply}" is for node "${node}" alone`);
       }
       registration[Symbol.dispose]();
       return passOn(transfer, begun.resolve);
     });
-    const timer = host.after(startMs, () => {
+    using _timer = host.after(startMs, () => {
       registration[Symbol.dispose]();
       begun.reject(new MycnetError("timeout", `node "${node}" promised a file and sent none`));
     });
@@ -317,8 +317,6 @@ export class Client {
       throw error;
     } finally {
       signal.removeEventListener("abort", aborted);
-      timer[Symbol.dispose]();
-      registration[Symbol.dispose]();
     }
   }
 }

@@ -75,7 +75,7 @@ function writeObject(value: object, path: string, depth: number): unknown {
   if (depth >= maxDepth) throw cannot(path, `nested more than ${maxDepth} deep`);
   const each = (it: unknown, at: PropertyKey) => write(it, `${path}.${String(at)}`, depth + 1);
   if (Array.isArray(value)) return value.map(each);
-  if (value instanceof Uint8Array) return { $bytes: base64(value) };
+  if (value instanceof Uint8Array) return { $bytes: value.toBase64() };
   if (value instanceof Date) {
     if (Number.isNaN(value.getTime())) throw cannot(path, "an invalid date");
     return { $date: value.toISOString() };
@@ -94,10 +94,6 @@ function writeObject(value: object, path: string, depth: number): unknown {
     if (it !== undefined) plain[key] = each(it, key);
   }
   return wrapperOf(plain) === undefined ? plain : { $plain: plain };
-}
-
-function base64(bytes: Uint8Array): string {
-  return bytes.toBase64();
 }
 
 /**

@@ -22,7 +22,7 @@ import { hostCheck } from "../../../core/admin/server.ts";
 import type { Authenticate, GatewayClient } from "../../../core/contracts/gateway.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { parseHostPort } from "../../../core/kit/address.ts";
+import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { callOptions } from "../http/call_options.ts";
@@ -42,15 +42,6 @@ export interface Peer {
 interface Known {
   readonly client: GatewayClient;
   readonly by: "token" | "jwt" | "nobody" | Authenticate;
-}
-
-/** What tells one client from another: an IPv4 address, or the /64 that one IPv6 subscriber has. */
-export function networkOf(address: string): string {
-  if (!address.includes(":")) return address;
-  if (address.includes(".")) return address.slice(address.lastIndexOf(":") + 1);
-  const [head, tail = []] = address.split("::").map((it) => it.split(":").filter(Boolean));
-  const groups = [...head, ...Array(8 - head.length - tail.length).fill("0"), ...tail];
-  return `${groups.slice(0, 4).map((it) => parseInt(it, 16).toString(16)).join(":")}::/64`;
 }
 
 /** See the head of this file. */

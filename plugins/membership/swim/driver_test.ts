@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { SwimStream } from "@mycnet/protocols/swim";
 import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../core/node/fakes.ts";
+import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { StreamDriver } from "./driver.ts";
 
 /** A stream of the machine's that writes down what it is told. */

@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import { codeOf } from "../../../core/kernel/errors.ts";
+import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { FakeHost } from "../../../core/node/fakes.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
 import { formatKey, gcmCipher, KeyReplacement, loadKeys, parseKey } from "./keys.ts";
 

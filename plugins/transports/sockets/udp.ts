@@ -4,7 +4,7 @@
  * Sending never waits: a packet is copied, since the system reads it later, and
  * handed over; when too many are on their way it is dropped, as the network would.
  * Failures of single packets (no route, a refusal that comes back as an ICMP
- * message) are counted and are no failure of the socket.
+ * message) are no failure of the socket.
  */
 import { createSocket, type Socket } from "node:dgram";
 import { isIP } from "node:net";
@@ -23,8 +23,6 @@ const maxAddresses = 65_536;
 
 /** A bound UDP socket. */
 export class UdpSocket implements AsyncDisposable {
-  /** Packets that were dropped here, or that the system refused to send. */
-  dropped = 0;
   readonly #host: Host;
   readonly #backend: UdpBackend;
   readonly #receiving: Promise<void>;
@@ -58,10 +56,7 @@ export class UdpSocket implements AsyncDisposable {
     if (
       this.#closed || this.#sending >= maxSending ||
       this.#sendingBytes + bytes.length > maxSendingBytes
-    ) {
-      this.dropped++;
-      return false;
-    }
+    ) return false;
     const { length } = bytes;
     this.#sending++;
     this.#sendingBytes += length;
@@ -69,10 +64,7 @@ export class UdpSocket implements AsyncDisposable {
       this.#sending--;
       this.#sendingBytes -= length;
     };
-    this.#backend.send(new Uint8Array(bytes), target).then(sent, () => {
-      sent();
-      this.dropped++;
-    });
+    this.#backend.send(new Uint8Array(bytes), target).then(sent, sent);
     return true;
   }
 

@@ -9,6 +9,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { basename, join } from "node:path";
 import { MycnetError } from "../../../kernel/errors.ts";
+import { unlessMissing } from "../../../kit/state_files.ts";
 import {
   type Copied,
   type CopiedTree,
@@ -275,8 +276,4 @@ export async function* remotePages(
 function fits({ name }: Entry): boolean {
   const unfit = Deno.build.os === "windows" ? /[\p{Cc}\\/:*?"<>|]|[. ]$/u : /[\0/]/;
   return name !== "" && name !== "." && name !== ".." && !unfit.test(name);
-}
-
-function unlessMissing(error: unknown): undefined {
-  if (!(error instanceof Deno.errors.NotFound)) throw error;
 }

@@ -14,6 +14,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { codeOf, MycnetError } from "../../../kernel/errors.ts";
+import { look } from "../../../kit/state_files.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import {
   type Copied,
@@ -344,15 +345,6 @@ async function pageOf(dir: string, names: readonly string[]): Promise<Page> {
     }
   }
   return { entries, unfit, skipped };
-}
-
-async function look(at: string): Promise<Deno.FileInfo | undefined> {
-  try {
-    return await Deno.lstat(at);
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return undefined;
-    throw error;
-  }
 }
 
 /** The same for the same folder on its way to the same place. */
