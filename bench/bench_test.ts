@@ -205,8 +205,11 @@ Deno.test("the bench of starts times an empty program, a program and the command
   const report = await benchStart(tiny);
   assert.deepEqual(report.rows.map((it) => it.what), [
     "an empty program",
+    "with the libraries imported",
+    "and the sources read, not run",
     "createNode in a program",
     "mycnet node",
+    "mycnet node, bundled",
   ]);
   assertFigures(report, ["ms", "least", "ratio"]);
 });

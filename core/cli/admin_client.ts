@@ -332,7 +332,7 @@ export const maxEventLength: number = 32 * 1024 * 1024;
 const lineCost = 16;
 
 /** The event that is arriving. */
-class Arriving {
+class PartialEvent {
   #name = "message";
   #data: string[] = [];
   #length = 0;
@@ -371,7 +371,7 @@ class Arriving {
  */
 export async function* readEvents(body: ReadableStream<Uint8Array>): AsyncGenerator<ServerEvent> {
   const decoder = new TextDecoder();
-  const event = new Arriving();
+  const event = new PartialEvent();
   let pieces: string[] = [];
   let waiting = 0;
   for await (const chunk of body) {

@@ -208,7 +208,7 @@ export function runCron(
 }
 
 /** What is known of a job at one revision. */
-interface Known {
+interface JobState {
   readonly record: CronRecord;
   readonly revision: number;
   /** Which {@linkcode Job} runs it, on a node that lives. */
@@ -230,7 +230,7 @@ class Job implements CronJob {
   readonly #declaredAt: number;
   /** Times up to this one were seen to be dealt with, whatever a restored backup says. */
   #passed = 0;
-  #known: Known | undefined;
+  #known: JobState | undefined;
   #news = Promise.withResolvers<void>();
   #run: Promise<void> | undefined;
   /** The revision at which the latest run here was claimed. */
@@ -404,7 +404,7 @@ class Job implements CronJob {
   }
 
   /** Tries to be the one that runs it. */
-  async #begin(known: Known, at: number, attempt: number): Promise<void> {
+  async #begin(known: JobState, at: number, attempt: number): Promise<void> {
     const { host, owner, drains } = this.#setup;
     if (drains?.() && known.runner !== this.#id) return;
     const { record: { last, runs } } = known;
@@ -425,7 +425,7 @@ class Job implements CronJob {
     });
   }
 
-  async #perform(claimed: Known, lease: Lease): Promise<void> {
+  async #perform(claimed: JobState, lease: Lease): Promise<void> {
     const { host } = this.#setup;
     const run = claimed.record.runs[0]!;
     const startMs = host.now();
@@ -462,7 +462,7 @@ class Job implements CronJob {
    * @param running true: with the mark of this node; false: without; absent: the mark stays.
    * @returns undefined if somebody else has written it.
    */
-  async #write(known: Known | undefined, change: Partial<CronRecord>, running?: boolean) {
+  async #write(known: JobState | undefined, change: Partial<CronRecord>, running?: boolean) {
     const { engine } = this.#setup;
     const [key, mark] = [`job:${this.name}`, `run:${this.name}`];
     const record = this.#record({ ...known?.record, ...change });

@@ -12,7 +12,7 @@ import type { Host, Timer } from "../kernel/host.ts";
 import { privateMode } from "../kit/state_files.ts";
 
 /** Something that was refused. */
-export interface Refused {
+export interface Refusal {
   /** The node's id. */
   readonly node: string;
   readonly type: string;
@@ -34,7 +34,7 @@ export class AuditLog implements AsyncDisposable {
   problem: string | undefined;
   readonly #path: string;
   readonly #host: Host;
-  #matters = new Map<string, Refused & { at: string; count: number }>();
+  #matters = new Map<string, Refusal & { at: string; count: number }>();
   #timer: Timer | undefined;
   #writing: Promise<void> = Promise.resolve();
 
@@ -44,7 +44,7 @@ export class AuditLog implements AsyncDisposable {
   }
 
   /** Notes a refusal. */
-  note(refused: Refused): void {
+  note(refused: Refusal): void {
     const { node, act, what } = refused;
     const rest = { node: "", type: "", act, what: "", reason: "too many at once to tell apart" };
     const [key, entry] =

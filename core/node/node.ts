@@ -340,11 +340,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
       const handler: unknown = Object(handlers)[name];
       guarded[name] = handler; // What is no function is refused by the services.
       if (typeof handler !== "function") continue;
-      guarded[name] = behindFences(fences, (input: unknown, context: CallContext): unknown => {
-        if (lease?.held !== false) return handler.call(handlers, input, context);
+      const own = handler.bind(handlers);
+      const inTouch = (input: unknown, context: CallContext): unknown => {
+        if (lease?.held) return own(input, context);
         const message = "this node has lost touch with the majority of its cluster";
         throw new CallError("no_quorum", message);
-      }, stream !== undefined);
+      };
+      guarded[name] = behindFences(fences, lease ? inTouch : own, stream !== undefined);
     }
     return guarded as H;
   }

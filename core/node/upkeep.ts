@@ -60,7 +60,7 @@ const askedSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("restart"), turn: turn.optional() }),
   z.object({ do: z.literal("hold"), turn, ms }),
 ]);
-type Asked = z.infer<typeof askedSchema>;
+type UpkeepRequest = z.infer<typeof askedSchema>;
 
 const texts = z.array(z.string().max(4096)).max(1024);
 const reportSchema = z.object({
@@ -137,7 +137,7 @@ class NodeUpkeep implements Upkeep {
     const { messenger, peers } = this.#parts;
     const nodes = [this.#report()];
     const silent: string[] = [];
-    const question = encode({ do: "report" } satisfies Asked);
+    const question = encode({ do: "report" } satisfies UpkeepRequest);
     for await (const reply of messenger.scatter(name, question, { timeout: answerMs })) {
       if (reply.ok) nodes.push(readReport(reply.bytes));
       else if (reply.error.code === "permission_denied") throw reply.error;
@@ -165,7 +165,7 @@ class NodeUpkeep implements Upkeep {
     const { messenger, peers } = this.#parts;
     const linked = peers.links().map(({ peer }) => peer).filter(({ type }) => type !== "hyphae");
     const nodes = [...new Set(linked.map(({ id }) => id))];
-    const word = encode({ do: "hold", turn, ms } satisfies Asked);
+    const word = encode({ do: "hold", turn, ms } satisfies UpkeepRequest);
     for await (const reply of messenger.scatter(name, word, { nodes, timeout: answerMs })) {
       if (!reply.ok && reply.error.code === "restart_running") throw reply.error;
     }
@@ -189,19 +189,19 @@ class NodeUpkeep implements Upkeep {
     throw new MycnetError("permission_denied", reason, { remedy });
   }
 
-  async #have(id: string, asked: Asked): Promise<void> {
+  async #have(id: string, asked: UpkeepRequest): Promise<void> {
     if (id === this.#parts.self.id) this.#do(asked, id);
     else await this.#ask(id, asked);
   }
 
-  async #ask(id: string, asked: Asked): Promise<Uint8Array> {
+  async #ask(id: string, asked: UpkeepRequest): Promise<Uint8Array> {
     return await this.#parts.messenger.request(id, name, encode(defined(asked)), {
       timeout: answerMs,
     });
   }
 
   /** Does what this node is asked to do with itself. */
-  #do(asked: Asked, by: string): NodeReport {
+  #do(asked: UpkeepRequest, by: string): NodeReport {
     const { control, host } = this.#parts;
     const begin = (what: string, run: () => Promise<void>) => {
       host.log.info(`This node was told to ${what}`, { by });
@@ -262,7 +262,7 @@ class NodeUpkeep implements Upkeep {
   }
 }
 
-function readAsked(bytes: Uint8Array): Asked {
+function readAsked(bytes: Uint8Array): UpkeepRequest {
   try {
     return askedSchema.parse(decode(bytes));
   } catch (cause) {

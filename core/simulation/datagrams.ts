@@ -27,7 +27,7 @@ import {
 } from "./network.ts";
 import type { Loop } from "./scheduler.ts";
 import { dial } from "./stream.ts";
-import { Inbox, parseBindAddress, type Place, portOf, resolveHost } from "./transport.ts";
+import { AcceptQueue, parseBindAddress, type Place, portOf, resolveHost } from "./transport.ts";
 
 /** Fits into one Ethernet frame, with room for headers: what memberlist also keeps to. */
 export const maxDatagramBytes = 1400;
@@ -256,7 +256,7 @@ function bind(id: string, place: Place, options: PortOptions, closed: () => void
   const number = wanted === 0 ? machine.freePort() : wanted;
   const transport = `${id}:${number}`; // Tells the streams of one port from those of another.
   const facts: StreamFacts = { transport, scheme: "gossip" };
-  const inbox = new Inbox(loop, facts);
+  const acceptQueue = new AcceptQueue(loop, facts);
   const stopping = new AbortController();
   const receiver = new Receiver();
   if (machine.listeners.has(number)) {
@@ -270,7 +270,7 @@ function bind(id: string, place: Place, options: PortOptions, closed: () => void
     receiver.arrived,
     machine.ip,
   );
-  machine.listeners.set(number, inbox);
+  machine.listeners.set(number, acceptQueue);
   /** An address as the simulated network knows it: by the machine's name. */
   const known = (address: string): string => {
     const { host, port } = parseAddress(resolveHost(address, machine));
@@ -292,12 +292,12 @@ function bind(id: string, place: Place, options: PortOptions, closed: () => void
         timeoutMs,
         signal: AbortSignal.any([signal, stopping.signal]),
       }),
-    accept: (accepted) => inbox.subscribe(accepted),
+    accept: (accepted) => acceptQueue.subscribe(accepted),
     [Symbol.asyncDispose]: () => {
       if (stopping.signal.aborted) return Promise.resolve();
       stopping.abort();
       socket[Symbol.dispose]();
-      if (machine.listeners.get(number) === inbox) machine.listeners.delete(number);
+      if (machine.listeners.get(number) === acceptQueue) machine.listeners.delete(number);
       for (const end of [...machine.ends]) {
         if (end.loop === loop && end.transport === transport) end.destroy();
       }

@@ -121,18 +121,18 @@ function setUp(
     ...(known ? { principal: { cluster: self.cluster, type: self.type, id: self.id } } : {}),
   };
   const port = portOf(scope.config, simulatedSettings);
-  const inbox = new Inbox(loop, facts);
+  const acceptQueue = new AcceptQueue(loop, facts);
   const addresses: string[] = [];
   if (port !== undefined) {
     const bound = port === 0 ? machine.freePort() : port;
     if (machine.listeners.has(bound)) {
       throw new MycnetError("address_in_use", `something listens at ${machine.name}:${bound}`);
     }
-    machine.listeners.set(bound, inbox);
+    machine.listeners.set(bound, acceptQueue);
     addresses.push(`${scheme}://${machine.name}:${bound}`);
     scope.own({
       [Symbol.dispose]: () => {
-        if (machine.listeners.get(bound) === inbox) machine.listeners.delete(bound);
+        if (machine.listeners.get(bound) === acceptQueue) machine.listeners.delete(bound);
       },
     });
   }
@@ -158,12 +158,12 @@ function setUp(
         signal: AbortSignal.any([signal, scope.signal]),
       });
     },
-    accept: (handler) => inbox.subscribe(handler),
+    accept: (handler) => acceptQueue.subscribe(handler),
   };
 }
 
 /** Inbound connections, held until somebody takes them. */
-export class Inbox implements StreamListener {
+export class AcceptQueue implements StreamListener {
   readonly loop: Loop;
   readonly facts: StreamFacts;
   arriving = 0;

@@ -4,7 +4,7 @@
  * All channels to one node share a *bundle* of private links (bundle.ts): a few to each of its
  * addresses, and a few through each of several rhizomorphs where the transport `relay` runs. A channel
  * (channel.ts) queues its chunks there; `protocols/pages` says which link takes which. At the other end
- * inbox.ts hands them to their memory and sends receipts. Checks on every link measure it, and name the
+ * receivers.ts hands them to their memory and sends receipts. Checks on every link measure it, and name the
  * channels that are open, so that each end notices when the other is gone.
  */
 import { decode } from "@mycnet/protocols/codec";
@@ -21,7 +21,7 @@ import { orAborted } from "../../core/kit/within.ts";
 import { Bundle } from "./exchange/bundle.ts";
 import { Channel } from "./exchange/channel.ts";
 import { exchangeConfig } from "./exchange/config.ts";
-import { Inbox } from "./exchange/inbox.ts";
+import { Receivers } from "./exchange/receivers.ts";
 
 /** The plugin. */
 const plugin: Plugin<MemoryExchange> = definePlugin({
@@ -34,7 +34,7 @@ const plugin: Plugin<MemoryExchange> = definePlugin({
     const { host, own, needs: { peers, transports } } = scope;
     const config = liveConfig(scope);
     const bundles = new Map<string, Bundle>();
-    const inbox = own(new Inbox(host, config));
+    const receivers = own(new Receivers(host, config));
     const on = (
       name: keyof typeof messageTypes,
       handle: (link: PeerLink, id: string, body: Uint8Array) => void,
@@ -42,13 +42,13 @@ const plugin: Plugin<MemoryExchange> = definePlugin({
       own(peers.handle(messageTypes[name], {
         message: (link, { route = "" }, body) => handle(link, route, body),
       }));
-    on("memory.chunk", (link, id, body) => inbox.handleChunk(link, id, body));
-    on("memory.check", (link, _id, body) => inbox.handleCheck(link, body));
+    on("memory.chunk", (link, id, body) => receivers.handleChunk(link, id, body));
+    on("memory.check", (link, _id, body) => receivers.handleCheck(link, body));
     on("memory.receipt", (link, _id, body) => bundles.get(link.peer.id)?.handleReceipt(link, body));
     on("memory.end", ({ peer }, id, body) => {
       const reason = `"${peer.id}" has ended it: ${textOf(decode(body)).slice(0, 500)}`;
       bundles.get(peer.id)?.channels.get(id)?.end(new MycnetError("refused", reason));
-      inbox.lose(peer.id, id, reason);
+      receivers.lose(peer.id, id, reason);
     });
     own({
       [Symbol.dispose]() {
@@ -65,7 +65,7 @@ const plugin: Plugin<MemoryExchange> = definePlugin({
         ),
     });
     return {
-      accept: (node, id, target) => inbox.accept(node, id, target),
+      accept: (node, id, target) => receivers.accept(node, id, target),
       async connect(node, id, signal) {
         scope.signal.throwIfAborted();
         const ended = () => void bundles.delete(node);

@@ -25,7 +25,7 @@ const keptBuffers = 256;
 /** What it takes to hold a chunk: its buffer, and the objects around that. */
 const costOf = ({ length }: ChunkHead) => 512 + (length > payloadBytes / 2 ? payloadBytes : length);
 
-interface Held {
+interface EarlyChunk {
   readonly head: ChunkHead;
   /** Undefined: it is written already, and only keeps its place in the sequence. */
   readonly payload: Uint8Array | undefined;
@@ -39,7 +39,7 @@ export class PageReceiver {
   readonly #memory: Uint8Array;
   readonly #compression: PageCompression;
   readonly #applied: (checkpoint: number, attachment: Uint8Array) => void;
-  readonly #held = new Map<number, Held>();
+  readonly #held = new Map<number, EarlyChunk>();
   readonly #buffers: Uint8Array[] = [];
   /** All chunks below are applied. */
   #next = 0;
@@ -101,7 +101,7 @@ export class PageReceiver {
   }
 
   #apply({ count, checkpoint }: ChunkHead, end: number): void {
-    const chunks: Held[] = [];
+    const chunks: EarlyChunk[] = [];
     for (let at = this.#next; at < end; at++) chunks.push(this.#held.get(at)!);
     if (count > 0 && chunks.some(({ head }) => head.count !== count || head.after !== this.#next)) {
       throw new RangeError("the chunks of a checkpoint contradict each other");
@@ -136,7 +136,7 @@ function xor(words: Int32Array, delta: Int32Array): void {
   for (let at = 0; at < delta.length; at++) if (delta[at] !== 0) words[at]! ^= delta[at]!;
 }
 
-function attachmentOf(chunks: readonly Held[]): Uint8Array {
+function attachmentOf(chunks: readonly EarlyChunk[]): Uint8Array {
   const pieces = chunks.filter(({ head }) => head.pages.length === 0).map((it) => it.payload!);
   const whole = new Uint8Array(pieces.reduce((sum, it) => sum + it.length, 0));
   pieces.reduce((at, piece) => (whole.set(piece, at), at + piece.length), 0);

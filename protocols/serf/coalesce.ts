@@ -27,7 +27,7 @@ export interface CoalesceOptions {
   readonly maxMembers?: number;
 }
 
-interface Pending<M> {
+interface PendingChange<M> {
   type: SerfMemberChange;
   member: M;
 }
@@ -40,7 +40,7 @@ export class MemberCoalescer<M> {
   readonly #quietMs: number;
   readonly #maxMs: number;
   readonly #maxMembers: number;
-  readonly #pending: Map<string, Pending<M>> = new Map();
+  readonly #pending: Map<string, PendingChange<M>> = new Map();
   /** Where members stood when they were last told of. */
   readonly #told: Map<string, SerfMemberChange> = new Map();
   #quietAtMs = Infinity;

@@ -22,8 +22,8 @@ import {
   serfMessage,
 } from "./wire/messages.ts";
 
-/** What the inbox needs of the machine. */
-export interface InboxRooms {
+/** What the dispatcher needs of the machine. */
+export interface DispatcherRooms {
   readonly clock: LamportClock;
   readonly queryClock: LamportClock;
   readonly members: Members;
@@ -47,12 +47,12 @@ export interface InboxRooms {
  * it came after the status time that is told, so it counts as one later, and a join
  * in the same exchange must not come before it.
  */
-export class Inbox {
+export class Dispatcher {
   readonly #c: Context;
-  readonly #rooms: InboxRooms;
+  readonly #rooms: DispatcherRooms;
 
   /** On the shared context. */
-  constructor(context: Context, rooms: InboxRooms) {
+  constructor(context: Context, rooms: DispatcherRooms) {
     this.#c = context;
     this.#rooms = rooms;
   }
@@ -167,7 +167,7 @@ function isMalformed(error: unknown): boolean {
 }
 
 /** What the delegate needs of the machine. */
-export interface DelegateRooms extends InboxRooms {
+export interface DelegateRooms extends DispatcherRooms {
   readonly coordinates: Coordinates;
 }
 
@@ -177,19 +177,19 @@ const spokenBy = ({ meta, incarnation }: SwimMember) => ({ tags: decodeTags(meta
 export class Delegate implements SwimDelegate {
   readonly #c: Context;
   readonly #rooms: DelegateRooms;
-  readonly #inbox: Inbox;
+  readonly #dispatcher: Dispatcher;
 
   /** On the shared context. */
   constructor(context: Context, rooms: DelegateRooms) {
     this.#c = context;
     this.#rooms = rooms;
-    this.#inbox = new Inbox(context, rooms);
+    this.#dispatcher = new Dispatcher(context, rooms);
   }
 
   /** A user message arrived. */
   notifyMsg(bytes: Uint8Array, nowMs: number): void {
     this.#c.enter(nowMs);
-    this.#inbox.receive(bytes);
+    this.#dispatcher.receive(bytes);
   }
 
   /** True if `getBroadcasts` would have something. */
@@ -218,7 +218,7 @@ export class Delegate implements SwimDelegate {
   /** The other side of a push/pull. */
   mergeRemoteState(bytes: Uint8Array, join: boolean, nowMs: number): void {
     this.#c.enter(nowMs);
-    this.#inbox.merge(bytes, join);
+    this.#dispatcher.merge(bytes, join);
   }
 
   /** What acks carry. */

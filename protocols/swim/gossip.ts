@@ -25,7 +25,7 @@ const crcFromVersion = 5;
  * 4.1); our own first, then those of the layer above. Strangers get the bare
  * message: nobody should be able to draw more out of us than they put in.
  */
-export class Outbox {
+export class PacketSender {
   readonly #c: Context;
   /** For the caller to write a message into before `send`. */
   readonly message: MsgpackWriter;
@@ -158,7 +158,7 @@ const missedAfterProbes = 2;
  */
 export class Gossip {
   readonly #c: Context;
-  readonly #outbox: Outbox;
+  readonly #sender: PacketSender;
   readonly #sync: (address: string) => void;
   readonly #picked: number[] = [];
   readonly #phaseMs: number;
@@ -170,12 +170,12 @@ export class Gossip {
   /** `sync` begins a push/pull. */
   constructor(
     context: Context,
-    outbox: Outbox,
+    sender: PacketSender,
     sync: (address: string) => void,
     nowMs: number,
   ) {
     this.#c = context;
-    this.#outbox = outbox;
+    this.#sender = sender;
     this.#sync = sync;
     const { gossipIntervalMs, pushPullIntervalMs } = context.config;
     this.#phaseMs = nowMs + context.random() * gossipIntervalMs;
@@ -195,7 +195,7 @@ export class Gossip {
       this.#c.missedNews = false;
       if (this.#pushPullMs !== Infinity) this.#pushPullMs = this.#c.nowMs;
     }
-    if (this.#gossipMs !== Infinity || !this.#outbox.pending) return;
+    if (this.#gossipMs !== Infinity || !this.#sender.pending) return;
     const { gossipIntervalMs } = this.#c.config;
     const rounds = Math.floor((this.#c.nowMs - this.#phaseMs) / gossipIntervalMs) + 1;
     this.#gossipMs = this.#phaseMs + rounds * gossipIntervalMs;
@@ -232,7 +232,7 @@ export class Gossip {
     }, this.#picked);
     for (let i = 0; i < count; i++) {
       const { address, versions } = table.card(this.#picked[i]!);
-      if (!this.#outbox.gossip(address, versions[1])) return;
+      if (!this.#sender.gossip(address, versions[1])) return;
     }
   }
 

@@ -5,7 +5,7 @@
  * Memory: table.ts (who is there, and the order of verdicts), cards.ts (what they
  * say of themselves), suspicions.ts. Decisions: membership.ts (rumours), probing.ts
  * (failure detection, and what others ask of us). Spreading: transmit_queue.ts,
- * gossip.ts. Wire: inbox.ts, streams.ts and wire/.
+ * gossip.ts. Wire: dispatcher.ts, streams.ts and wire/.
  *
  * The driver brings datagrams, drives streams, and arms one timer for
  * `nextTimerMs`, read after each call. Nothing that arrives makes a method throw.
@@ -22,8 +22,8 @@ import {
   type SwimOptions,
   type SwimStream,
 } from "./context.ts";
-import { Gossip, Outbox } from "./gossip.ts";
-import { Inbox } from "./inbox.ts";
+import { Gossip, PacketSender } from "./gossip.ts";
+import { Dispatcher } from "./dispatcher.ts";
 import { Membership, OwnWord, Rumours } from "./membership.ts";
 import { Favours, Prober } from "./probing.ts";
 import { Streams } from "./streams.ts";
@@ -37,11 +37,11 @@ export class SwimMachine {
   readonly #c: Context;
   readonly #membership: Membership;
   readonly #own: OwnWord;
-  readonly #outbox: Outbox;
+  readonly #sender: PacketSender;
   readonly #prober: Prober;
   readonly #favours: Favours;
   readonly #gossip: Gossip;
-  readonly #inbox: Inbox;
+  readonly #dispatcher: Dispatcher;
   readonly #streams: Streams;
   #promisedMs: number;
   #lagUntilMs = -Infinity;
@@ -64,13 +64,13 @@ export class SwimMachine {
     const rumours = new Rumours(c.store, c.queue);
     this.#own = new OwnWord(c, rumours);
     this.#membership = new Membership(c, rumours, this.#own);
-    this.#outbox = new Outbox(c);
+    this.#sender = new PacketSender(c);
     this.#streams = new Streams(c, this.#membership, () => this.#settle());
     this.#prober = new Prober(
       c,
       this.#membership,
       this.#own,
-      this.#outbox,
+      this.#sender,
       (address, sequence, name, deadlineMs, answered) => {
         const { source } = this.#prober;
         this.#streams.open(
@@ -81,14 +81,14 @@ export class SwimMachine {
       },
       nowMs,
     );
-    this.#favours = new Favours(c, this.#outbox, this.#prober);
+    this.#favours = new Favours(c, this.#sender, this.#prober);
     this.#gossip = new Gossip(
       c,
-      this.#outbox,
+      this.#sender,
       (address) => this.#streams.open(address, { kind: "push_pull", join: false }),
       nowMs,
     );
-    this.#inbox = new Inbox(c, this.#membership, this.#prober, this.#favours);
+    this.#dispatcher = new Dispatcher(c, this.#membership, this.#prober, this.#favours);
     this.#promisedMs = Infinity;
     this.#settle();
   }
@@ -155,7 +155,7 @@ export class SwimMachine {
   /** A datagram arrived; the bytes may be reused after the call. */
   handlePacket(bytes: Uint8Array, from: string, nowMs: number): void {
     if (!this.#enter(nowMs)) return;
-    this.#inbox.receive(bytes, from);
+    this.#dispatcher.receive(bytes, from);
     this.#settle();
   }
 
@@ -270,9 +270,9 @@ export class SwimMachine {
 
   /** One user message to one address, in a packet. False if it does not fit. */
   sendBestEffort(to: string, message: Uint8Array, nowMs: number): boolean {
-    if (!this.#enter(nowMs) || 1 + message.length > this.#outbox.room) return false;
-    this.#outbox.message.reset().byte(messageType.user).put(message);
-    this.#outbox.sendBare(to);
+    if (!this.#enter(nowMs) || 1 + message.length > this.#sender.room) return false;
+    this.#sender.message.reset().byte(messageType.user).put(message);
+    this.#sender.sendBare(to);
     this.#settle();
     return true;
   }

@@ -20,7 +20,7 @@
 import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
 import type { Context } from "./context.ts";
-import type { Outbox } from "./gossip.ts";
+import type { PacketSender } from "./gossip.ts";
 import type { Membership, OwnWord } from "./membership.ts";
 import { stateOf } from "./table.ts";
 import {
@@ -79,7 +79,7 @@ export class Prober {
   readonly #c: Context;
   readonly #membership: Membership;
   readonly #own: OwnWord;
-  readonly #outbox: Outbox;
+  readonly #sender: PacketSender;
   readonly #streamPing: StreamPing;
   readonly #picked: number[] = [];
   #probe: Probe | undefined;
@@ -93,14 +93,14 @@ export class Prober {
     context: Context,
     membership: Membership,
     own: OwnWord,
-    outbox: Outbox,
+    sender: PacketSender,
     streamPing: StreamPing,
     nowMs: number,
   ) {
     this.#c = context;
     this.#membership = membership;
     this.#own = own;
-    this.#outbox = outbox;
+    this.#sender = sender;
     this.#streamPing = streamPing;
     this.#nextProbeMs = nowMs + context.random() * context.config.probeIntervalMs;
   }
@@ -214,8 +214,8 @@ export class Prober {
       );
       accusation = store.bench.second.view();
     }
-    writePing(this.#outbox.message.reset(), sequence, store.nameBytes(id), this.source);
-    this.#outbox.send(card.address, card.versions[1], accusation);
+    writePing(this.#sender.message.reset(), sequence, store.nameBytes(id), this.source);
+    this.#sender.send(card.address, card.versions[1], accusation);
   }
 
   #nextEarly(wanted: (id: number) => boolean): number | undefined {
@@ -251,9 +251,9 @@ export class Prober {
         probe.nacksExpected = true;
       }
       probe.helpers.push(helper.address);
-      const writer = this.#outbox.message.reset();
+      const writer = this.#sender.message.reset();
       writeIndirectPing(writer, probe.sequence, name, ip, port, nack, this.source);
-      this.#outbox.send(helper.address, helper.versions[1]);
+      this.#sender.send(helper.address, helper.versions[1]);
     }
     if (config.streamFallback && versions[1] >= streamPingVersion) {
       this.#streamPing(probe.address, probe.sequence, name, probe.deadlineMs, () => {
@@ -331,7 +331,7 @@ const maxWaits = 4096;
 /** What one machine does for others. */
 export class Favours {
   readonly #c: Context;
-  readonly #outbox: Outbox;
+  readonly #sender: PacketSender;
   readonly #prober: Prober;
   readonly #waits: Map<number, Wait> = new Map();
   /** When the first of them is due; perhaps earlier, never later. */
@@ -339,9 +339,9 @@ export class Favours {
   readonly #limiter: RateLimiter;
 
   /** On the shared context. */
-  constructor(context: Context, outbox: Outbox, prober: Prober) {
+  constructor(context: Context, sender: PacketSender, prober: Prober) {
     this.#c = context;
-    this.#outbox = outbox;
+    this.#sender = sender;
     this.#prober = prober;
     this.#limiter = new RateLimiter({ perSecond: context.config.maxFavoursPerSecond });
   }
@@ -373,17 +373,17 @@ export class Favours {
     const to = this.#requester(from, bytes, sourceIp.start, sourceIp.end, sourcePort);
     if (to === undefined) {
       if (!this.#afford()) return;
-      writeAck(this.#outbox.message.reset(), sequence);
-      return this.#outbox.sendBare(from);
+      writeAck(this.#sender.message.reset(), sequence);
+      return this.#sender.sendBare(from);
     }
     const payload: Uint8Array = delegate.ackPayload?.() ?? empty;
     writeAck(
-      this.#outbox.message.reset(),
+      this.#sender.message.reset(),
       sequence,
       payload.length <= maxPayloadBytes ? payload : empty,
     );
     const { address, versions } = table.card(to);
-    this.#outbox.send(address, versions[1]);
+    this.#sender.send(address, versions[1]);
   }
 
   /** Somebody asks us to ping another. */
@@ -436,8 +436,8 @@ export class Favours {
     // Left behind, it would look like a time that was slept through.
     if (this.#waits.size === 0) this.#nextMs = Infinity;
     if (wait.favour !== undefined) {
-      writeAck(this.#outbox.message.reset(), wait.favour.sequence);
-      return this.#outbox.send(wait.favour.to, wait.favour.pmax);
+      writeAck(this.#sender.message.reset(), wait.favour.sequence);
+      return this.#sender.send(wait.favour.to, wait.favour.pmax);
     }
     c.counters.ackCount++;
     if (c.table.state(wait.id) === stateOf.unknown) return;
@@ -468,8 +468,8 @@ export class Favours {
         favour.nack = false;
         wait.deadlineMs += c.config.probeTimeoutMs * (1 - nackShare);
         this.#nextMs = Math.min(this.#nextMs, wait.deadlineMs);
-        writeNack(this.#outbox.message.reset(), favour.sequence);
-        this.#outbox.send(favour.to, favour.pmax);
+        writeNack(this.#sender.message.reset(), favour.sequence);
+        this.#sender.send(favour.to, favour.pmax);
         continue;
       }
       this.#waits.delete(sequence);
@@ -502,12 +502,12 @@ export class Favours {
     this.#waits.set(sequence, { id, address, sentMs: nowMs, deadlineMs, favour });
     this.#nextMs = Math.min(this.#nextMs, deadlineMs);
     writePing(
-      this.#outbox.message.reset(),
+      this.#sender.message.reset(),
       sequence,
       store.nameBytes(id),
       this.#prober.source,
     );
-    this.#outbox.send(address, versions[1]);
+    this.#sender.send(address, versions[1]);
   }
 
   /** The member who asks: by where the packet comes from, else by where it says that it comes from. */

@@ -2,7 +2,7 @@
 import { type Views, views } from "../../core/contracts/views.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
-import type { Known } from "../../core/node/views/picture.ts";
+import type { NodeFacts } from "../../core/node/views/picture.ts";
 import { Survey } from "../../core/node/views/survey.ts";
 import type { Digest } from "../../core/node/views/wire.ts";
 import type { Node } from "../../mod.ts";
@@ -13,7 +13,7 @@ export function crowd(
   size: number,
   asked: (id: string, after?: string) => Partial<Digest> | Promise<Partial<Digest>> = () => ({}),
 ): Survey {
-  const members = Array.from({ length: size }, (_, i): Known => ({
+  const members = Array.from({ length: size }, (_, i): NodeFacts => ({
     id: `node-${i + 1}`,
     type: "rhizomorph",
     state: i % 250 === 249 ? "dead" : "alive",

@@ -46,12 +46,12 @@ export function notify(notice) {
 }
 
 /** An object that a node has sent. It is no plain one, which `h` would take for properties. */
-class Told {}
+class NodeData {}
 
-function asTold(key, value) {
+function asNodeData(key, value) {
   if (key === "constructor" && value === null) return; // By that Preact knows its own elements.
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
-  return isObject ? Object.setPrototypeOf(value, Told.prototype) : value;
+  return isObject ? Object.setPrototypeOf(value, NodeData.prototype) : value;
 }
 
 /** Asks the node. Rejects with what its problem document says. */
@@ -62,7 +62,7 @@ export async function send(method, path, body, headers) {
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(40_000),
   });
-  const answer = JSON.parse(await response.text(), asTold);
+  const answer = JSON.parse(await response.text(), asNodeData);
   if (!response.ok) throw new Error(`${answer.detail}. ${answer.remedy}`);
   return answer;
 }

@@ -248,7 +248,7 @@ export type ReceivedMessage =
   | { readonly type: "lagged"; readonly dropped: number };
 
 /** An acknowledged message that is being handled. */
-interface Handling extends PromiseWithResolvers<void> {
+interface Acknowledgement extends PromiseWithResolvers<void> {
   readonly context: MessageContext;
 }
 
@@ -260,9 +260,9 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
 
   readonly #queue: BoundedQueue<ReceivedMessage>;
   readonly #values: AsyncIterableIterator<ReceivedMessage>;
-  readonly #unread = new Map<ReceivedMessage, Handling>();
+  readonly #unread = new Map<ReceivedMessage, Acknowledgement>();
   /** Guaranteed ones that were read. */
-  readonly #inHand: Handling[] = [];
+  readonly #inHand: Acknowledgement[] = [];
 
   constructor(queue: BoundedQueue<ReceivedMessage>) {
     this.#queue = queue;

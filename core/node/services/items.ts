@@ -160,7 +160,7 @@ interface ItemQueueOwner {
   abandoned(): void;
 }
 
-interface Waiting<T> {
+interface Waiter<T> {
   resolve(result: IteratorResult<T, undefined>): void;
   reject(error: unknown): void;
 }
@@ -190,7 +190,7 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   #over = false;
   #failure: { readonly error: unknown } | undefined;
   /** Readers ahead of the items. One, unless somebody calls `next` without awaiting. */
-  #waiting: Waiting<T>[] = [];
+  #waiting: Waiter<T>[] = [];
 
   constructor(owner: ItemQueueOwner) {
     this.#owner = owner;

@@ -78,7 +78,7 @@ export interface Offer {
 }
 
 /** An able node and how promising it is, 0 the most. */
-interface Ranked {
+interface RankedNode {
   readonly node: ServerNode;
   readonly rank: number;
   /** As the rules have it, and halved by bad health. */
@@ -97,7 +97,7 @@ export interface RoutingTarget {
   readonly method: string | undefined;
   readonly selection: Selection;
   /** All able nodes, ordered by id. */
-  able: readonly Ranked[];
+  able: readonly RankedNode[];
   /** Those among which calls are shared out. */
   best: readonly ServerNode[];
   /** Those that can be reached, linked or not. */
@@ -348,8 +348,8 @@ export class Routing {
     { datacenter, rack }: ServerNode,
     excluded: ReadonlySet<string>,
   ): readonly string[] {
-    const isThere = ({ node }: Ranked) => node.rack === rack && node.datacenter === datacenter;
-    const isElsewhere = (it: Ranked) =>
+    const isThere = ({ node }: RankedNode) => node.rack === rack && node.datacenter === datacenter;
+    const isElsewhere = (it: RankedNode) =>
       it.rank <= unlinkedRank && !excluded.has(it.node.id) && !isThere(it);
     if (rack === undefined || !able.some(isElsewhere)) return [];
     return able.filter(isThere).map(({ node }) => node.id);
@@ -532,7 +532,7 @@ export class Routing {
 
   /** Among whom calls are shared out. */
   #sharing(
-    able: readonly Ranked[],
+    able: readonly RankedNode[],
     reachable: readonly ServerNode[],
     used: readonly ServerNode[],
   ): readonly ServerNode[] {
@@ -545,7 +545,7 @@ export class Routing {
   }
 
   /** Dials some of its own without a link, while others do the work. */
-  #warm(able: readonly Ranked[], used: readonly ServerNode[], now: number): void {
+  #warm(able: readonly RankedNode[], used: readonly ServerNode[], now: number): void {
     const idle = able.filter(({ node: { way }, rank }) =>
       rank >= unlinkedRank && rank !== lackingRank && way.link === undefined &&
       way.dialling === undefined && !way.left && now >= way.avoidUntil
@@ -577,10 +577,10 @@ export class Routing {
     return service;
   }
 
-  #able(target: RoutingTarget, service: ServiceNodes, now: number): Ranked[] {
+  #able(target: RoutingTarget, service: ServiceNodes, now: number): RankedNode[] {
     const offers = this.#view.serving(target.service);
     const weights = this.#rules.weights(target.service);
-    const able: Ranked[] = [];
+    const able: RankedNode[] = [];
     // What is gone leaves the work to the others: half of those may be cut off, and not all of them.
     let present = 0;
     for (const offer of offers) {
@@ -686,16 +686,16 @@ export class Routing {
 /** Where a node stands. */
 type Place = Pick<NodeDescription, "id" | "datacenter" | "rack">;
 
-function bestRank(able: readonly Ranked[]): number {
+function bestRank(able: readonly RankedNode[]): number {
   return able.reduce((best, { rank }) => Math.min(best, rank), Infinity);
 }
 
-function bestOf(able: readonly Ranked[]): ServerNode[] {
+function bestOf(able: readonly RankedNode[]): ServerNode[] {
   const best = bestRank(able);
   return able.filter((it) => it.rank === best).map((it) => it.node);
 }
 
-function reachableOf(able: readonly Ranked[]): ServerNode[] {
+function reachableOf(able: readonly RankedNode[]): ServerNode[] {
   return able.filter(({ rank }) => rank <= unlinkedRank).map(({ node }) => node);
 }
 
@@ -708,7 +708,7 @@ function nearest(nodes: readonly ServerNode[]): readonly ServerNode[] {
 }
 
 /** Gives nodes their weights beside the heaviest that can be reached. True: some have another one. */
-function balanced(able: readonly Ranked[]): boolean {
+function balanced(able: readonly RankedNode[]): boolean {
   const best = bestRank(able);
   let heaviest = 0;
   for (const { rank, weight } of able) {
@@ -728,7 +728,7 @@ function balanced(able: readonly Ranked[]): boolean {
  * average: else it would get nothing more for as long as it has something under way, which with a
  * stream may be for ever.
  */
-function assumeLatencies(able: readonly Ranked[]): void {
+function assumeLatencies(able: readonly RankedNode[]): void {
   let sum = 0;
   let known = 0;
   for (const { node: { latencyMs } } of able) {

@@ -13,7 +13,7 @@ import type {
 import type { Digest } from "./wire.ts";
 
 /** A node as this one knows it without asking. */
-export type Known =
+export type NodeFacts =
   & Pick<
     PeerInfo,
     "id" | "type" | "state" | "version" | "datacenter" | "rack" | "addresses" | "vitals"
@@ -24,7 +24,7 @@ export type Known =
   };
 
 /** What came of asking a node. */
-export interface Told {
+export interface NodeAnswers {
   latest?: Digest | undefined;
   /** The one before, by which counters become rates. */
   earlier?: Digest | undefined;
@@ -34,8 +34,8 @@ export interface Told {
 
 /** Nodes, links and reach. */
 export function picture(
-  members: readonly Known[],
-  told: ReadonlyMap<string, Told>,
+  members: readonly NodeFacts[],
+  told: ReadonlyMap<string, NodeAnswers>,
 ): Omit<ClusterView, "at" | "cluster" | "seenFrom"> {
   const known = new Map(members.filter((it) => !it.isHearsay).map((it) => [it.id, it]));
   const reach = new Map<string, Reach>();
@@ -87,7 +87,7 @@ function reachOf({ links, misses }: Digest): Reach {
 /** Pairs without a straight way, of which both run: each has answered, or is reached by one that has. */
 function apartOf(
   reach: ReadonlyMap<string, Reach>,
-  known: ReadonlyMap<string, Known>,
+  known: ReadonlyMap<string, NodeFacts>,
 ): Map<string, Set<string>> {
   const running = new Set([...reach].flatMap(([id, it]) => [id, ...it.reaches, ...it.relayed]));
   const apart = new Map<string, Set<string>>();
@@ -102,7 +102,11 @@ function apartOf(
   return apart;
 }
 
-function nodeOf(known: Known, told: Told, apart: ReadonlySet<string> | undefined): ClusterNode {
+function nodeOf(
+  known: NodeFacts,
+  told: NodeAnswers,
+  apart: ReadonlySet<string> | undefined,
+): ClusterNode {
   const { id, type, version, datacenter, rack, addresses: [address] } = known;
   const latest = told.silence === undefined ? told.latest : undefined;
   const state = latest?.draining ? "draining" : known.state;
@@ -117,8 +121,8 @@ function nodeOf(known: Known, told: Told, apart: ReadonlySet<string> | undefined
 
 /** What is wrong with a node as others see it. */
 function* seenFailing(
-  { state, vitals }: Known,
-  { silence }: Told,
+  { state, vitals }: NodeFacts,
+  { silence }: NodeAnswers,
   apart: ReadonlySet<string> | undefined,
 ): Iterable<FailingCheck> {
   if (state === "dead") {

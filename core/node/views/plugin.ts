@@ -25,7 +25,7 @@ import { definePlugin, type Plugin } from "../../kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../kit/failure.ts";
 import { anySignal } from "../../kit/within.ts";
 import { act, digest, needs, type Parts, viewsOf } from "./own.ts";
-import type { Known } from "./picture.ts";
+import type { NodeFacts } from "./picture.ts";
 import { kept, levels } from "./recorder.ts";
 import { askedInRound, digestMs, roundMs, Survey, tells } from "./survey.ts";
 import {
@@ -221,7 +221,7 @@ class NodeViews implements Views {
     throw new MycnetError("permission_denied", reason, { remedy });
   }
 
-  #members(): Known[] {
+  #members(): NodeFacts[] {
     const { identity: { self }, peers } = this.#parts;
     const others = peers.list().map((it) => ({ ...it, isHearsay: isHearsay(it) }));
     return [{ ...self, state: "alive", addresses: peers.addresses }, ...others];

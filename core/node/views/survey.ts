@@ -16,7 +16,7 @@ import type { ClusterEvent, ClusterView, Views } from "../../contracts/views.ts"
 import { codeOf } from "../../kernel/errors.ts";
 import { type Host, within } from "../../kernel/host.ts";
 import { History } from "./history.ts";
-import { type Known, picture, type Told } from "./picture.ts";
+import { type NodeAnswers, type NodeFacts, picture } from "./picture.ts";
 import type { OwnEvent } from "./recorder.ts";
 import type { Digest } from "./wire.ts";
 
@@ -34,27 +34,27 @@ export interface SurveyParts {
   readonly host: Host;
   readonly cluster: string;
   /** All that are known here, this node first. */
-  members(): readonly Known[];
+  members(): readonly NodeFacts[];
   /** False if asking a node would take a link that work may need. */
   canAsk(id: string): boolean;
   /** Asks for a digest, with the events after a place. Settles in bounded time. */
   digest(id: string, after: string | undefined): Promise<Digest>;
 }
 
-interface Asked extends Told {
+interface Inquiry extends NodeAnswers {
   askedMs: number;
   pending?: Promise<void> | undefined;
 }
 
 /** Whether a node serves views. */
-export function tells({ type, state }: Known): boolean {
+export function tells({ type, state }: NodeFacts): boolean {
   return type !== "hyphae" && state !== "dead" && state !== "left";
 }
 
 /** See the head of this file. */
 export class Survey {
   readonly #parts: SurveyParts;
-  readonly #asked = new Map<string, Asked>();
+  readonly #asked = new Map<string, Inquiry>();
   readonly #history: History<ClusterEvent>;
   readonly #arrived: (OwnEvent & { readonly seenBy: string })[] = [];
   readonly #rate = new RateLimiter({ perSecond: 5, burst: 500 });
@@ -126,7 +126,7 @@ export class Survey {
       this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);
     }
     const known = new Map(members().map((it) => [it.id, it]));
-    const told = new Map<string, Told>();
+    const told = new Map<string, NodeAnswers>();
     for (const [id, asked] of this.#asked) {
       const member = known.get(id);
       if (member === undefined) this.#asked.delete(id);
@@ -140,7 +140,7 @@ export class Survey {
     };
   }
 
-  async #ask(id: string, asked: Asked): Promise<void> {
+  async #ask(id: string, asked: Inquiry): Promise<void> {
     try {
       const { events, ...digest } = await this.#parts.digest(id, asked.latest?.events.last);
       const items = events.items.filter(() => this.#rate.take(id, this.#parts.host.now()) === 0);

@@ -267,13 +267,13 @@ const staleMs = 1000;
 const maxEntries = 20_000;
 
 /** What is private, by where it is (without symbolic links): the identities of all that is there. */
-type Known = ReadonlyMap<string, ReadonlySet<string>>;
+type IdentitiesByPath = ReadonlyMap<string, ReadonlySet<string>>;
 
 /** Tells what is private. */
 export class PrivateFiles {
   readonly #paths: () => Iterable<string>;
   readonly #now: () => number;
-  #known: Promise<Known> = Promise.resolve(new Map());
+  #known: Promise<IdentitiesByPath> = Promise.resolve(new Map());
   #knownAtMs = -Infinity;
 
   /**
@@ -303,7 +303,7 @@ export class PrivateFiles {
     return known.values().some((identities) => identities.has(identity));
   }
 
-  #look(): Promise<Known> {
+  #look(): Promise<IdentitiesByPath> {
     const now = this.#now();
     if (now - this.#knownAtMs >= staleMs) {
       this.#knownAtMs = now;
@@ -313,7 +313,10 @@ export class PrivateFiles {
   }
 }
 
-async function gather(paths: readonly string[], before: Known): Promise<Known> {
+async function gather(
+  paths: readonly string[],
+  before: IdentitiesByPath,
+): Promise<IdentitiesByPath> {
   const known = new Map<string, ReadonlySet<string>>();
   for (const path of paths) {
     // A link to it is private as well: who could replace it would lead the node elsewhere.

@@ -39,7 +39,7 @@ export interface Peer {
 }
 
 /** A client, and who has said so. */
-interface Known {
+interface Authentication {
   readonly client: GatewayClient;
   readonly by: "token" | "jwt" | "nobody" | Authenticate;
 }
@@ -84,7 +84,7 @@ export class Access {
   async callerOf(request: Request, peer: Peer): Promise<Caller> {
     const nowMs = this.#host.now();
     const client = await this.tokens.clientOf(request, nowMs);
-    const known: Known = client !== undefined
+    const known: Authentication = client !== undefined
       ? { client, by: "token" }
       : await this.#ask(request, peer) ?? { client: this.#anonymous(request, peer), by: "nobody" };
     const retryAfterMs = Math.ceil(this.#rate.take(known.client.name, nowMs));
@@ -95,7 +95,7 @@ export class Access {
     return this.#caller(known, request);
   }
 
-  #caller(known: Known, request: Request): Caller {
+  #caller(known: Authentication, request: Request): Caller {
     const { client, client: { name, services } } = known;
     const isPublic: Caller["sees"] = (service, method) =>
       covers(this.#config.services, service, method);
@@ -116,7 +116,7 @@ export class Access {
   }
 
   /** @param was the configuration by which the client was let in. */
-  async #renewed(known: Known, request: Request, was: Config): Promise<Caller> {
+  async #renewed(known: Authentication, request: Request, was: Config): Promise<Caller> {
     if (this.successor !== undefined) return await this.successor.#renewed(known, request, was);
     const { by, client: { name, expiresAt = Infinity } } = known;
     if (expiresAt <= this.#host.wallTime()) throw unauthenticated("the credentials have expired");
@@ -130,20 +130,20 @@ export class Access {
   }
 
   /** Asks those who take their time. One that never answers keeps its place, so that few can. */
-  async #ask(request: Request, peer: Peer): Promise<Known | undefined> {
+  async #ask(request: Request, peer: Peer): Promise<Authentication | undefined> {
     if (this.#jwt.length + this.#own.size === 0) return undefined;
     const address = this.#addressOf(request, peer);
     if (!this.#unknown.take(address)) {
       throw new MycnetError("overloaded", "too many requests wait to be authenticated");
     }
-    const first = async (): Promise<Known | undefined> => {
+    const first = async (): Promise<Authentication | undefined> => {
       for (const authenticate of [...this.#jwt, ...this.#own]) {
         const client = await authenticate(request);
         const by = this.#jwt.includes(authenticate) ? "jwt" : authenticate;
         if (typeof client?.name === "string") return { client, by };
       }
     };
-    const { promise, resolve, reject } = Promise.withResolvers<Known | undefined>();
+    const { promise, resolve, reject } = Promise.withResolvers<Authentication | undefined>();
     using _limit = this.#host.after(authenticationMs, () => {
       reject(new MycnetError("timeout", "authentication took too long"));
     });

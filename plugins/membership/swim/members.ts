@@ -150,7 +150,7 @@ export function followCoalesced(
 // or has left is no hint any more. A name under which a member takes links may mean
 // nothing here; the address at which it gossips is known to work.
 
-interface Held {
+interface MemberHint {
   readonly key: string;
   readonly hint: Disposable;
 }
@@ -172,7 +172,7 @@ export class MemberHints implements Disposable {
   readonly #cluster: string;
   readonly #learn: (hint: PeerHint) => Disposable;
   readonly #log: Logger;
-  readonly #held = new Map<string, Held>();
+  readonly #held = new Map<string, MemberHint>();
 
   /** @param cluster members of another one are no peers. */
   constructor(

@@ -20,7 +20,7 @@ const maxUnpackedBytes = 128 * 1024;
 const maxAnswers = 4;
 
 /** Reads the packets of one machine. */
-export class Inbox {
+export class Dispatcher {
   readonly #c: Context;
   readonly #membership: Membership;
   readonly #prober: Prober;

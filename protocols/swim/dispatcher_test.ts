@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { Garbage } from "./inbox.ts";
+import { Garbage } from "./dispatcher.ts";
 
 /** How many of so many packets from an address were tried, all of them garbage. */
 function tried(garbage: Garbage, address: string, packets: number): number {

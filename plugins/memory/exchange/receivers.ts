@@ -34,7 +34,7 @@ interface Inlet {
 }
 
 /** See the head of this file. */
-export class Inbox implements Disposable {
+export class Receivers implements Disposable {
   readonly #host: Host;
   readonly #config: ExchangeConfig;
   /** By node and id. */
