@@ -46,12 +46,12 @@ export function notify(notice) {
 }
 
 /** An object that a node has sent. It is no plain one, which `h` would take for properties. */
-class Told {}
+class NodeData {}
 
-function asTold(key, value) {
+function asNodeData(key, value) {
   if (key === "constructor" && value === null) return; // By that Preact knows its own elements.
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
-  return isObject ? Object.setPrototypeOf(value, Told.prototype) : value;
+  return isObject ? Object.setPrototypeOf(value, NodeData.prototype) : value;
 }
 
 /** Asks the node. Rejects with what its problem document says. */
@@ -62,7 +62,7 @@ export async function send(method, path, body, headers) {
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(40_000),
   });
-  const answer = JSON.parse(await response.text(), asTold);
+  const answer = JSON.parse(await response.text(), asNodeData);
   if (!response.ok) throw new Error(`${answer.detail}. ${answer.remedy}`);
   return answer;
 }
@@ -127,7 +127,14 @@ function take({ text, events, series }) {
   if (events.length > 0) {
     // A node that has started anew tells those of the others again, under other ids.
     const all = [...state.events, ...events].map((it) => [JSON.stringify({ ...it, id: 0 }), it]);
-    state.events = [...new Map(all).values()].slice(-keptEvents);
+    state.events = [...new Map(all).values()];
+    // As on the node: whoever has told the most loses his oldest.
+    const told = [...Map.groupBy(state.events, (it) => it.seenBy).values()];
+    const gone = new Set();
+    while (state.events.length - gone.size > keptEvents) {
+      gone.add(told.reduce((a, b) => b.length > a.length ? b : a).shift());
+    }
+    state.events = state.events.filter((it) => !gone.has(it));
   }
   const unwell = cluster.nodes.filter(({ health }) => health !== "healthy").length;
   document.title = `${unwell > 0 ? `(${unwell}) ` : ""}${cluster.cluster} · mycnet`;

@@ -15,6 +15,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { look } from "../../../core/kit/state_files.ts";
 
 /** What ends the names of files that are not complete. */
 export const partSuffix = ".mycnet-part";
@@ -197,16 +198,6 @@ export async function same(
   throw symlink(path);
 }
 
-/** What is there, itself and not what it points to; undefined for nothing. */
-export async function look(at: string): Promise<Deno.FileInfo | undefined> {
-  try {
-    return await Deno.lstat(at);
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return undefined;
-    throw error;
-  }
-}
-
 function missing(path: string): MycnetError {
   return new MycnetError("not_found", `the folder that it serves has no ${JSON.stringify(path)}`);
 }
@@ -276,13 +267,13 @@ const staleMs = 1000;
 const maxEntries = 20_000;
 
 /** What is private, by where it is (without symbolic links): the identities of all that is there. */
-type Known = ReadonlyMap<string, ReadonlySet<string>>;
+type IdentitiesByPath = ReadonlyMap<string, ReadonlySet<string>>;
 
 /** Tells what is private. */
 export class PrivateFiles {
   readonly #paths: () => Iterable<string>;
   readonly #now: () => number;
-  #known: Promise<Known> = Promise.resolve(new Map());
+  #known: Promise<IdentitiesByPath> = Promise.resolve(new Map());
   #knownAtMs = -Infinity;
 
   /**
@@ -312,7 +303,7 @@ export class PrivateFiles {
     return known.values().some((identities) => identities.has(identity));
   }
 
-  #look(): Promise<Known> {
+  #look(): Promise<IdentitiesByPath> {
     const now = this.#now();
     if (now - this.#knownAtMs >= staleMs) {
       this.#knownAtMs = now;
@@ -322,7 +313,10 @@ export class PrivateFiles {
   }
 }
 
-async function gather(paths: readonly string[], before: Known): Promise<Known> {
+async function gather(
+  paths: readonly string[],
+  before: IdentitiesByPath,
+): Promise<IdentitiesByPath> {
   const known = new Map<string, ReadonlySet<string>>();
   for (const path of paths) {
     // A link to it is private as well: who could replace it would lead the node elsewhere.
