@@ -4,6 +4,7 @@ import { benchBalancedCalls } from "./balanced_calls.ts";
 import { benchBare } from "./bare.ts";
 import { benchBulk } from "./bulk.ts";
 import { benchCalls } from "./calls.ts";
+import { benchBusyDisk } from "./busy_disk.ts";
 import { benchCoordination } from "./coordination.ts";
 import { benchDecisions } from "./decisions.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
@@ -63,6 +64,10 @@ Deno.test("the bench of decisions sets every balancer beside a look at all serve
 Deno.test("the bench of coordination writes, reads, locks and kills a leader", async () => {
   const report = await benchCoordination({ ...tiny, runs: 1, install: false });
   assertFigures({ ...report, rows: report.rows.filter((it) => it.target !== "0") }, ["ours"]);
+});
+
+Deno.test("the bench of a busy disk writes while it copies", async () => {
+  assertFigures(await benchBusyDisk({ ...tiny, minutes: 0.01 }, 1), ["GiB copied", "writes"]);
 });
 
 Deno.test("the bench of balanced calls sets balancers beside round robin", async () => {

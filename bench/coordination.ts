@@ -3,7 +3,7 @@
  *
  *     deno run -A bench/coordination.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
  *
- * Values have 256 bytes, under 1,000 keys. Ours speak mutual TLS, as they come; etcd speaks in the
+ * Values have 256 bytes (ours random ones, since links compress), under 1,000 keys. Ours speak mutual TLS, as they come; etcd speaks in the
  * clear, as it comes, with its Go client (apt-get install etcd-server golang-go golang-etcd-server-dev).
  * Many clients are as many calls under way from one process. `--runs` says how often a leader is
  * killed; etcd's at most 20 times, since each takes seconds. Last, ours take a third of a million
@@ -151,7 +151,8 @@ function bytesIn(folder: string): number {
     );
 }
 
-async function startOurs(stack: AsyncDisposableStack): Promise<Group<Program>> {
+/** Starts our three voters and their client. */
+export async function startOurs(stack: AsyncDisposableStack): Promise<Group<Program>> {
   const program = new URL("./programs/coordination.ts", import.meta.url);
   const voters = freePorts(3).map((port, i) => ({
     id: `voter-${i}`,

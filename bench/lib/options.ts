@@ -29,7 +29,7 @@ export interface BenchOptions {
   readonly peers: readonly PeerName[];
   /** Install peers that are missing, from the package registry of this machine. Default true. */
   readonly install: boolean;
-  /** How long the soak lasts, in minutes. Default 60. */
+  /** How long the soak lasts, or a disk is kept busy, in minutes. Default 60. */
   readonly minutes: number;
   /** How many links the memory of a link is measured with. Default 100. */
   readonly links: number;

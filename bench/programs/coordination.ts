@@ -32,17 +32,19 @@ if (import.meta.main) {
     plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false },
   });
   const values = node.store("values", z.instanceof(Uint8Array));
-  const value = crypto.getRandomValues(new Uint8Array(256));
+  // Each key has its own: links would compress one value, repeated, to nothing.
+  const random = Array.from({ length: 1000 }, () => crypto.getRandomValues(new Uint8Array(256)));
   let calls = 0;
   const key = () => `key-${++calls % 1000}`;
+  const write = () => values.set(key(), random[calls % 1000]);
   const starts: Record<string, Start> = {
-    write: (done) => void values.set(key(), value).then(done),
+    write: (done) => void write().then(done),
     read: (done) => void values.get(key()).then(done),
     lock: (done) => void node.lock(key()).then((it) => it.release()).then(done),
   };
   await serveCommands("", {
     load: (options) => load(starts, options as LoadOptions),
-    write: () => values.set(key(), value),
+    write,
     memory,
     async settled(): Promise<Settled> {
       for (;; await delay(50)) {

@@ -77,6 +77,9 @@ const [leastAnswerMs, usualAnswerMs] = [2000, 10_000];
 /** After how long a group that hands out no locks yet is asked again, in ms. */
 const againMs = 500;
 
+/** Ends a wait in line. The caller is told who holds the lock instead. */
+const tooLate = new Error("the time to wait for a lock is over");
+
 /**
  * Takes a lock.
  * @throws `lock_held`, naming who holds it, when the time is over; `no_quorum` when nothing can be
@@ -93,9 +96,20 @@ export async function takeLock(
   const table = prefix + name;
   const key = host.id();
   const mine = { table, key, value: encode({ node: owner, since: host.wallTime() }), bound: true };
-  const late = new AbortController();
-  const inLine = anySignal(signal, late.signal);
-  using _timer = Number.isFinite(waitMs) ? host.after(waitMs, () => late.abort()) : undefined;
+  const lateMs = host.now() + waitMs;
+  /** Waits for what is left of the time. A lock that is free needs neither timer nor signal. */
+  const inLine = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+    const late = new AbortController();
+    const leftMs = Math.max(0, lateMs - host.now());
+    using _timer = Number.isFinite(leftMs)
+      ? host.after(leftMs, () => late.abort(tooLate))
+      : undefined;
+    try {
+      return await work(anySignal(signal, late.signal));
+    } finally {
+      late.abort(tooLate); // A signal made of several is kept until one of them aborts.
+    }
+  };
   const untilMs = host.now() + (waitMs || Infinity);
   const inTime = () => {
     const leftMs = Math.ceil(untilMs - host.now());
@@ -114,7 +128,7 @@ export async function takeLock(
         if (waitMs === 0 || !["lock_held", "lease_lost"].includes(codeOf(error) ?? "")) throw error;
       });
       if (written === undefined) {
-        await host.sleep(againMs, inLine);
+        await inLine((signal) => host.sleep(againMs, signal));
         continue;
       }
       const { held, revision, lease } = written;
@@ -124,7 +138,7 @@ export async function takeLock(
       }
       const entry = held
         ? { created: revision, revision }
-        : await turn(engine, table, key, lease, inLine);
+        : await inLine((signal) => turn(engine, table, key, lease, signal));
       // After a pause the answer may be older than the lease.
       if (entry === undefined || !lease.held) continue;
       const record = { table, key, revision: entry.revision };
@@ -132,9 +146,7 @@ export async function takeLock(
     }
   } catch (error) {
     if (mayStand) void takeBack(setup, { table, key });
-    throw error === late.signal.reason ? await heldBy(engine, name, table) : error;
-  } finally {
-    late.abort(); // A signal made of several is kept until one of them aborts.
+    throw error === tooLate ? await heldBy(engine, name, table) : error;
   }
 }
 
@@ -213,8 +225,10 @@ class HeldLock implements Lock {
   readonly record: Required<TableComparison>;
   readonly #setup: LockSetup;
   readonly #lease: Lease;
-  readonly #over = new AbortController();
-  readonly #lost = () => this.#end(this.#lease.signal.reason);
+  /** Made for whoever asks for the signal: most holders do not. */
+  #over: AbortController | undefined;
+  readonly #lost = () => this.#end();
+  #isLetGo = false;
   #released: Promise<void> | undefined;
 
   constructor(
@@ -229,8 +243,6 @@ class HeldLock implements Lock {
     this.name = name;
     this.epoch = epoch;
     this.record = record;
-    if (lease.signal.aborted) this.#lost();
-    else lease.signal.addEventListener("abort", this.#lost, { once: true });
   }
 
   get fence(): Fence {
@@ -238,10 +250,15 @@ class HeldLock implements Lock {
   }
 
   get held(): boolean {
-    return !this.#over.signal.aborted && this.#lease.held;
+    return !this.#isLetGo && this.#lease.held;
   }
 
   get signal(): AbortSignal {
+    if (this.#over === undefined) {
+      this.#over = new AbortController();
+      if (this.#isLetGo || this.#lease.signal.aborted) this.#end();
+      else this.#lease.signal.addEventListener("abort", this.#lost, { once: true });
+    }
     return this.#over.signal;
   }
 
@@ -254,15 +271,20 @@ class HeldLock implements Lock {
   }
 
   async #release(): Promise<void> {
-    this.#lease.signal.removeEventListener("abort", this.#lost);
-    const isLost = this.#over.signal.aborted;
-    this.#end(new MycnetError("aborted", `the lock "${this.name}" was let go`));
-    if (isLost) return;
+    if (this.#lease.signal.aborted) return;
+    this.#isLetGo = true;
+    this.#end();
     // With its lease the lock ends as well.
     await orAborted(takeBack(this.#setup, this.record), this.#lease.signal).catch(() => {});
   }
 
-  #end(reason: unknown): void {
+  #end(): void {
+    if (this.#over === undefined) return;
+    const { signal } = this.#lease;
+    signal.removeEventListener("abort", this.#lost);
+    const reason = this.#isLetGo
+      ? new MycnetError("aborted", `the lock "${this.name}" was let go`)
+      : signal.reason;
     const { log } = this.#setup.host;
     abortFor(this.#over, reason, (error) => {
       log.error("A listener to the signal of a lock threw", {

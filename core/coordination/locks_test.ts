@@ -144,3 +144,13 @@ Deno.test("a lock that was asked for without a majority leaves nothing that goes
   await host.advance(60_000);
   assert.deepEqual(host.lines, []);
 });
+
+Deno.test("the signal of a lock that was lost has aborted, also when it is first asked for then", async () => {
+  const { host, a } = cluster();
+  const lock = await a.take();
+  a.engine.cut();
+  await host.advance(ttlMs);
+  assert.equal(lock.held, false);
+  await lock.release();
+  assert.equal(lock.signal.reason.code, "lease_lost");
+});

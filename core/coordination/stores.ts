@@ -5,7 +5,7 @@
  * mistake is told to whoever made it, is kept as it was written, and is parsed wherever it is read.
  * Every record has the revision of its last write, by which one writes only if nobody else has since.
  */
-import { CodecError, decode, encode } from "@mycnet/protocols/codec";
+import { CodecError, decode, encodeShared } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type {
   Committed,
@@ -13,12 +13,14 @@ import type {
   CoordinationOptions,
   TableComparison,
   TableEntry,
+  TableWrite,
 } from "../contracts/coordination.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
-import type { Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { Schema, SchemaInput, SchemaOutput, SchemaResult } from "../kernel/schema.ts";
 import { parseValue, sentenceOf } from "../kit/parsing.ts";
+import { copyOf } from "../kit/slab.ts";
 import { backOff } from "../kit/time.ts";
 import { anySignal } from "../kit/within.ts";
 import { checkName, type Lock } from "./locks.ts";
@@ -148,20 +150,21 @@ export class SharedStore<S extends Schema<unknown, unknown>> {
   }
 
   async #write(values: readonly [string, unknown][], options: WriteOptions = {}): Promise<number> {
-    const { expect = {}, under, ...rest } = options;
+    const { expect = {}, under } = options;
     const table = this.#table;
-    const then = await Promise.all(
-      values.map(async ([key, value]) => (
-        { table, key, value: value === undefined ? undefined : await this.#written(key, value) }
-      )),
-    );
-    const expected: TableComparison[] = Object.entries(expect).map(([key, revision]) => (
-      { table, key, revision }
-    ));
+    const then: TableWrite[] = [];
+    for (const [key, value] of values) {
+      // Awaiting what is there already would cost as much as all the rest.
+      const parsing = value === undefined ? undefined : parseValue(this.#schema, value);
+      const parsed = parsing instanceof Promise ? await parsing : parsing;
+      then.push({ table, key, value: parsed && this.#encoded(key, value, parsed) });
+    }
+    const expected: TableComparison[] = [];
+    for (const key of Object.keys(expect)) expected.push({ table, key, revision: expect[key] });
     if (under !== undefined) expected.push(under.record);
-    const { held, revision } = await this.#engine().commit({ if: expected, then }, rest);
+    const { held, revision } = await this.#engine().commit({ if: expected, then }, options);
     if (held) return revision;
-    if (under !== undefined && !await this.#holds(under, rest)) {
+    if (under !== undefined && !await this.#holds(under, options)) {
       throw new MycnetError("lease_lost", `the lock "${under.name}" is no longer held`);
     }
     const keys = Object.keys(expect).map((it) => JSON.stringify(it)).join(" or ");
@@ -266,15 +269,14 @@ export class SharedStore<S extends Schema<unknown, unknown>> {
     return entries.some((it) => it.key === record.key && it.revision === record.revision);
   }
 
-  async #written(key: string, value: unknown): Promise<Uint8Array> {
-    const parsed = await parseValue(this.#schema, value);
+  #encoded(key: string, value: unknown, parsed: SchemaResult<unknown>): Uint8Array {
     const place = `"${key}" of "${this.#name}"`;
     if (parsed.issues !== undefined) {
       const problems = sentenceOf(parsed.issues);
       throw new MycnetError("invalid_argument", `${place} is not written: ${problems}`);
     }
     try {
-      return encode(value, place);
+      return copyOf(encodeShared(value, place));
     } catch (error) {
       throw new MycnetError("invalid_argument", textOf(error), { cause: error });
     }

@@ -79,6 +79,8 @@ export class Kernel implements AsyncDisposable {
   readonly #closing = new AbortController();
   /** Providers before consumers. */
   #running: Instance[] = [];
+  /** What `get` has found among those: a store asks for its engine at each write. */
+  readonly #found = new Map<string, unknown>();
   /** What the last successful apply asked for. */
   #declared: readonly PreparedEntry[] = [];
   readonly #turns = new Turns(16, "declarations wait to be applied already");
@@ -130,9 +132,15 @@ export class Kernel implements AsyncDisposable {
 
   /** What the one provider of a capability provides. @throws `plugin_missing` or `plugin_ambiguous` */
   get<T>(capability: Capability<T>): T {
-    const provider = soleProvider(this.#running, capability.id, "the caller");
-    if (provider !== undefined) return provider.value as T;
-    throw new MycnetError("plugin_missing", `Nothing that runs provides "${capability.id}"`);
+    const { id } = capability;
+    if (!this.#found.has(id)) {
+      const provider = soleProvider(this.#running, id, "the caller");
+      if (provider === undefined) {
+        throw new MycnetError("plugin_missing", `Nothing that runs provides "${id}"`);
+      }
+      this.#found.set(id, provider.value);
+    }
+    return this.#found.get(id) as T;
   }
 
   /** All providers of a capability, or all contributions to a slot, changing in place. Dispose of what `each` gives you. */
@@ -189,6 +197,7 @@ export class Kernel implements AsyncDisposable {
     for (const instance of this.#running.toReversed()) {
       if (kept.get(instance.id) === instance) continue;
       this.#running = this.#running.filter((other) => other !== instance);
+      this.#found.clear();
       await transition.stop(instance);
     }
     for (const entry of plan) {
@@ -197,6 +206,7 @@ export class Kernel implements AsyncDisposable {
       try {
         const instance = await Instance.start(entry, this.#providers(entry, plan), this.#context);
         this.#running.push(instance);
+        this.#found.clear();
         transition.started.push(describe(instance));
         const { id, plugin, startMs } = describe(instance);
         this.#host.log.debug("Plugin started", { plugin: id, name: plugin, startMs });

@@ -49,6 +49,22 @@ export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Pr
   }
 }
 
+/**
+ * Runs something when a signal aborts, until disposed. For signals that many short waits share: Deno 2.9
+ * keeps a removed listener until the next full collection, and with it all that it can reach.
+ */
+export function onAbort(signal: AbortSignal, run: () => void): Disposable {
+  let waiting: (() => void) | undefined = run;
+  const listener = () => waiting?.();
+  signal.addEventListener("abort", listener, { once: true });
+  return {
+    [Symbol.dispose]() {
+      waiting = undefined;
+      signal.removeEventListener("abort", listener);
+    },
+  };
+}
+
 /** Aborts with the first of several signals; one that is undefined never does. */
 export function anySignal(...signals: readonly (AbortSignal | undefined)[]): AbortSignal {
   const given = signals.filter((it) => it !== undefined);

@@ -12,7 +12,6 @@ export type EncodeRest = (value: unknown) => Uint8Array;
 const tooDeep = new Error("nested too deeply");
 
 const firstBytes = 4096;
-const largeBytes = 16 * 1024;
 /** Longer texts are written faster by the library, which has the platform's encoder. */
 const longestWritten = 96;
 
@@ -58,10 +57,9 @@ export class PlainEncoder {
     try {
       this.#value(value, 0);
       const bytes = new Uint8Array(this.#bytes.buffer, 0, this.#at);
-      // Large ones take their buffer with them: cheaper than a copy.
-      const given = own && bytes.length >= largeBytes;
-      if (given || this.#bytes.length > this.#keptBytes) this.#renew(firstBytes);
-      return own && !given ? bytes.slice() : bytes;
+      if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
+      this.#renew(firstBytes); // Large ones take their buffer with them: cheaper than a copy.
+      return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
     } finally {
       this.#entered = false;
     }
@@ -406,8 +404,9 @@ export class PlainDecoder {
 
   #list(count: number, depth: number): unknown[] {
     this.#mayHold(count, count, depth);
-    const list: unknown[] = [];
-    for (let i = 0; i < count; i++) list.push(this.#value(depth + 1));
+    // An empty list that is added to takes room for 17 items. A large count is not believed beforehand.
+    const list: unknown[] = count > 0 && count < 16 ? new Array(count) : [];
+    for (let i = 0; i < count; i++) list[i] = this.#value(depth + 1);
     return list;
   }
 

@@ -115,8 +115,10 @@ export function encodeCommands(commands: readonly CoordinationCommand[]): Uint8A
           return [0, it.owner, it.ttlMs];
         case "close":
           return [1, it.sessions];
-        case "commit":
-          return [2, it.session, it.sequence, it.answered, ...packTransaction(it.transaction)];
+        case "commit": {
+          const lists = packTransaction(it.transaction);
+          return [2, it.session, it.sequence, it.answered, lists[0], lists[1], lists[2]];
+        }
       }
     }),
     "commands",
@@ -132,14 +134,17 @@ export function decodeCommands(bytes: Uint8Array): CoordinationCommand[] {
   const commands = decode(bytes);
   if (!Array.isArray(commands)) throw new CodecError("commands: not a list");
   return commands.map((it) => {
-    const [kind, ...parts] = it;
-    if (kind === 0) return { kind: "open", owner: parts[0], ttlMs: parts[1] };
-    if (kind === 1) return { kind: "close", sessions: parts[0] };
-    if (kind !== 2) {
-      throw new CodecError(`commands: kind ${kind} is not known here; a newer version wrote it`);
+    switch (it[0]) {
+      case 0:
+        return { kind: "open", owner: it[1], ttlMs: it[2] };
+      case 1:
+        return { kind: "close", sessions: it[1] };
+      case 2: {
+        const transaction = unpack(it[4], it[5], it[6]);
+        return { kind: "commit", session: it[1], sequence: it[2], answered: it[3], transaction };
+      }
     }
-    const [session, sequence, answered] = parts;
-    return { kind: "commit", session, sequence, answered, transaction: unpack(parts, 3) };
+    throw new CodecError(`commands: kind ${it[0]} is not known here; a newer version wrote it`);
   });
 }
 
@@ -147,12 +152,20 @@ export function decodeCommands(bytes: Uint8Array): CoordinationCommand[] {
 export function transactionSize(
   { if: compared = [], then, else: other = [] }: Transaction,
 ): number {
-  const sum = (items: readonly (TableComparison | TableWrite)[]) =>
-    items.reduce((sum, it) => {
-      const value = "value" in it ? it.value?.length ?? 0 : 0;
-      return sum + 30 + 3 * (it.table.length + (it.key?.length ?? 0)) + value;
-    }, 0);
-  return 50 + sum(compared) + sum(then) + sum(other);
+  return 50 + nameBytes(compared) + nameBytes(then) + nameBytes(other) + valueBytes(then) +
+    valueBytes(other);
+}
+
+function nameBytes(items: readonly (TableComparison | TableWrite)[]): number {
+  let sum = 0;
+  for (const { table, key } of items) sum += 30 + 3 * (table.length + (key?.length ?? 0));
+  return sum;
+}
+
+function valueBytes(writes: readonly TableWrite[]): number {
+  let sum = 0;
+  for (const { value } of writes) sum += value?.length ?? 0;
+  return sum;
 }
 
 /** A transaction as three flat lists, for messages that carry one. */
@@ -165,9 +178,14 @@ export function packTransaction(
 }
 
 function packWrites(writes: readonly TableWrite[]): unknown[] {
-  const flat: unknown[] = []; // flatMap takes ten times as long.
+  // Lists here are made at their length: one that is pushed to takes room for 17 items, and most have one write.
+  const flat = new Array<unknown>(4 * writes.length);
+  let at = 0;
   for (const { table, key, value, bound } of writes) {
-    flat.push(table, key, value ?? null, bound ?? false);
+    flat[at++] = table;
+    flat[at++] = key;
+    flat[at++] = value ?? null;
+    flat[at++] = bound ?? false;
   }
   return flat;
 }
@@ -177,13 +195,12 @@ export function unpackTransaction(parts: unknown): Transaction | undefined {
   const isPacked = Array.isArray(parts) && parts.length === 3 && parts.every(Array.isArray) &&
     parts[0].length % 3 === 0 && parts[1].length % 4 === 0 && parts[2].length % 4 === 0;
   if (!isPacked || parts.some((it) => it.length > 4 * coordinationLimits.items)) return undefined;
-  const transaction = unpack(parts, 0);
+  const transaction = unpack(parts[0], parts[1], parts[2]);
   return transactionFault(transaction) === undefined ? transaction : undefined;
 }
 
 // deno-lint-ignore no-explicit-any -- what is in it was judged before, or is judged after.
-function unpack(parts: any[], at: number): Transaction {
-  const [compared, then, other] = parts.slice(at);
+function unpack(compared: any[], then: unknown[], other: unknown[]): Transaction {
   const comparisons: TableComparison[] = [];
   for (let i = 0; i < compared.length; i += 3) {
     const [table, key, revision] = [compared[i], compared[i + 1] ?? undefined, compared[i + 2]];
@@ -194,10 +211,10 @@ function unpack(parts: any[], at: number): Transaction {
 
 // deno-lint-ignore no-explicit-any -- as above.
 function unpackWrites(flat: any[]): TableWrite[] {
-  const writes: TableWrite[] = [];
+  const writes = new Array<TableWrite>(flat.length / 4);
   for (let i = 0; i < flat.length; i += 4) {
-    const [table, key, bound] = [flat[i], flat[i + 1], flat[i + 3]];
-    writes.push({ table, key, value: flat[i + 2] ?? undefined, bound });
+    const value = flat[i + 2] ?? undefined;
+    writes[i / 4] = { table: flat[i], key: flat[i + 1], value, bound: flat[i + 3] };
   }
   return writes;
 }
@@ -221,7 +238,7 @@ export function transactionFault(transaction: Transaction): string | undefined {
       return `if[${i}].revision: a whole table is compared with 0, empty, alone`;
     }
   }
-  const bytes = [...then, ...other].reduce((sum, { value }) => sum + (value?.length ?? 0), 0);
+  const bytes = valueBytes(then) + valueBytes(other);
   if (bytes > transactionBytes) return `${bytes} bytes of values; at most ${transactionBytes}`;
   return writesFault(then, "then") ?? writesFault(other, "else");
 }

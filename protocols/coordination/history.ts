@@ -3,59 +3,113 @@
  *
  * It is no part of the state: each voter remembers what it applied itself, up to a bound, and whoever
  * asks for more is told to begin anew with the present values.
+ *
+ * Nearly all of it is never asked for. So only the very latest changes are objects, and those before
+ * them blocks of bytes: to keep them as objects cost the collector more than it cost to apply them.
  */
-import type { TableChange } from "./state.ts";
+import { decode, encode } from "../codec/mod.ts";
+import type { DeletedEntry, TableChange, TableEntry } from "./state.ts";
 
-const nothing: TableChange = { revision: 0, entries: [] };
+/** Into so many blocks what is remembered is cut. */
+const blocks = 128;
+
+type Changed = TableEntry | DeletedEntry;
+
+/** Whole changes that followed each other. */
+interface Block {
+  /** Of the last one. */
+  readonly revision: number;
+  readonly tables: ReadonlySet<string>;
+  /** See {@linkcode pack}. */
+  readonly bytes: Uint8Array;
+  /** What it counts for, in bytes. */
+  readonly size: number;
+}
+
+/** What changed in one table, up to a revision. */
+export interface TableChanges {
+  /** Up to here nothing else has changed in it. */
+  readonly revision: number;
+  /** Oldest first, without the entries of other tables. */
+  readonly changes: readonly TableChange[];
+}
 
 /** See the head of this file. */
 export class TableHistory {
-  readonly #bytes: number;
-  /** From `#first` on; what is before it is forgotten. */
-  #changes: TableChange[] = [];
-  #first = 0;
-  #held = 0;
+  readonly #maxBytes: number;
+  readonly #blocks: Block[] = [];
+  /** What came after the blocks. */
+  #latest: Changed[] = [];
+  #latestSize = 0;
+  #size = 0;
   #forgotten: number;
 
   /**
    * Remembers nothing yet.
    * @param revision the state's, when this begins to remember.
-   * @param bytes how much it remembers, roughly.
+   * @param bytes how much it remembers, roughly; 16 MiB at most.
    */
   constructor(revision: number, bytes: number) {
     this.#forgotten = revision;
-    this.#bytes = bytes;
+    this.#maxBytes = bytes;
   }
 
   /** Remembers a change, newer than all before it. */
-  add(change: TableChange): void {
-    this.#changes.push(change);
-    this.#held += sizeOf(change);
-    while (this.#held > this.#bytes) {
-      const oldest = this.#changes[this.#first]!;
+  add({ revision, entries }: TableChange): void {
+    for (const it of entries) {
+      this.#latest.push(it);
+      this.#latestSize += 200 + 3 * (it.table.length + it.key.length) + (it.value?.length ?? 0);
+    }
+    if (this.#latestSize < this.#maxBytes / blocks) return;
+    const [latest, size] = [this.#latest, this.#latestSize];
+    [this.#latest, this.#latestSize] = [[], 0];
+    while (this.#blocks.length > 0 && this.#size + size > this.#maxBytes) {
+      const oldest = this.#blocks.shift()!;
       this.#forgotten = oldest.revision;
-      this.#held -= sizeOf(oldest);
-      this.#changes[this.#first++] = nothing; // A thousand of them may hold gigabytes.
+      this.#size -= oldest.size;
     }
-    if (this.#first > 1000 && this.#first > this.#changes.length / 2) {
-      this.#changes = this.#changes.slice(this.#first);
-      this.#first = 0;
-    }
+    if (size > this.#maxBytes) return void (this.#forgotten = revision);
+    const tables = new Set(latest.map((it) => it.table));
+    this.#blocks.push({ revision, tables, bytes: pack(latest), size });
+    this.#size += size;
   }
 
-  /** What changed after a revision, oldest first; undefined if some of it is forgotten. */
-  after(revision: number): TableChange[] | undefined {
+  /**
+   * What changed next in a table after a revision: ask again with the revision that this names, until
+   * that stays the same. Undefined if some of it is forgotten.
+   */
+  after(revision: number, table: string): TableChanges | undefined {
     if (revision < this.#forgotten) return undefined;
-    let [low, high] = [this.#first, this.#changes.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (this.#changes[middle]!.revision > revision) high = middle;
-      else low = middle + 1;
+    const block = this.#blocks.find((it) => it.revision > revision && it.tables.has(table));
+    const changes: { revision: number; entries: Changed[] }[] = [];
+    for (const it of block === undefined ? this.#latest : unpack(block.bytes)) {
+      if (it.revision <= revision || it.table !== table) continue;
+      const last = changes.at(-1);
+      if (last?.revision === it.revision) last.entries.push(it);
+      else changes.push({ revision: it.revision, entries: [it] });
     }
-    return this.#changes.slice(low);
+    const end = block ?? this.#latest.at(-1) ?? this.#blocks.at(-1);
+    return { revision: Math.max(revision, end?.revision ?? 0), changes };
   }
 }
 
-function sizeOf({ entries }: TableChange): number {
-  return entries.reduce((sum, it) => sum + 200 + (it.value?.length ?? 0), 50);
+/** One flat list, six items an entry. */
+function pack(entries: readonly Changed[]): Uint8Array {
+  const flat: unknown[] = [];
+  for (const it of entries) {
+    if (it.value === undefined) flat.push(it.table, it.key, it.revision, null, 0, 0);
+    else flat.push(it.table, it.key, it.revision, it.value, it.created, it.session);
+  }
+  return encode(flat);
+}
+
+function* unpack(bytes: Uint8Array): Generator<Changed, void, undefined> {
+  // deno-lint-ignore no-explicit-any -- it is what `pack` wrote.
+  const flat = decode(bytes) as any[];
+  for (let at = 0; at < flat.length; at += 6) {
+    const [table, key, revision, value, created, session] = flat.slice(at, at + 6);
+    yield value === null
+      ? { table, key, revision }
+      : { table, key, value, created, revision, session };
+  }
 }

@@ -65,8 +65,8 @@ export interface CoordinationSession extends LeasedSession {
 interface OpenSession extends CoordinationSession {
   /** What is bound to it. */
   readonly bound: Set<TableEntry>;
-  /** What came of its commits, by their sequence, as far as it may not know yet. */
-  readonly outcomes: Map<number, CommandOutcome>;
+  /** What came of its commits, from the sequence `answered` on; with holes for those yet to come. */
+  readonly outcomes: CommandOutcome[];
   /** It knows what came of all below. */
   answered: number;
 }
@@ -149,7 +149,8 @@ export class CoordinationState {
     if (snapshot === undefined) return;
     this.#revision = snapshot.revision;
     for (const { outcomes, ...session } of snapshot.sessions) {
-      const open = { ...session, outcomes: new Map(outcomes), bound: new Set<TableEntry>() };
+      const open: OpenSession = { ...session, outcomes: [], bound: new Set() };
+      for (const [sequence, it] of outcomes) open.outcomes[sequence - open.answered] = it;
       this.#begin(open);
     }
     for (const entry of snapshot.entries) this.#put(entry);
@@ -210,7 +211,7 @@ export class CoordinationState {
   /** Everything as it is now. It takes a moment, whatever is done with it afterwards. */
   snapshot(): CoordinationSnapshot {
     const sessions = [...this.#sessions.values()].map(({ bound: _bound, outcomes, ...it }) => (
-      { ...it, outcomes: [...outcomes] }
+      { ...it, outcomes: outcomes.flatMap((outcome, i) => [[it.answered + i, outcome] as const]) }
     ));
     const entries = [...this.#tables.values()].flatMap((it) => [...it.values()]);
     return { ...this.origin, revision: this.#revision, sessions, entries };
@@ -221,12 +222,7 @@ export class CoordinationState {
     const own = this.#owners.get(owner) ?? 0;
     if (own >= Math.min(ownSessions, sessions - this.#sessions.size)) return this.#refuse("full");
     const id = ++this.#revision;
-    const empty = {
-      bound: new Set<TableEntry>(),
-      outcomes: new Map<number, CommandOutcome>(),
-      answered: 1,
-    };
-    this.#begin({ id, owner, ttlMs, ...empty });
+    this.#begin({ id, owner, ttlMs, answered: 1, outcomes: [], bound: new Set() });
     return { outcome: { revision: id, held: true } };
   }
 
@@ -260,30 +256,29 @@ export class CoordinationState {
     const session = this.#sessions.get(id);
     if (session === undefined) return this.#refuse("no_session");
     const { unanswered } = coordinationLimits;
-    // All outcomes are of the sequences from `answered` on, so many at most.
-    for (let i = 0; i < unanswered && session.answered + i < answered; i++) {
-      session.outcomes.delete(session.answered + i);
+    if (answered > session.answered) {
+      session.outcomes.splice(0, answered - session.answered);
+      session.answered = answered;
     }
-    session.answered = Math.max(session.answered, answered);
     if (sequence < session.answered) return this.#refuse("answered");
     if (sequence >= session.answered + unanswered) return this.#refuse("full");
-    const known = session.outcomes.get(sequence);
+    const known = session.outcomes[sequence - session.answered];
     if (known !== undefined) return { outcome: known };
 
-    const applied = this.#transact(transaction, id);
-    session.outcomes.set(sequence, applied.outcome);
+    const applied = this.#transact(transaction, session);
+    session.outcomes[sequence - session.answered] = applied.outcome;
     return applied;
   }
 
   #transact(
     { if: compared = [], then, else: other = [] }: Transaction,
-    session: number,
+    session: OpenSession,
   ): AppliedCommand {
     const held = compared.every((it) => this.#holds(it));
     const writes = held ? then : other;
-    if (writes.some((it) => this.#isOfAnother(it, session))) return this.#refuse("bound");
-    if (!this.#fits(writes, session)) return this.#refuse("full");
-    const change = this.#write(writes, session);
+    const refused = this.#refusal(writes, session);
+    if (refused !== undefined) return this.#refuse(refused);
+    const change = this.#write(writes, session.id);
     return { outcome: { revision: this.#revision, held }, change };
   }
 
@@ -292,26 +287,22 @@ export class CoordinationState {
     return (this.get(table, key)?.revision ?? 0) === revision;
   }
 
-  /** What is bound to a process tells others that it holds something: only the same node may say otherwise. */
-  #isOfAnother({ table, key }: TableWrite, session: number): boolean {
-    const holder = this.get(table, key)?.session ?? 0;
-    return holder !== 0 && holder !== session &&
-      this.#sessions.get(holder)?.owner !== this.#sessions.get(session)?.owner;
-  }
-
-  #fits(writes: readonly TableWrite[], session: number): boolean {
-    const growth = { staying: 0, bound: 0 };
-    for (const { table, key, value, bound } of writes) {
-      const present = this.get(table, key);
-      if (present !== undefined) {
-        growth[present.session ? "bound" : "staying"] -= entrySize(present);
+  #refusal(writes: readonly TableWrite[], { owner }: OpenSession): CommandRefusal | undefined {
+    let staying = 0, bound = 0;
+    for (const write of writes) {
+      const present = this.get(write.table, write.key);
+      if (present?.session === 0) staying -= entrySize(present);
+      else if (present !== undefined) {
+        // What is bound to a process tells others that it holds something: only the same node may say otherwise.
+        if (this.#sessions.get(present.session)?.owner !== owner) return "bound";
+        bound -= entrySize(present);
       }
-      if (value !== undefined) {
-        growth[bound ? "bound" : "staying"] += entrySize({ table, key, value });
-      }
+      if (write.bound) bound += entrySize(write);
+      else staying += entrySize(write);
     }
-    return this.#bound.fits(this.#sessions.get(session)!.owner, growth.bound) &&
-      writes.every(({ table }) => this.#staying.fits(table, growth.staying));
+    const fits = this.#bound.fits(owner, bound) &&
+      writes.every(({ table }) => this.#staying.fits(table, staying));
+    return fits ? undefined : "full";
   }
 
   #count({ table, session }: TableEntry, bytes: number): void {
@@ -353,7 +344,7 @@ export class CoordinationState {
   /** @param replaced true: another takes its place in the order of its table at once. */
   #remove(entry: TableEntry, replaced: boolean): void {
     this.#count(entry, -entrySize(entry));
-    this.#sessions.get(entry.session)?.bound.delete(entry);
+    if (entry.session !== 0) this.#sessions.get(entry.session)?.bound.delete(entry);
     if (replaced) return;
     const table = this.#tables.get(entry.table)!;
     table.delete(entry.key);
@@ -365,11 +356,9 @@ export class CoordinationState {
   }
 }
 
-/** What an entry counts for in {@linkcode coordinationLimits}, in bytes. */
-export function entrySize(
-  { table, key, value }: Pick<TableEntry, "table" | "key" | "value">,
-): number {
-  return overheadBytes + 2 * (table.length + key.length) + value.length;
+/** What an entry counts for in {@linkcode coordinationLimits}, in bytes; one that is deleted, nothing. */
+export function entrySize({ table, key, value }: TableWrite): number {
+  return value === undefined ? 0 : overheadBytes + 2 * (table.length + key.length) + value.length;
 }
 
 function order(a: string, b: string): number {

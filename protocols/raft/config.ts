@@ -21,8 +21,9 @@ export interface RaftConfig {
   /** Between two heartbeats of a leader, ms. At most a third of `silenceMs`. Default 100. */
   readonly heartbeatMs: number;
   /**
-   * For how long the news of a commit waits for entries to go along with, ms. That halves the messages
-   * of writes that follow each other, and followers apply the last of them so much later. Default 0.
+   * For how long what no decision waits for may wait for company, ms: the news of a commit, and in a busy
+   * group the entries for members beyond the quickest majority. That saves most messages of writes that
+   * follow each other, and followers apply the last of them so much later. Default 0.
    */
   readonly lingerMs: number;
   /** The largest payload of one entry, bytes. Default 1 MiB. */

@@ -12,6 +12,11 @@
  *
  * Nothing is sent when something happens. `send` looks at what each follower lacks, once a turn, so
  * that whatever came together leaves together: entries, the commit index, and questions for reads.
+ *
+ * A decision waits for the quickest majority alone. So in a busy group only those get each entry at
+ * once, and the others all that gathered in `lingerMs`, as one message and one write ("thrifty" in
+ * Moraru and others, "There Is More Consensus in Egalitarian Parliaments", 2013). Who is quick is
+ * measured all the time: one that stalls holds up one decision, by `lingerMs` at most.
  */
 import type { RaftConfig } from "./config.ts";
 import type { RaftLog } from "./log.ts";
@@ -41,8 +46,15 @@ interface Follower {
   next: number;
   /** Up to where it was told that the log is committed. */
   toldCommit: number;
-  /** When it is told of a later commit at the latest; Infinity: there is none. */
+  /** When it is told at the latest what is kept back; Infinity: nothing is. */
   newsMs: number;
+  /** When it last got entries. */
+  sentMs: number;
+  /** An entry that it has yet to acknowledge, 0 for none, and when that was sent. */
+  timedIndex: number;
+  timedMs: number;
+  /** How long it takes to acknowledge one, smoothed. */
+  answerMs: number;
   /** A heartbeat is to go out, whatever else does. */
   due: boolean;
   /** The latest question for reads that it got, and the latest that it answered. */
@@ -120,7 +132,7 @@ export class Leadership {
     );
   }
 
-  /** When `send` has news of a commit that waits no longer. */
+  /** When `send` has something that waits no longer. */
   get newsMs(): number {
     let earliest = Infinity;
     for (const it of this.#followers.values()) earliest = Math.min(earliest, it.newsMs);
@@ -173,6 +185,10 @@ export class Leadership {
         next: this.#log.lastIndex + 1,
         toldCommit: 0,
         newsMs: Infinity,
+        sentMs: -Infinity,
+        timedIndex: 0,
+        timedMs: 0,
+        answerMs: 0,
         due: true,
         askedRound: 0,
         round: 0,
@@ -185,8 +201,9 @@ export class Leadership {
 
   /** True while somebody gets the log who is no member any more. */
   get hasLeavers(): boolean {
-    const ids = everyMember(this.#log.membership).map(({ id }) => id);
-    return Array.from(this.#followers.keys()).some((id) => !ids.includes(id));
+    const members = everyMember(this.#log.membership);
+    for (const id of this.#followers.keys()) if (!members.some((it) => it.id === id)) return true;
+    return false;
   }
 
   /** A member says what it has of the log. */
@@ -199,6 +216,10 @@ export class Leadership {
     it.round = Math.max(it.round, Math.min(round, this.#round));
     if (!matches) return this.#lower(it, previousIndex, position);
     it.match = Math.max(it.match, position.index);
+    if (it.timedIndex > 0 && it.match >= it.timedIndex) {
+      it.answerMs += (nowMs - it.timedMs - it.answerMs) / 4;
+      it.timedIndex = 0;
+    }
     const shared = Math.max(it.match, previousIndex);
     if (it.mode === "replicate") it.next = Math.max(it.next, it.match + 1);
     else if (shared >= start.index) {
@@ -314,8 +335,8 @@ export class Leadership {
     return pieces;
   }
 
-  /** Tells each member what it lacks. */
-  send(nowMs: number): void {
+  /** Tells each member what it lacks. @param lingerMs 0: nothing is kept back. */
+  send(nowMs: number, lingerMs: number = this.#config.lingerMs): void {
     const read = this.#reads.at(-1);
     if (read !== undefined && read.ticket > this.#round) {
       this.#round = read.ticket;
@@ -327,14 +348,15 @@ export class Leadership {
         it.mode = "snapshot";
         it.pieceMs = -Infinity;
       }
-      if (it.mode === "replicate") this.#sendEntries(it);
+      const keptMs = it.mode === "replicate" ? this.#sendEntries(it, nowMs, lingerMs) : Infinity;
       if (it.mode === "snapshot" && nowMs - it.pieceMs > pieceSilences * this.#config.silenceMs) {
         it.pieceMs = nowMs;
         this.#pieces.push({ to: it.id, ...it.piece });
       }
       const news = it.mode === "replicate" && this.#commitFor(it) > it.toldCommit;
-      it.newsMs = news ? Math.min(it.newsMs, nowMs + this.#config.lingerMs) : Infinity;
+      it.newsMs = news ? Math.min(it.newsMs, nowMs + lingerMs) : Infinity;
       if (it.due || nowMs >= it.newsMs || it.askedRound < this.#round) this.#append(it, []);
+      it.newsMs = Math.min(it.newsMs, keptMs);
       if (
         this.#transfer?.to === it.id && !this.#transfer.asked && it.match === this.#log.lastIndex
       ) {
@@ -344,12 +366,33 @@ export class Leadership {
     }
   }
 
-  #sendEntries(it: Follower): void {
+  /** @returns until when they are kept back; Infinity: they are not. */
+  #sendEntries(it: Follower, nowMs: number, lingerMs: number): number {
     const { maxInflightBytes, maxMessageBytes } = this.#config;
+    if (it.next > this.#log.lastIndex) return Infinity;
+    const keptMs = it.sentMs + lingerMs;
+    if (nowMs < keptMs && !this.#isAwaited(it, nowMs)) return keptMs;
+    it.sentMs = nowMs;
+    if (it.timedIndex === 0) {
+      it.timedIndex = it.next;
+      it.timedMs = nowMs;
+    }
     while (
       it.next <= this.#log.lastIndex &&
       this.#log.bytesBetween(it.match, it.next - 1) < maxInflightBytes
     ) this.#append(it, this.#log.slice(it.next, maxMessageBytes));
+    return Infinity;
+  }
+
+  /** True if it is as quick as the slowest of the quickest majority. */
+  #isAwaited({ id }: Follower, nowMs: number): boolean {
+    const quickness = (id: number) => {
+      if (id === this.#self) return 0;
+      const it = this.#followers.get(id);
+      if (it?.mode !== "replicate") return -Infinity;
+      return -Math.max(it.answerMs, it.timedIndex === 0 ? 0 : nowMs - it.timedMs);
+    };
+    return quickness(id) >= agreed(this.#log.membership, quickness);
   }
 
   /** Questions for reads go without entries, because entries are acknowledged only once on disk. */
@@ -364,7 +407,9 @@ export class Leadership {
     it.newsMs = Infinity;
     this.#post({
       type: "append_request",
-      ...this.#header(it),
+      from: this.#self,
+      to: it.id,
+      term: this.#term,
       previous: { index, term: this.#log.termAt(index)! },
       commitIndex: this.#log.commitIndex,
       round: entries.length === 0 ? this.#round : 0,

@@ -507,9 +507,8 @@ export class RaftMachine {
   }
 
   #append(kind: RaftEntryKind, payload: Uint8Array): LogPosition {
-    const position = { index: this.#log.lastIndex + 1, term: this.#term };
-    this.#log.append({ ...position, kind, payload });
-    return position;
+    this.#log.append({ index: this.#log.lastIndex + 1, term: this.#term, kind, payload });
+    return this.#log.last;
   }
 
   #changeTo(membership: RaftMembership): LogPosition {
@@ -533,10 +532,10 @@ export class RaftMachine {
       return;
     }
     if (leadership.hasLeavers) {
-      leadership.send(this.#nowMs); // They are to hear that they are out.
+      leadership.send(this.#nowMs, 0); // They are to hear that they are out.
       leadership.updateFollowers(this.#nowMs);
     }
-    if (voterIds(membership).includes(this.id)) return;
+    if (membership.members.some(({ id, votes }) => votes && id === this.id)) return;
     const heir = leadership.successor(this.#nowMs);
     if (heir !== undefined) leadership.askToLead(heir);
     this.#follow(0);
@@ -614,10 +613,10 @@ export class RaftMachine {
     position: LogPosition,
     round: number,
   ): void {
-    const header = this.#header(this.#leader);
+    const { from, to, term } = this.#header(this.#leader);
     const after = this.#isBallotNew ? this.#written + 1 : this.#ballotWritten;
     this.#answer(
-      { type: "append_response", ...header, matches, previousIndex, position, round },
+      { type: "append_response", from, to, term, matches, previousIndex, position, round },
       after,
     );
   }

@@ -309,3 +309,61 @@ Deno.test("the news of a commit goes with the next entry, or alone when it has l
   assert.equal(follower.commitIndex, leader.commitIndex);
   assert.ok(leader.nextTimerMs > group.nowMs + 3);
 });
+
+/** A group of three that has just written, and seen that member 3 takes a millisecond longer than 2. */
+function busyGroup(): Group {
+  const group = new Group([1, 2, 3], { lingerMs: 5 });
+  group.stuck.add(3);
+  group.get(1).propose(bytes(1));
+  group.talk();
+  group.nowMs++;
+  group.stuck.clear();
+  group.talk();
+  return group;
+}
+
+const carried = (said: RaftMessage[]) =>
+  said.filter(isAppend).filter((it) => it.entries.length > 0).map((
+    it,
+  ) => [it.to, it.entries.length]);
+
+Deno.test("in a busy group the quickest majority gets each entry, and the others several at once", () => {
+  const group = busyGroup();
+  const leader = group.get(1);
+  for (let i = 0; i < 3; i++) {
+    leader.propose(bytes(1));
+    assert.deepEqual(carried(group.talk()), [[2, 1]]);
+    assert.equal(leader.commitIndex, leader.last.index);
+  }
+  assert.equal(leader.nextTimerMs, group.nowMs + 4);
+  group.timeOut(1);
+  assert.deepEqual(carried(group.talk()), [[3, 3]]);
+
+  leader.handleTimer(group.nowMs += 5);
+  leader.propose(bytes(1));
+  assert.deepEqual(carried(group.talk()), [[2, 1], [3, 1]], "after a pause all get it at once");
+});
+
+Deno.test("a quick member that stalls holds up one decision, for no longer than entries linger", () => {
+  const group = busyGroup();
+  const [leader, stalledMs] = [group.get(1), group.nowMs];
+  group.stuck.add(2);
+  leader.propose(bytes(1));
+  group.talk();
+  assert.equal(leader.commitIndex, leader.last.index - 1);
+  group.timeOut(1);
+  group.talk();
+  assert.ok(group.nowMs <= stalledMs + 5);
+  for (let i = 0; i < 3; i++) {
+    assert.equal(leader.commitIndex, leader.last.index);
+    leader.propose(bytes(1));
+    group.talk();
+  }
+});
+
+Deno.test("a member that is removed hears of it, though news linger", () => {
+  const group = busyGroup();
+  group.get(1).changeMembers(members([1, 2]));
+  group.talk();
+  assert.deepEqual(group.get(3).committedMembership, { members: members([1, 2]) });
+});

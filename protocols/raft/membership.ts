@@ -41,7 +41,8 @@ export const membershipLimits = {
 export const nobody: RaftMembership = { members: [] };
 
 /** Everybody who gets the log: old and new members, each once. */
-export function everyMember({ members, previous = [] }: RaftMembership): readonly RaftMember[] {
+export function everyMember({ members, previous }: RaftMembership): readonly RaftMember[] {
+  if (previous === undefined) return members;
   const ids = new Set(members.map(({ id }) => id));
   return [...members, ...previous.filter(({ id }) => !ids.has(id))];
 }
@@ -65,8 +66,14 @@ export function agreed(membership: RaftMembership, reached: (id: number) => numb
 }
 
 function ofMajority(members: readonly RaftMember[], reached: (id: number) => number): number {
-  const values = members.filter(({ votes }) => votes).map(({ id }) => reached(id));
-  values.sort((a, b) => b - a);
+  const values: number[] = []; // Falling. There are seven at most, and `sort` takes long to begin.
+  for (const { id, votes } of members) {
+    if (!votes) continue;
+    const value = reached(id);
+    let at = values.length;
+    for (; at > 0 && values[at - 1]! < value; at--) values[at] = values[at - 1]!;
+    values[at] = value;
+  }
   return values[values.length >> 1] ?? -Infinity;
 }
 

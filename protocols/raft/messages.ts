@@ -208,40 +208,49 @@ export function decodeRaftMessage(bytes: Uint8Array): RaftMessage {
 function readBody(
   reader: ByteReader,
   type: RaftMessage["type"],
-  header: RaftHeader,
+  { from, to, term }: RaftHeader,
 ): RaftMessage {
   switch (type) {
     case "vote_request": {
       const flags = reader.byte("flags", 3);
       const [pre, transfer] = [(flags & 1) !== 0, (flags & 2) !== 0];
-      return { type, ...header, pre, transfer, last: readPosition(reader, "last") };
+      return { type, from, to, term, pre, transfer, last: readPosition(reader, "last") };
     }
     case "vote_response": {
       const flags = reader.byte("flags", 3);
-      return { type, ...header, pre: (flags & 1) !== 0, granted: (flags & 2) !== 0 };
+      return { type, from, to, term, pre: (flags & 1) !== 0, granted: (flags & 2) !== 0 };
     }
     case "append_request": {
       const previous = readPosition(reader, "previous");
       const commitIndex = reader.number("commit index");
       const round = reader.number("round");
-      const entries = readEntries(reader, previous, header.term);
-      return { type, ...header, previous, commitIndex, round, entries };
+      const entries = readEntries(reader, previous, term);
+      return { type, from, to, term, previous, commitIndex, round, entries };
     }
     case "append_response": {
       const matches = reader.byte("flags", 1) === 1;
       const previousIndex = reader.number("previous index");
       const position = readPosition(reader, "position");
-      return { type, ...header, matches, previousIndex, position, round: reader.number("round") };
+      return {
+        type,
+        from,
+        to,
+        term,
+        matches,
+        previousIndex,
+        position,
+        round: reader.number("round"),
+      };
     }
     case "snapshot_request":
-      return { type, ...header, piece: readPiece(reader) };
+      return { type, from, to, term, piece: readPiece(reader) };
     case "snapshot_response": {
       const index = reader.number("index");
       const pieceOffset = reader.number("piece's offset");
-      return { type, ...header, index, pieceOffset, offset: reader.number("offset") };
+      return { type, from, to, term, index, pieceOffset, offset: reader.number("offset") };
     }
     case "timeout_now":
-      return { type, ...header };
+      return { type, from, to, term };
   }
 }
 

@@ -337,7 +337,7 @@ scenario(
     for (const it of nodes) if (it.name !== node) it.pause(300);
     for (let i = 0; i < 17; i++) greedy().catch(() => {});
     await sim.run(150);
-    assert.equal((await modest())[0]!.held, true);
+    assert.equal(typeof (await modest())[0], "number", "the revision of a commit that held");
   },
 );
 

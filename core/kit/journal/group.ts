@@ -35,13 +35,17 @@ export function groupBytes(records: readonly Uint8Array[]): number {
   return toSectors(records.reduce((sum, { length }) => sum + 4 + length, headerBytes));
 }
 
-/** Writes a group. */
+/** Writes a group. @param room is written into if it is large enough. */
 export function encodeGroup(
   identity: bigint,
   number: number,
   records: readonly Uint8Array[],
+  room?: ArrayBuffer,
 ): Uint8Array<ArrayBuffer> {
-  const bytes = new Uint8Array(groupBytes(records));
+  const length = groupBytes(records);
+  const bytes = room && room.byteLength >= length
+    ? new Uint8Array(room, 0, length)
+    : new Uint8Array(length);
   const view = new DataView(bytes.buffer);
   let at = headerBytes;
   for (const record of records) {
@@ -49,6 +53,7 @@ export function encodeGroup(
     bytes.set(record, at + 4);
     at += 4 + record.length;
   }
+  bytes.fill(0, at);
   view.setUint32(4, magic);
   view.setBigUint64(8, identity);
   view.setBigUint64(16, BigInt(number));

@@ -60,6 +60,8 @@ export class Journal implements AsyncDisposable {
   readonly #lock: ReservedFile;
   readonly #commits: GroupCommit;
   readonly #closing = new AbortController();
+  /** Holds the group that is being written, unless that is larger. */
+  readonly #buffer = new ArrayBuffer(256 * 1024);
   #identity = 0n;
   #batch: Batch = { records: [], bytes: 0 };
   #waitingBytes = 0;
@@ -178,7 +180,7 @@ export class Journal implements AsyncDisposable {
       const begins = this.#file === undefined ||
         this.#at + groupBytes(records) > this.#file.size;
       if (begins) records.push(this.#options.summary()); // Now, while it says what these come to.
-      const group = encodeGroup(this.#identity, this.#group, records);
+      const group = encodeGroup(this.#identity, this.#group, records, this.#buffer);
       if (begins) await this.#begin(group.length);
       await this.#file!.write(this.#at, group);
       this.#at += group.length;

@@ -7,7 +7,7 @@
  * A step takes a run of equal observations and a second since the last one, so that it does not
  * swing. (The zstd command's --adapt goes by the same signs.)
  *
- * What does not shrink is left alone: a body that saves less than a tenth goes out as it was, and
+ * What does not shrink is left alone: a body that saves less than an eighth goes out as it was, and
  * after a few of them in a row bodies of that message type are not tried for a while, then one is,
  * by a sample first. The while doubles up to a bound and ends with the first success.
  *
@@ -32,8 +32,8 @@ const stepOf: Readonly<Record<Exclude<CompressionLevel, "none">, number>> = {
 const windowLog = 18;
 /** Above this size level 9 takes milliseconds, which critical messages would wait. */
 const bestEffortBytes = 64 * 1024;
-/** A body must shrink below this part of its size. */
-const worthwhile = 10 / 11;
+/** A body must shrink below this part of its size, as blocks must in ZFS and RocksDB. */
+const worthwhile = 7 / 8;
 /** Failures in a row after which bodies of a type are left alone. */
 const patience = 4;
 /** A body is large from here on: more than one usual slice. */

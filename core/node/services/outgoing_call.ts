@@ -38,6 +38,7 @@ import type { Span } from "../../contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../kernel/errors.ts";
 import { type CallError, decodeFailure } from "../../kit/failure.ts";
 import type { Deadline } from "../../kit/time.ts";
+import { onAbort } from "../../kit/within.ts";
 import {
   type AttemptFailure,
   type CallArguments,
@@ -105,7 +106,7 @@ abstract class OutgoingCall implements ExchangeHandlers, Nested, ParkedCall {
   /** True while it counts among the related calls that are under way. */
   #isRelated = false;
   #relatedOver: Disposable | undefined;
-  #onAbort: (() => void) | undefined;
+  #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
   /** Runs what it is given where the call was made, since attempts may start elsewhere: for the uploaded items. */
   #here: (<T>(run: () => T) => T) | undefined;
@@ -150,8 +151,7 @@ abstract class OutgoingCall implements ExchangeHandlers, Nested, ParkedCall {
     if (this.parts.parking.closed) return this.nodeStopped();
     if (timeoutMs <= 0) return this.#expired();
     if (signal !== undefined) {
-      this.#onAbort = () => this.#giveUp(this.#aborted(), "cancelled");
-      signal.addEventListener("abort", this.#onAbort, { once: true });
+      this.#onAbort = onAbort(signal, () => this.#giveUp(this.#aborted(), "cancelled"));
     }
     this.#deadline = this.parts.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
@@ -591,9 +591,7 @@ abstract class OutgoingCall implements ExchangeHandlers, Nested, ParkedCall {
     this.#stayOver?.cancel();
     this.#relatedOver?.[Symbol.dispose]();
     this.#stopLooking();
-    if (this.#onAbort !== undefined) {
-      this.plan.signal!.removeEventListener("abort", this.#onAbort);
-    }
+    this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
     this.#upload?.stop();
   }

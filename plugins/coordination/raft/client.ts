@@ -11,6 +11,7 @@
  */
 import {
   type CommandOutcome,
+  type CommandRefusal,
   coordinationLimits,
   nameFault,
   packTransaction,
@@ -35,10 +36,12 @@ import { OwnLease } from "../../../core/coordination/lease.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { Bag } from "../../../core/kit/bag.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
+import { onAbort } from "../../../core/kit/within.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
-import { batchBytes, coordinationService, type GroupStatus, maxReads } from "./service.ts";
+import { coordinationService, type GroupStatus, maxReads } from "./service.ts";
 
 /** How long a session lives without its node, in ms: what a lock of a dead holder costs the next one. */
 const ttlMs = 10_000;
@@ -46,6 +49,8 @@ const ttlMs = 10_000;
 const usualMs = 10_000;
 /** How long one member has to answer before another is asked, in ms. */
 const attemptMs = 2000;
+/** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
+const usualBatchBytes = 56 * 1024;
 /** Waits while nobody leads. */
 const pauses = { initial: 20, cap: 500, least: 0.5 };
 
@@ -73,52 +78,61 @@ export interface ClientSetup {
   readonly node: string;
 }
 
-interface Pending {
+interface Commit {
   readonly transaction: Transaction;
-  readonly settle: PromiseWithResolvers<CommandOutcome>;
+  readonly wait: Wait<Committed>;
+}
+
+/** Commits that go out together, numbered from `first` on. */
+interface Batch {
+  readonly first: number;
+  readonly commits: readonly Commit[];
 }
 
 interface Read {
   readonly table: string;
   readonly key: string;
-  readonly wait: Wait;
-  readonly settle: PromiseWithResolvers<TableView>;
+  readonly wait: Wait<TableView>;
 }
 
 /**
- * One caller's wait for the group. It is no AbortSignal unless one is asked for: making and aborting
- * one costs many times what the rest of a write does.
+ * One caller's wait for the group: it ends with the answer, its time, or its signal. It is one promise
+ * and no AbortSignal, since making and aborting that costs many times what the rest of a write does.
  */
-class Wait {
-  isOver = false;
-  #reason: unknown;
-  #reject: ((reason: unknown) => void) | undefined;
-  #controller: AbortController | undefined;
+class Wait<T> {
+  place = -1;
+  readonly promise: Promise<T>;
+  /** Set by whoever keeps it at the moment, to forget it when it fails. */
+  failed: ((reason: unknown) => void) | undefined;
+  #resolve!: (value: T) => void;
+  #reject!: (reason: unknown) => void;
+  readonly #ended: () => void;
 
-  /** Aborts when it is given up. */
-  get signal(): AbortSignal {
-    this.#controller ??= new AbortController();
-    if (this.isOver) this.#controller.abort(this.#reason);
-    return this.#controller.signal;
-  }
-
-  /** What a promise gives, unless this is given up first. One at a time. */
-  for<T>(promise: Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
+  constructor(ended: () => void) {
+    this.#ended = ended;
+    this.promise = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
       this.#reject = reject;
-      if (this.isOver) reject(this.#reason);
-      promise.then(resolve, reject);
     });
   }
 
-  giveUp(reason: unknown): void {
-    if (this.isOver) return;
-    this.isOver = true;
-    this.#reason = reason;
-    this.#reject?.(reason);
-    this.#controller?.abort(reason);
+  get isOver(): boolean {
+    return this.place < 0;
+  }
+
+  answer(value: T): void {
+    this.#ended();
+    this.#resolve(value);
+  }
+
+  fail(reason: unknown): void {
+    this.#ended();
+    this.failed?.(reason);
+    this.#reject(reason);
   }
 }
+
+type AnyWait = Pick<Wait<unknown>, "place" | "fail" | "failed">;
 
 /** See the head of this file. */
 export class GroupClient implements Coordination, AsyncDisposable {
@@ -127,7 +141,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   readonly #client: Client<typeof coordinationService>;
   readonly #closing = new AbortController();
   readonly #deadlines: Deadlines;
-  readonly #waits = new Set<Wait>();
+  readonly #waits = new Bag<AnyWait>();
   /** What was asked for in this turn. */
   #reads: Read[] = [];
   /** Who led when somebody last knew. */
@@ -135,7 +149,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   /** The one that lives. */
   #session: Session | undefined;
   /** Who waits for the one that is being opened. A promise for all would keep those who gave up. */
-  #opening: Set<PromiseWithResolvers<Session>> | undefined;
+  #opening: Map<AnyWait, (session: Session) => void> | undefined;
 
   constructor(setup: ClientSetup) {
     this.id = setup.id;
@@ -147,41 +161,20 @@ export class GroupClient implements Coordination, AsyncDisposable {
   async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<Committed> {
     const fault = transactionFault(transaction);
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
-    return await this.#within(options, async (wait) => {
-      while (true) {
-        const session = this.#session ?? await this.#opened(wait);
-        const { held, revision, refused } = await session.commit(transaction, wait);
-        if (refused === undefined) return { held, revision, lease: session };
-        if (refused === "full") {
-          throw new MycnetError(
-            "overloaded",
-            "the group has no room for it: delete what is not needed",
-          );
-        }
-        if (refused === "bound") {
-          throw new CallError("permission_denied", "another node holds what it writes");
-        }
-        if (refused === "reserved") {
-          throw new CallError(
-            "permission_denied",
-            "this node may not write that record of the runtime",
-            {
-              remedy:
-                'Spores and elections named "spores.*" are for full nodes. Regions and virtual ' +
-                "machines take `hold` in plugins.policy.allow of the full nodes.",
-            },
-          );
-        }
-        if (refused === "early") {
-          throw new MycnetError("lock_held", "locks from before a recovery may still be held");
-        }
-        session.end("the group has ended it");
-      }
-    });
+    const wait = this.#wait<Committed>(options);
+    this.submit({ transaction, wait });
+    return await wait.promise;
+  }
+
+  /** Gives a commit to the session that lives, or to the next. */
+  submit(commit: Commit): void {
+    this.#withSession(commit.wait, (session) => session.add(commit));
   }
 
   async lease(options: CoordinationOptions = {}): Promise<Lease> {
-    return await this.#within(options, async (wait) => this.#session ?? await this.#opened(wait));
+    const wait = this.#wait<Lease>(options);
+    this.#withSession(wait, (session) => wait.answer(session));
+    return await wait.promise;
   }
 
   async read(
@@ -190,17 +183,13 @@ export class GroupClient implements Coordination, AsyncDisposable {
   ): Promise<TableView> {
     const { key } = options;
     if (key === undefined) {
-      return await this.#within(options, ({ signal }) => this.#list(table, signal));
+      return await this.#within(options, (signal) => this.#list(table, signal));
     }
     const fault = nameFault(table, "table") ?? nameFault(key, "key"); // It would spoil its whole message.
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
-    return await this.#within(options, (wait) => {
-      const settle = Promise.withResolvers<TableView>();
-      if (this.#reads.push({ table, key, wait, settle }) === 1) {
-        queueMicrotask(() => void this.#sendReads());
-      }
-      return wait.for(settle.promise);
-    });
+    const wait = this.#wait<TableView>(options);
+    if (this.#reads.push({ table, key, wait }) === 1) queueMicrotask(() => void this.#sendReads());
+    return await wait.promise;
   }
 
   async *watch(table: string, signal: AbortSignal): AsyncGenerator<TableNews, void, undefined> {
@@ -229,7 +218,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
           after = view.revision;
           yield { kind: "view", ...view };
         }
-        for await (const change of this.#client.changes({ table, after }, { signal })) {
+        // Followers hear of a change some milliseconds later, for which a lock would lie idle.
+        const node = failures === 0 && table.startsWith("lock/") ? this.#leader : undefined;
+        const to = { signal, ...node && { node, attempts: 1, timeout: attemptMs } };
+        for await (const change of this.#client.changes({ table, after }, to)) {
           failures = 0;
           after = change.revision;
           if (change.entries.length > 0) yield { kind: "change", ...change as TableChange };
@@ -244,7 +236,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   }
 
   async status(options: CoordinationOptions = {}): Promise<CoordinationStatus> {
-    return await this.#within(options, async ({ signal }) => {
+    return await this.#within(options, async (signal) => {
       const ask = () => this.ask((to) => this.#client.status({}, to), signal);
       let status = await ask();
       if (status.leader !== undefined && status.leader !== this.#leader) {
@@ -303,7 +295,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort(new MycnetError("closed", "this node is stopping"));
-    for (const wait of this.#waits) wait.giveUp(this.#closing.signal.reason);
+    for (const wait of this.#waits) wait.fail(this.#closing.signal.reason);
     this.#deadlines[Symbol.dispose]();
     const session = this.#session;
     if (session === undefined) return;
@@ -319,21 +311,21 @@ export class GroupClient implements Coordination, AsyncDisposable {
     let reads = this.#reads;
     this.#reads = [];
     const askSome = async (to: CallOptions) => {
-      reads = reads.filter((it) => !it.wait.isOver);
+      reads = reads.filter(isAwaited);
       if (reads.length === 0) return;
       const keys = reads.slice(0, maxReads).map((it): [string, string] => [it.table, it.key]);
       const { revision, found } = await this.#client.read(keys, to);
-      reads.splice(0, found.length).forEach(({ table, key, settle }, i) => {
+      reads.splice(0, found.length).forEach(({ table, key, wait }, i) => {
         const it = found[i];
-        if (it === null) return settle.resolve({ revision, entries: [] });
+        if (it === null) return wait.answer({ revision, entries: [] });
         const entry = { table, key, value: it[0], created: it[1], revision: it[2], session: it[3] };
-        settle.resolve({ revision, entries: [entry] });
+        wait.answer({ revision, entries: [entry] });
       });
     };
     try {
       while (reads.length > 0) await this.ask(askSome, this.#closing.signal);
     } catch (error) {
-      for (const { settle } of reads) settle.reject(error);
+      for (const { wait } of reads) wait.fail(error);
     }
   }
 
@@ -348,19 +340,15 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }, signal);
   }
 
-  /** Waits for a new session. */
-  async #opened(wait: Wait): Promise<Session> {
-    if (this.#opening === undefined) void this.#open(this.#opening = new Set());
-    const [waiting, opened] = [this.#opening, Promise.withResolvers<Session>()];
-    waiting.add(opened);
-    try {
-      return await wait.for(opened.promise);
-    } finally {
-      waiting.delete(opened);
-    }
+  /** Goes on with the session, at once or when a new one is open. */
+  #withSession(wait: AnyWait, go: (session: Session) => void): void {
+    if (this.#session?.signal.aborted === false) return go(this.#session);
+    if (this.#opening === undefined) void this.#open(this.#opening = new Map());
+    const waiting = this.#opening.set(wait, go);
+    wait.failed = () => waiting.delete(wait);
   }
 
-  async #open(waiting: ReadonlySet<PromiseWithResolvers<Session>>): Promise<void> {
+  async #open(waiting: ReadonlyMap<AnyWait, (session: Session) => void>): Promise<void> {
     const { host } = this.#setup;
     try {
       let session: Session;
@@ -375,34 +363,38 @@ export class GroupClient implements Coordination, AsyncDisposable {
       } while (session.signal.aborted);
       this.#session = session;
       session.signal.addEventListener("abort", () => this.#session = undefined, { once: true });
-      for (const it of waiting) it.resolve(session);
+      for (const go of waiting.values()) go(session);
     } catch (error) {
-      for (const it of waiting) it.reject(error);
+      for (const wait of waiting.keys()) wait.fail(error);
     } finally {
       this.#opening = undefined;
     }
   }
 
-  /** Runs something within the time that its caller gives it. */
-  async #within<T>(
-    { timeout = usualMs, signal }: CoordinationOptions,
-    work: (wait: Wait) => Promise<T>,
-  ): Promise<T> {
-    const ms = parseDuration(timeout, "timeout");
+  /** Begins a caller's wait. @throws what would end it at once. */
+  #wait<T>({ timeout, signal }: CoordinationOptions): Wait<T> {
+    const ms = timeout === undefined ? usualMs : parseDuration(timeout, "timeout");
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
-    const wait = new Wait();
-    const deadline = this.#deadlines.add(ms, () => wait.giveUp(this.#noQuorum(ms)));
-    const abort = () => wait.giveUp(signal!.reason);
-    signal?.addEventListener("abort", abort);
-    this.#waits.add(wait);
-    try {
-      return await work(wait);
-    } finally {
+    const giveUp = () => wait.fail(signal?.aborted ? signal.reason : this.#noQuorum(ms));
+    const deadline = this.#deadlines.add(ms, giveUp);
+    const listening = signal && onAbort(signal, giveUp);
+    const wait: Wait<T> = new Wait(() => {
       deadline.cancel();
-      signal?.removeEventListener("abort", abort);
+      listening?.[Symbol.dispose]();
       this.#waits.delete(wait);
-    }
+    });
+    this.#waits.add(wait);
+    return wait;
+  }
+
+  /** Runs something within the time that its caller gives it. */
+  #within<T>(options: CoordinationOptions, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const wait = this.#wait<T>(options);
+    const over = new AbortController();
+    wait.failed = (reason) => over.abort(reason);
+    work(over.signal).then((it) => wait.answer(it), (error) => wait.fail(error));
+    return wait.promise;
   }
 
   #noQuorum(ms: number): MycnetError {
@@ -422,11 +414,18 @@ class Session extends OwnLease {
   readonly id: number;
   readonly #client: Client<typeof coordinationService>;
   readonly #group: GroupClient;
-  #sequence = 0;
-  /** Commits without an answer, by their number, oldest first. */
-  readonly #pending = new Map<number, Pending>();
-  /** Those that have yet to go out: at the end of this turn, or when the group takes more of them. */
-  #gathered: number[] = [];
+  /** The number that the next commit goes out with. */
+  #next = 1;
+  /** Messages without an answer, oldest first. */
+  readonly #batches: Batch[] = [];
+  /** Commits that have yet to go out: at the end of this turn, or when the group takes more of them. */
+  #gathered: Commit[] = [];
+  /** Some of those may have been given up. */
+  #hasGivenUp = false;
+  readonly #gaveUp = () => {
+    this.#hasGivenUp = true;
+    this.#sendSoon();
+  };
   #isSending = false;
 
   constructor(
@@ -441,25 +440,17 @@ class Session extends OwnLease {
     this.#client = client;
     this.#group = group;
     this.signal.addEventListener("abort", () => {
-      for (const { settle } of this.#pending.values()) settle.reject(this.signal.reason);
+      const sent = this.#batches.flatMap((it) => it.commits);
+      for (const { wait } of [...sent, ...this.#gathered]) wait.fail(this.signal.reason);
     }, { once: true });
     void this.#renew();
   }
 
-  /** Writes, as soon as somebody leads. Rejects when it is given up, or with `lease_lost`. */
-  async commit(transaction: Transaction, wait: Wait): Promise<CommandOutcome> {
-    this.signal.throwIfAborted();
-    const settle = Promise.withResolvers<CommandOutcome>();
-    const sequence = ++this.#sequence;
-    this.#pending.set(sequence, { transaction, settle });
-    this.#gathered.push(sequence);
+  /** Writes, as soon as somebody leads. Its wait fails with `lease_lost` if this ends first. */
+  add(commit: Commit): void {
+    this.#gathered.push(commit);
+    commit.wait.failed = this.#gaveUp;
     this.#sendSoon();
-    try {
-      return await wait.for(settle.promise);
-    } finally {
-      this.#pending.delete(sequence);
-      this.#sendSoon();
-    }
   }
 
   async #renew(): Promise<void> {
@@ -489,44 +480,105 @@ class Session extends OwnLease {
     });
   }
 
-  /** Sends what was asked for and the group takes, in as few messages as it fits. */
-  #send(): void {
-    const [oldest = 0] = this.#pending.keys();
-    const end = oldest + coordinationLimits.unanswered;
-    const later = this.#gathered.findIndex((it) => it >= end);
-    const ready = this.#gathered.splice(0, later < 0 ? Infinity : later);
-    if (ready.length === 0) return;
-    let [batch, bytes]: [number[], number] = [[], 0];
-    for (const sequence of ready) {
-      const pending = this.#pending.get(sequence);
-      if (pending === undefined) continue;
-      const size = transactionSize(pending.transaction);
-      if (bytes + size > batchBytes && batch.length > 0) {
-        void this.#bring(batch);
-        [batch, bytes] = [[], 0];
-      }
-      batch.push(sequence);
-      bytes += size;
+  /** The lowest number that anybody still waits for. */
+  get #oldest(): number {
+    for (const { first, commits } of this.#batches) {
+      const at = commits.findIndex(isAwaited);
+      if (at >= 0) return first + at;
     }
-    void this.#bring(batch);
+    return this.#next;
   }
 
-  /** Sends commits until they are answered. */
-  async #bring(batch: readonly number[]): Promise<void> {
-    try {
-      await this.#group.ask(async (to) => {
-        const asked = batch.filter((it) => this.#pending.has(it));
-        if (asked.length === 0) return;
-        const [answered] = this.#pending.keys();
-        const commits = asked.map((it): [number, unknown] => [
-          it,
-          packTransaction(this.#pending.get(it)!.transaction),
-        ]);
-        const outcomes = await this.#client.commit({ session: this.id, answered, commits }, to);
-        asked.forEach((it, i) => this.#pending.get(it)?.settle.resolve(outcomes[i]));
-      }, this.signal);
-    } catch (error) {
-      for (const it of batch) this.#pending.get(it)?.settle.reject(error);
+  /** Sends what was asked for and the group takes. */
+  #send(): void {
+    if (this.#hasGivenUp) this.#gathered = this.#gathered.filter(isAwaited);
+    this.#hasGivenUp = false;
+    const room = this.#oldest + coordinationLimits.unanswered - this.#next;
+    let [commits, bytes]: [Commit[], number] = [[], 0];
+    for (const commit of this.#gathered.splice(0, room)) {
+      const size = transactionSize(commit.transaction);
+      if (bytes + size > usualBatchBytes && commits.length > 0) {
+        void this.#bring(commits);
+        [commits, bytes] = [[], 0];
+      }
+      commits.push(commit);
+      bytes += size;
     }
+    if (commits.length > 0) void this.#bring(commits);
   }
+
+  /** Numbers commits, and sends them until they are answered. */
+  async #bring(commits: readonly Commit[]): Promise<void> {
+    const batch = { first: this.#next, commits };
+    this.#next += commits.length;
+    this.#batches.push(batch);
+    let unwritten: Commit[] = [];
+    try {
+      unwritten = await this.#group.ask((to) => this.#attempt(batch, to), this.signal);
+    } catch (error) {
+      for (const { wait } of commits) wait.fail(error);
+    }
+    this.#batches.splice(this.#batches.indexOf(batch), 1);
+    if (unwritten.length > 0) this.end("the group has ended it");
+    for (const commit of unwritten.filter(isAwaited)) this.#group.submit(commit);
+    this.#sendSoon();
+  }
+
+  /** Asks one member, and tells the callers. @returns what the next session is to write. */
+  async #attempt({ first, commits: all }: Batch, to: CallOptions): Promise<Commit[]> {
+    const commits: [number, unknown][] = [];
+    all.forEach((it, i) => {
+      if (isAwaited(it)) commits.push([first + i, packTransaction(it.transaction)]);
+    });
+    if (commits.length === 0) return [];
+    const asked = all.filter(isAwaited);
+    const outcomes = await this.#client.commit({
+      session: this.id,
+      answered: this.#oldest,
+      commits,
+    }, to);
+    const unwritten: Commit[] = [];
+    asked.forEach((commit, i) => {
+      const it = outcomes[i];
+      const { held, revision, refused }: CommandOutcome = typeof it === "number"
+        ? { held: true, revision: it }
+        : it;
+      if (refused === undefined) return commit.wait.answer({ held, revision, lease: this });
+      const error = errorFor(refused);
+      if (error === undefined) unwritten.push(commit);
+      else commit.wait.fail(error);
+    });
+    return unwritten;
+  }
+}
+
+function isAwaited({ wait }: Commit | Read): boolean {
+  return !wait.isOver;
+}
+
+/** What a caller is told of a refusal; undefined: nothing, since another session may write it. */
+function errorFor(refused: CommandRefusal): Error | undefined {
+  if (refused === "full") {
+    return new MycnetError(
+      "overloaded",
+      "the group has no room for it: delete what is not needed",
+    );
+  }
+  if (refused === "bound") {
+    return new CallError("permission_denied", "another node holds what it writes");
+  }
+  if (refused === "reserved") {
+    return new CallError(
+      "permission_denied",
+      "this node may not write that record of the runtime",
+      {
+        remedy: 'Spores and elections named "spores.*" are for full nodes. Regions and virtual ' +
+          "machines take `hold` in plugins.policy.allow of the full nodes.",
+      },
+    );
+  }
+  if (refused === "early") {
+    return new MycnetError("lock_held", "locks from before a recovery may still be held");
+  }
+  return undefined;
 }

@@ -18,9 +18,9 @@ import {
   Leases,
   SnapshotReader,
   TableHistory,
-  transactionSize,
 } from "@mycnet/protocols/coordination";
 import {
+  type LogPosition,
   type RaftConfig,
   RaftMachine,
   type RaftMember,
@@ -51,6 +51,8 @@ const minLogBytes = 8 << 20;
 const saveRetryMs = 10_000;
 /** How often at most the stored state is read through while members are sent it, in ms. */
 const checkMs = 60_000;
+/** A follower applies entries no more often than this, in ms, while they are news to no watcher. */
+const unhurriedMs = 20;
 /** What is remembered for those who watch and were away, in bytes. */
 const historyBytes = 8 << 20;
 
@@ -82,12 +84,9 @@ export class NotLeading extends Error {
 /** Commands that were put to the log together. */
 interface Proposal {
   readonly commands: CoordinationCommand[];
-  readonly settle: ((outcome: CommandOutcome) => void)[];
-  readonly fail: ((error: Error) => void)[];
+  readonly outcomes: PromiseWithResolvers<CommandOutcome[]>;
   /** What they take in the log, at most. */
   bytes: number;
-  /** Of the entry, once there is one. */
-  term: number;
 }
 
 /** See the head of this file. */
@@ -123,13 +122,17 @@ export class Member implements AsyncDisposable {
   #writes = 0;
   #writtenMs = 0;
   #applied: number;
+  #appliedMs = -Infinity;
+  /** When somebody last began to wait for a change. */
+  #watchedMs = -Infinity;
 
   // What a leader has to do besides.
   #leases: Leases | undefined;
   /** Sessions whose time is over, until the log says so. */
   readonly #expired = new Set<number>();
   #gathering: Proposal | undefined;
-  readonly #proposals = new Map<number, Proposal>();
+  /** In the order of the log. No Map, whose former tables would keep them all from the collector. */
+  readonly #proposals: (Proposal & LogPosition)[] = [];
   readonly #reads = new Map<number, PromiseWithResolvers<void>>();
   #nextRead: PromiseWithResolvers<void> | undefined;
 
@@ -139,7 +142,12 @@ export class Member implements AsyncDisposable {
       id: disk.id,
       stored,
       random: () => host.random(),
-      config: { maxEntryBytes, maxMessageBytes: maxEntryBytes, lingerMs: 3, ...config },
+      config: {
+        maxEntryBytes,
+        maxMessageBytes: maxEntryBytes,
+        lingerMs: 5,
+        ...config,
+      },
     }, host.now());
     this.#applied = stored.snapshot.index;
     this.#ledMs = host.now();
@@ -153,6 +161,7 @@ export class Member implements AsyncDisposable {
       this.#mindDisk();
       this.#mindTouch();
       this.#endSessions();
+      this.#save();
     }));
   }
 
@@ -210,22 +219,28 @@ export class Member implements AsyncDisposable {
   }
 
   /**
-   * Puts a command into the log, and resolves with what came of it once it is applied here.
+   * Puts commands into the log, and resolves with what came of each once they are applied here.
+   * @param bytes what they take there, at most.
    * @throws {NotLeading} `overloaded`.
    */
-  propose(command: CoordinationCommand): Promise<CommandOutcome> {
-    if (this.#machine.role !== "leader") return Promise.reject(new NotLeading(this.leader));
-    const { promise, resolve, reject } = Promise.withResolvers<CommandOutcome>();
-    const bytes = command.kind === "commit" ? transactionSize(command.transaction) : smallBytes;
-    const { commands = [], bytes: gathered = 0 } = this.#gathering ?? {};
-    if (commands.length >= maxCommands || gathered + bytes > maxEntryBytes) this.#flush();
-    const gathering = this.#gathering ??= { commands: [], settle: [], fail: [], bytes: 0, term: 0 };
+  async propose(
+    commands: readonly CoordinationCommand[],
+    bytes = smallBytes,
+  ): Promise<CommandOutcome[]> {
+    if (this.#machine.role !== "leader") throw new NotLeading(this.leader);
+    const open = this.#gathering;
+    if (open && (open.commands.length >= maxCommands || open.bytes + bytes > maxEntryBytes)) {
+      this.#flush();
+    }
+    const gathering = this.#gathering ??= {
+      commands: [],
+      outcomes: Promise.withResolvers(),
+      bytes: 0,
+    };
     gathering.bytes += bytes;
-    gathering.commands.push(command);
-    gathering.settle.push(resolve);
-    gathering.fail.push(reject);
+    const end = gathering.commands.push(...commands);
     this.#wake();
-    return promise;
+    return (await gathering.outcomes.promise).slice(end - commands.length, end);
   }
 
   /** Resolves when `state` is as fresh as anything that anybody was told until now. @throws {NotLeading} */
@@ -253,6 +268,8 @@ export class Member implements AsyncDisposable {
    */
   async changed(table: string, ms: number, signal: AbortSignal): Promise<boolean> {
     if (signal.aborted) return false;
+    this.#watchedMs = this.#parts.host.now();
+    this.#wake();
     const { promise, resolve } = Promise.withResolvers<boolean>();
     const waiting = this.#waiting.get(table) ?? new Set();
     this.#waiting.set(table, waiting.add(resolve));
@@ -296,7 +313,9 @@ export class Member implements AsyncDisposable {
   }
 
   #tell(table: string): void {
-    this.#waiting.get(table)?.forEach((tell) => tell(true));
+    const waiting = this.#waiting.get(table);
+    if (waiting === undefined) return;
+    for (const tell of waiting) tell(true);
     this.#waiting.delete(table);
   }
 
@@ -330,11 +349,16 @@ export class Member implements AsyncDisposable {
     for (let output = this.#machine.takeOutput(); output; output = this.#machine.takeOutput()) {
       this.#carryOut(output);
     }
+    const nowMs = this.#parts.host.now();
+    if (nowMs >= this.#applyMs) {
+      this.#appliedMs = nowMs;
+      this.#apply();
+    }
     if (this.#machine.role !== "leader") {
       this.#leases = undefined;
-      this.#fail(new NotLeading(this.leader));
+      if (this.#proposals.length + this.#reads.size > 0) this.#fail(new NotLeading(this.leader));
     }
-    this.#timer.by(this.#machine.nextTimerMs);
+    this.#timer.by(Math.min(this.#machine.nextTimerMs, this.#applyMs));
   }
 
   #carryOut(output: RaftOutput): void {
@@ -362,8 +386,17 @@ export class Member implements AsyncDisposable {
         host.log.warn("A member cannot be sent the state", errorFields(error));
       });
     }
-    this.#later.push(output);
-    this.#apply();
+    const { snapshot, committed, reads } = output;
+    if (snapshot || committed.length + reads.length > 0) this.#later.push(output);
+    if (snapshot) this.#apply(); // Before another one takes its place on the disk.
+  }
+
+  /** When what is committed is applied at the latest. Many entries in one go cost half as much each. */
+  get #applyMs(): number {
+    if (this.#later.length === 0 || this.#isLoading) return Infinity;
+    const isAwaited = this.#machine.role === "leader" || this.#proposals.length > 0 ||
+      this.#appliedMs < this.#watchedMs + 5 * unhurriedMs;
+    return this.#appliedMs + (isAwaited ? 0 : unhurriedMs);
   }
 
   /** Brings the state up to date with what is committed. */
@@ -403,22 +436,20 @@ export class Member implements AsyncDisposable {
   }
 
   #applyCommands(index: number, term: number, payload: Uint8Array): void {
-    const proposal = this.#proposals.get(index);
-    this.#proposals.delete(index);
+    const proposal = this.#proposals[0]?.index === index ? this.#proposals.shift() : undefined;
     const isOurs = proposal?.term === term;
-    if (proposal !== undefined && !isOurs) {
-      for (const fail of proposal.fail) fail(new NotLeading(this.leader));
-    }
     const commands = isOurs ? proposal.commands : decodeCommands(payload);
-    commands.forEach((command, at) => {
+    const outcomes = commands.map((command) => {
       const { outcome, change } = this.state.apply(command);
       this.#mindSessions(command, outcome);
       if (change !== undefined) {
         this.history.add(change);
         for (const { table } of change.entries) this.#tell(table);
       }
-      if (isOurs) proposal.settle[at]!(outcome);
+      return outcome;
     });
+    if (isOurs) proposal.outcomes.resolve(outcomes);
+    else proposal?.outcomes.reject(new NotLeading(this.leader));
   }
 
   #mindSessions(command: CoordinationCommand, { revision, refused }: CommandOutcome): void {
@@ -453,7 +484,7 @@ export class Member implements AsyncDisposable {
     if (this.#leases === undefined) return;
     for (const id of this.#leases.takeExpired(this.#parts.host.now())) this.#expired.add(id);
     if (this.#expired.size === 0) return;
-    this.propose({ kind: "close", sessions: [...this.#expired] }).catch(() => {}); // Tried again.
+    this.propose([{ kind: "close", sessions: [...this.#expired] }]).catch(() => {}); // Tried again.
   }
 
   /** Gives the machine what was proposed in this turn. */
@@ -463,14 +494,14 @@ export class Member implements AsyncDisposable {
     this.#gathering = undefined;
     const taken = this.#machine.propose(encodeCommands(proposal.commands));
     if (typeof taken === "object") {
-      proposal.term = taken.term;
-      this.#proposals.set(taken.index, proposal);
+      const { commands, outcomes, bytes } = proposal;
+      this.#proposals.push({ commands, outcomes, bytes, index: taken.index, term: taken.term });
       return;
     }
     const error = taken === "busy" || taken === "too_large"
       ? new CallError("overloaded", `the group takes no more at the moment (${taken})`)
       : new NotLeading(this.leader);
-    for (const fail of proposal.fail) fail(error);
+    proposal.outcomes.reject(error);
   }
 
   #askToRead(): void {
@@ -484,8 +515,7 @@ export class Member implements AsyncDisposable {
 
   /** Whoever waits for this member must ask another. */
   #fail(error: Error): void {
-    for (const { fail } of this.#proposals.values()) for (const it of fail) it(error);
-    this.#proposals.clear();
+    for (const { outcomes } of this.#proposals.splice(0)) outcomes.reject(error);
     for (const read of this.#reads.values()) read.reject(error);
     this.#reads.clear();
   }

@@ -13,6 +13,7 @@ import {
   type CoordinationOrigin,
   entrySize,
   isLockTable,
+  nameFault,
   recoveryMark,
   type TableChange,
   type TableEntry,
@@ -42,14 +43,28 @@ const pieceBytes = 256 * 1024;
 const maxChanged = 1024;
 
 const id = z.int().min(1);
+const isName = (it: unknown) => nameFault(it, "name") === undefined;
 const name = z.string().min(1).max(coordinationLimits.nameLength);
 const [minTtlMs, maxTtlMs] = coordinationLimits.ttlMs;
 
 /** Bytes of commits in one message; the largest transaction has fewer. */
-export const batchBytes = 4 << 20;
+const batchBytes = 4 << 20;
 
 /** Keys that are read by one call. */
 export const maxReads = 1024;
+
+/** A list of pairs. A schema for each of them would cost as much as what they ask for. */
+function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean) {
+  const isPair = (it: unknown) => Array.isArray(it) && it.length === 2 && isValid(it[0], it[1]);
+  return z.custom<[A, B][]>(
+    (it) => Array.isArray(it) && it.length >= 1 && it.length <= most && it.every(isPair),
+    `1 to ${most} well-formed pairs expected`,
+  );
+}
+
+/** What came of a commit; of one that held, as most do, the revision alone. */
+type ShortOutcome = CommandOutcome | number;
+const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
 
 /** A {@linkcode TableEntry} without what whoever asked for it knows. */
 type Found = readonly [value: Uint8Array, created: number, revision: number, session: number];
@@ -66,7 +81,7 @@ export interface GroupStatus extends CoordinationOrigin {
 
 /** The definition. */
 export const coordinationService = defineService("mycnet.coordination", {
-  version: 1,
+  version: 2,
   errors: {
     /** This member does not lead. Nothing was done, or it is to be asked for again. */
     not_leading: z.object({ leader: z.string().optional() }),
@@ -89,14 +104,17 @@ export const coordinationService = defineService("mycnet.coordination", {
       input: z.object({
         session: id,
         answered: id,
-        commits: z.array(z.tuple([id, z.unknown()])).min(1).max(coordinationLimits.unanswered),
+        commits: pairs<number, unknown>(
+          coordinationLimits.unanswered,
+          (sequence) => Number.isSafeInteger(sequence) && sequence as number >= 1,
+        ),
       }),
-      output: z.custom<CommandOutcome[]>(Array.isArray),
+      output: z.custom<ShortOutcome[]>(Array.isArray),
       idempotent: true,
     },
     /** Keys, each with its table. It answers for the first of them, as many as fit a message. */
     read: {
-      input: z.array(z.tuple([name, name])).min(1).max(maxReads),
+      input: pairs<string, string>(maxReads, (table, key) => isName(table) && isName(key)),
       output: z.custom<{ revision: number; found: (Found | null)[] }>(),
       idempotent: true,
     },
@@ -160,11 +178,11 @@ export function coordinationHandlers(
   return {
     open: ({ ttlMs }, { caller }) =>
       leading(async (member) => {
-        const { revision, refused } = await member.propose({
+        const [{ revision, refused }] = await member.propose([{
           kind: "open",
           owner: caller.id,
           ttlMs,
-        });
+        }]);
         if (refused === undefined) return revision;
         throw new CallError("overloaded", "the group has as many sessions as it can have");
       }),
@@ -172,7 +190,7 @@ export function coordinationHandlers(
     close: ({ session }, { caller }) =>
       leading(async (member) => {
         if (await member.owns(caller.id, session)) {
-          await member.propose({ kind: "close", sessions: [session] });
+          await member.propose([{ kind: "close", sessions: [session] }]);
         }
         return null;
       }),
@@ -217,7 +235,7 @@ async function commit(
     answered: number;
     commits: [number, unknown][];
   },
-): Promise<CommandOutcome[]> {
+): Promise<ShortOutcome[]> {
   const owner = caller.id;
   const commands = commits.map(([sequence, packed], i) => {
     const transaction = unpackTransaction(packed);
@@ -238,11 +256,14 @@ async function commit(
       throw new CallError("overloaded", `too much that "${owner}" wrote is not decided yet`);
     }
     try {
-      return await Promise.all(commands.map((it) => {
-        const refused = refusal(member, policy, caller, it.transaction);
-        if (refused === undefined) return member.propose(it);
-        return { revision: member.state.revision, held: false, refused };
-      }));
+      const refusals = commands.map((it) => refusal(member, policy, caller, it.transaction));
+      const allowed = commands.filter((_, i) => refusals[i] === undefined);
+      const outcomes = allowed.length === 0 ? [] : await member.propose(allowed, bytes);
+      const { revision } = member.state;
+      let next = 0;
+      return refusals.map((refused) =>
+        refused ? { revision, held: false, refused } : short(outcomes[next++])
+      );
     } finally {
       undecided.give(owner, bytes);
     }
@@ -258,7 +279,7 @@ function refusal(
   writer: Principal,
   { then, else: other = [] }: Transaction,
 ): CommandRefusal | undefined {
-  for (const { table, key, value } of [...then, ...other]) {
+  for (const { table, key, value } of other.length === 0 ? then : [...then, ...other]) {
     if (table === recoveryMark.table) return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
     if (isOfSpores && writer.type !== "sclerotia") return "reserved";
@@ -314,15 +335,19 @@ async function* changes(
   for (let isQuiet = false; !signal.aborted;) {
     if (member.isClosed) throw new CallError("unavailable", "this member of the group is stopping");
     if (member.isCutOff) throw new CallError("unavailable", "this member hears of no leader");
-    const missed = member.history.after(at);
+    const missed = member.history.after(at, table);
     if (missed === undefined) throw serviceError(coordinationService, "forgotten", {});
-    for (const { revision, entries } of missed) {
-      at = revision;
-      const here = entries.filter((it) => it.table === table);
-      if (here.length > maxChanged) throw serviceError(coordinationService, "forgotten", {});
-      if (here.length > 0) yield { revision: told = revision, entries: here };
+    for (const change of missed.changes) {
+      if (change.entries.length > maxChanged) {
+        throw serviceError(coordinationService, "forgotten", {});
+      }
+      told = change.revision;
+      yield change;
     }
-    if (missed.length > 0) continue; // Whoever reads may have taken his time.
+    if (missed.revision > at) {
+      at = missed.revision;
+      continue; // There may be more, also since whoever reads took his time.
+    }
     if (isQuiet && at > told) yield { revision: told = at, entries: [] };
     isQuiet = !await member.changed(table, bookmarkMs, signal);
   }
