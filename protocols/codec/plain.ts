@@ -12,7 +12,6 @@ export type EncodeRest = (value: unknown) => Uint8Array;
 const tooDeep = new Error("nested too deeply");
 
 const firstBytes = 4096;
-const largeBytes = 16 * 1024;
 /** Longer texts are written faster by the library, which has the platform's encoder. */
 const longestWritten = 96;
 const { charCodeAt } = String.prototype;
@@ -59,11 +58,10 @@ export class PlainEncoder {
     this.#at = 0;
     try {
       this.#value(value, 0);
-      const bytes = new Uint8Array(this.#buffer, 0, this.#at);
-      // Large ones take their buffer with them: cheaper than a copy.
-      const given = own && bytes.length >= largeBytes;
-      if (given || this.#bytes.length > this.#keptBytes) this.#renew(firstBytes);
-      return own && !given ? bytes.slice() : bytes;
+      const bytes = new Uint8Array(this.#bytes.buffer, 0, this.#at);
+      if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
+      this.#renew(firstBytes); // Large ones take their buffer with them: cheaper than a copy.
+      return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
     } finally {
       this.#entered = false;
     }
@@ -411,8 +409,8 @@ export class PlainDecoder {
 
   #list(count: number, depth: number): unknown[] {
     this.#mayHold(count, count, depth);
-    // Short ones get the room that they need; a long one is believed as far as it has come.
-    const list: unknown[] = count < 16 ? new Array(count) : [];
+    // An empty list that is added to takes room for 17 items. A large count is not believed beforehand.
+    const list: unknown[] = count > 0 && count < 16 ? new Array(count) : [];
     for (let i = 0; i < count; i++) list[i] = this.#value(depth + 1);
     return list;
   }
