@@ -58,7 +58,7 @@ export class PlainEncoder {
     this.#at = 0;
     try {
       this.#value(value, 0);
-      const bytes = new Uint8Array(this.#bytes.buffer, 0, this.#at);
+      const bytes = new Uint8Array(this.#buffer, 0, this.#at);
       if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
       this.#renew(firstBytes); // Large ones take their buffer with them: cheaper than a copy.
       return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
