@@ -18,7 +18,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import { errorFields, type Host } from "../kernel/host.ts";
 import type { Access, Grant } from "./access.ts";
 import { chunksOf, limitBody } from "./body.ts";
-import { isInternal, problem, problemOf, problemResponse } from "./problem.ts";
+import { isInternal, notAllowed, problem, problemOf, problemResponse } from "./problem.ts";
 import type { Route } from "./routes.ts";
 
 /** What an application is built from. */
@@ -181,13 +181,6 @@ function isOpen({ ready, draining }: NodeControl): boolean {
 /** What is served here comes and goes as the node starts, reloads and stops. */
 function notReady(): Response {
   return problemResponse(problem("closed", "the node is starting, reloading or stopping"));
-}
-
-function notAllowed(allow: string): Response {
-  return problemResponse(
-    problem("method_not_allowed", `only ${allow} is answered here`),
-    { allow },
-  );
 }
 
 /** Says of a request whether it carries the token, once somebody wants to know. */

@@ -168,3 +168,11 @@ export function problemResponse(value: Problem, headers?: HeadersInit): Response
   }
   return json(value, value.status, all);
 }
+
+/** The answer to a request with another method than these, e.g. `"GET, POST"`. */
+export function notAllowed(allow: string): Response {
+  return problemResponse(
+    problem("method_not_allowed", `only ${allow} is answered here`),
+    { allow },
+  );
+}

@@ -258,8 +258,8 @@ export class AdminClient {
   }
 
   /** A JSON answer. The shape is the endpoint's promise. */
-  async get<T>(path: string): Promise<T> {
-    return await (await this.ask(path)).json() as T;
+  async get<T>(path: string, limitMs?: number): Promise<T> {
+    return await (await this.ask(path, { limitMs })).json() as T;
   }
 
   /**
@@ -302,11 +302,12 @@ export class AdminClient {
   }
 
   /** A JSON answer to a JSON body. */
-  async post<T>(path: string, body: unknown): Promise<T> {
+  async post<T>(path: string, body: unknown, limitMs?: number): Promise<T> {
     const response = await this.ask(path, {
       method: "POST",
       body: JSON.stringify(body),
       headers: { "content-type": "application/json" },
+      limitMs,
     });
     return await response.json() as T;
   }

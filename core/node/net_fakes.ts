@@ -25,9 +25,7 @@ import { NodePolicy } from "./policy.ts";
 
 /** A configuration with its defaults filled in. */
 export function configOf(partial: Record<string, unknown> = {}): PeersConfig {
-  const result = peersConfig["~standard"].validate(partial);
-  if (result instanceof Promise || result.issues !== undefined) throw new Error("bad config");
-  return result.value;
+  return peersConfig.parse(partial);
 }
 
 /** One wire of the network. */

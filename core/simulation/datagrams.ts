@@ -223,12 +223,8 @@ export function simulatedDatagrams(place: Place, original?: Plugin<unknown>): Pl
 /** The plugin at a place, standing in for `original`. */
 export function simulatedSockets(place: Place, original: Plugin<unknown>): Plugin<Sockets> {
   return {
-    name: original.name,
-    summary: original.summary,
+    ...original,
     provides: sockets,
-    needs: original.needs,
-    parse: (config) => original.parse(config),
-    schema: () => original.schema(),
     permissions: () => ({}),
     setup: ({ id, own }) => {
       const ports = new Set<Port>();

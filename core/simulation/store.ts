@@ -401,12 +401,8 @@ export function simulatedDatabases(
   original: Plugin<unknown>,
 ): Plugin<Databases> {
   return {
-    name: original.name,
-    summary: original.summary,
+    ...original,
     provides: databases,
-    needs: original.needs,
-    parse: (config) => original.parse(config),
-    schema: () => original.schema(),
     permissions: () => ({}),
     setup: () => kept,
   };

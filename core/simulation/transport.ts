@@ -46,12 +46,9 @@ export function simulatedTransport(
   options: SimTransportOptions = {},
 ): Plugin<Transport> {
   return {
-    name: original.name,
-    summary: original.summary,
+    ...original,
     provides: transport,
     needs: { ...original.needs, ...needs },
-    parse: (config) => original.parse(config),
-    schema: () => original.schema(),
     permissions: () => ({}),
     setup: (scope) => setUp(scope, original.name, place, options),
   };

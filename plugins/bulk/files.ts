@@ -32,8 +32,7 @@ import { Folder, PrivateFiles } from "./files/folder.ts";
 import { FolderReader, Sender } from "./files/sender.ts";
 import { FolderMaker, Receiver } from "./files/receiver.ts";
 import {
-  type Had,
-  type HaveQuestion,
+  type Answer,
   putName,
   type Question,
   questionName,
@@ -119,7 +118,7 @@ const plugin: Plugin<Files> = definePlugin({
     const sender = new Sender({ host, folder, bulk, signal });
     const making = new FolderMaker(folder);
     const listing = new FolderReader(folder);
-    const have = async (question: HaveQuestion): Promise<Had> => {
+    const have = async (question: Question<"have">): Promise<Answer<"have">> => {
       const { bytes, ...more } = await receiver.have(question);
       // What is in place is for those to know who may read it.
       return config.read ? { bytes, ...more } : { bytes };

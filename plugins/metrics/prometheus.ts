@@ -13,7 +13,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
 import { z } from "zod";
 import { isToken, loadToken } from "../../core/admin/files.ts";
-import { problem, problemResponse } from "../../core/admin/problem.ts";
+import { notAllowed } from "../../core/admin/problem.ts";
 import { tokenCheck } from "../../core/admin/server.ts";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import { nodeControl, privatePaths, settings } from "../../core/contracts/node.ts";
@@ -101,11 +101,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
       read: () => [{ labels: { node_id }, value: healthLevels[needs.control.health().status] }],
     };
     const page = (request: Request): Response => {
-      if (request.method !== "GET" && request.method !== "HEAD") {
-        return problemResponse(problem("method_not_allowed", "only GET is answered here"), {
-          allow: "GET, HEAD",
-        });
-      }
+      if (request.method !== "GET" && request.method !== "HEAD") return notAllowed("GET, HEAD");
       const all = [
         info,
         health,
@@ -234,8 +230,10 @@ export function categoryFamilies(
   skipped: Skipped,
 ): MetricFamily[] {
   const families: MetricFamily[] = [];
-  for (const { category, gauges = [], read } of readable(sources)) {
-    for (const [key, value] of Object.entries(tried(read, `category ${category}`, skipped) ?? {})) {
+  for (const source of sources) {
+    const { category, gauges = [] } = source;
+    const values = tried(() => source.read(), `category ${category}`, skipped);
+    for (const [key, value] of Object.entries(values ?? {})) {
       const gauge = gauges.includes(key);
       const { name, scale } = categoryName(category, key, gauge);
       families.push({
@@ -311,13 +309,6 @@ function sum(
     sum: a.sum + b.sum,
   };
   return both;
-}
-
-/** Sources with a `read` that keeps its `this`. */
-function* readable(sources: Iterable<MetricsSource>): Iterable<MetricsSource> {
-  for (const source of sources) {
-    yield { category: source.category, gauges: source.gauges, read: () => source.read() };
-  }
 }
 
 function tried<T>(read: () => T, metric: string, skipped: Skipped): T | undefined {

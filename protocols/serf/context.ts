@@ -245,37 +245,37 @@ export interface SerfHandler {
 }
 
 /** What a machine has counted since it was made. */
-export interface SerfCounters {
+export class SerfCounters {
   /** User messages received, push/pulls not counted. */
-  messages: number;
+  messages = 0;
   /** User events received that were new. */
-  events: number;
+  events = 0;
   /** Queries received that were new. */
-  queries: number;
+  queries = 0;
   /** Acknowledgements and answers to open queries. */
-  replies: number;
+  replies = 0;
   /** Acknowledgements and answers to nothing, or twice. */
-  strayReplies: number;
+  strayReplies = 0;
   /** Events and queries too old to tell whether they are new. */
-  old: number;
+  old = 0;
   /** Messages that could not be read. */
-  malformed: number;
+  malformed = 0;
   /** Messages of a kind that is not known. */
-  unknown: number;
+  unknown = 0;
   /** Lamport times too far ahead to be believed. */
-  clockJumps: number;
+  clockJumps = 0;
   /** Queries with filters that were refused: wrong, not supported, too expensive. */
-  filtersRefused: number;
+  filtersRefused = 0;
   /** Answers and relays to addresses that are no member's. */
-  strangers: number;
+  strangers = 0;
   /** Answers and relays beyond the rate. */
-  limited: number;
+  limited = 0;
   /** Acks with a coordinate or round trip that cannot be. */
-  coordinatesRefused: number;
+  coordinatesRefused = 0;
   /** Leave intents about this node that it refuted. */
-  refutations: number;
+  refutations = 0;
   /** Attempts to reach failed members. */
-  reconnects: number;
+  reconnects = 0;
 }
 
 /** A command that cannot be carried out. Nothing has changed. */
@@ -302,7 +302,7 @@ export class Context {
   readonly random: () => number;
   readonly keyring: SerfKeyring | undefined;
   readonly writer: MsgpackWriter = new MsgpackWriter();
-  readonly counters: SerfCounters = noCounters();
+  readonly counters: SerfCounters = new SerfCounters();
   /** Rumours by their urgency: intents first. */
   readonly queues: Readonly<Record<"intents" | "queries" | "events", TransmitQueue>>;
   /** Now, in the driver's clock: set by `enter`. */
@@ -390,24 +390,4 @@ export class Context {
     this.counters.limited++;
     return false;
   }
-}
-
-function noCounters(): SerfCounters {
-  return {
-    messages: 0,
-    events: 0,
-    queries: 0,
-    replies: 0,
-    strayReplies: 0,
-    old: 0,
-    malformed: 0,
-    unknown: 0,
-    clockJumps: 0,
-    filtersRefused: 0,
-    strangers: 0,
-    limited: 0,
-    coordinatesRefused: 0,
-    refutations: 0,
-    reconnects: 0,
-  };
 }

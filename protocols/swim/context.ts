@@ -134,51 +134,51 @@ export type SwimEvent =
   | { readonly type: "paused"; readonly ms: number };
 
 /** What a machine has counted since it was made. */
-export interface SwimCounters {
+export class SwimCounters {
   /** Direct probes sent. */
-  pingCount: number;
+  pingCount = 0;
   /** Acks that answered a probe of ours, indirect ones included. */
-  ackCount: number;
+  ackCount = 0;
   /** Suspicions that started here, whoever raised them. */
-  suspectCount: number;
+  suspectCount = 0;
   /** Probes without any answer. */
-  failedPingCount: number;
+  failedPingCount = 0;
   /** Rumours (own and user's) sent. */
-  gossipMessagesSent: number;
+  gossipMessagesSent = 0;
   /** Rumours received. */
-  gossipMessagesReceived: number;
+  gossipMessagesReceived = 0;
   /** Members that joined, failed or left. */
-  topologyChanges: number;
+  topologyChanges = 0;
   /** Datagrams handed to the driver. */
-  packetsSent: number;
+  packetsSent = 0;
   /** Datagrams that came in. */
-  packetsReceived: number;
+  packetsReceived = 0;
   /** Of datagrams, as handed over. */
-  bytesSent: number;
+  bytesSent = 0;
   /** Of datagrams, as they came in. */
-  bytesReceived: number;
+  bytesReceived = 0;
   /** Push/pulls completed, in either direction. */
-  syncs: number;
+  syncs = 0;
   /** Indirect probes made for others. */
-  relays: number;
+  relays = 0;
   /** Times that this process was found to have stood still. */
-  pauses: number;
+  pauses = 0;
   /** Times that we had to refute a rumour about ourselves. */
-  refutations: number;
+  refutations = 0;
   /** Packets, messages or streams that could not be read. */
-  malformed: number;
+  malformed = 0;
   /** Packets and streams under no key that we hold, or plain where they must not be. */
-  undecryptable: number;
+  undecryptable = 0;
   /** Incarnations that jumped by more than 2^16. */
-  incarnationJumps: number;
+  incarnationJumps = 0;
   /** Rumours refused for another reason: metadata over 512 bytes, versions, the layer above. */
-  refused: number;
+  refused = 0;
   /** Requests to ping somebody who is not a member. */
-  strangers: number;
+  strangers = 0;
   /** Requests beyond the rates and bounds of the configuration. */
-  limited: number;
+  limited = 0;
   /** Acks that match no probe, or come from somebody else. */
-  unmatchedAcks: number;
+  unmatchedAcks = 0;
 }
 
 /**
@@ -222,7 +222,7 @@ export class Context {
   readonly queue: TransmitQueue;
   readonly suspicions: Suspicions = new Suspicions();
   readonly awareness: Awareness;
-  readonly counters: SwimCounters = noCounters();
+  readonly counters: SwimCounters = new SwimCounters();
   readonly versions: Versions;
   /** The number of this node's own name. */
   readonly selfId: number;
@@ -327,33 +327,6 @@ function check({ self, config, incarnation = 1 }: SwimOptions): void {
     [config.awarenessMax >= 1, `awarenessMax must be at least 1, not ${config.awarenessMax}`],
   ];
   for (const [holds, message] of rules) if (!holds) throw new RangeError(message);
-}
-
-function noCounters(): SwimCounters {
-  return {
-    pingCount: 0,
-    ackCount: 0,
-    suspectCount: 0,
-    failedPingCount: 0,
-    gossipMessagesSent: 0,
-    gossipMessagesReceived: 0,
-    topologyChanges: 0,
-    packetsSent: 0,
-    packetsReceived: 0,
-    bytesSent: 0,
-    bytesReceived: 0,
-    syncs: 0,
-    relays: 0,
-    pauses: 0,
-    refutations: 0,
-    malformed: 0,
-    undecryptable: 0,
-    incarnationJumps: 0,
-    refused: 0,
-    strangers: 0,
-    limited: 0,
-    unmatchedAcks: 0,
-  };
 }
 
 /**

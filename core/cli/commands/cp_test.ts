@@ -99,8 +99,7 @@ Deno.test("what passes by itself is tried again with growing waits, up to a boun
     host: hastyHost(waits),
     signal: new AbortController().signal,
     retries: 8,
-    moved: () => 0,
-    again: () => {},
+    progress: { bytes: 0, total: undefined, note() {} },
   };
   const lost = new MycnetError("unavailable", "gone");
   const fails = retrying(base, () => (attempts++, Promise.reject(lost)));
@@ -124,17 +123,16 @@ Deno.test("what passes by itself is tried again with growing waits, up to a boun
 });
 
 Deno.test("an attempt that moved something begins the count anew", async () => {
-  let moved = 0;
+  const progress = { bytes: 0, total: undefined, note() {} };
   let attempts = 0;
   const done = await retrying({
     host: hastyHost([]),
     signal: new AbortController().signal,
     retries: 2,
-    moved: () => moved,
-    again: () => {},
+    progress,
   }, () => {
     attempts++;
-    if (attempts % 2 === 0) moved++;
+    if (attempts % 2 === 0) progress.bytes++;
     return attempts < 20 ? Promise.reject(new MycnetError("link_lost", "cut")) : Promise.resolve();
   });
   assert.equal(done.attempts, 20);

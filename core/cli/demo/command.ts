@@ -14,9 +14,17 @@ import type { Node } from "../../node/node.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import type { Report } from "./children.ts";
 import { oneServer, runDemo, wholeRack } from "./demo.ts";
-import { type DrillName, drillNames, drills } from "./drills.ts";
 import { conclusion, progressLine, screen, type ViewState } from "./view.ts";
 import { callQuotes, serveQuotes } from "./worker.ts";
+
+/** The drills, each loaded when it is asked for. A name here is a flag of `mycnet demo`, and a role. */
+const drills = {
+  disaster: () => import("./disaster.ts"),
+  memory: () => import("./memory.ts"),
+  partition: () => import("./partition.ts"),
+};
+type DrillName = keyof typeof drills;
+const drillNames = Object.keys(drills) as readonly DrillName[];
 
 /** What mod.ts hands in. */
 export interface DemoRuntime {

@@ -41,7 +41,7 @@ import type { Host, Timer } from "../../kernel/host.ts";
 import { copyOf } from "../../kit/slab.ts";
 import { TurnClock } from "../../kit/time.ts";
 import { abortedError } from "../../kit/within.ts";
-import { type Counters, type DeliveryConfig, newCounters } from "./config.ts";
+import { Counters, type DeliveryConfig } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming.ts";
 import { OutgoingPeer } from "./outgoing.ts";
@@ -87,7 +87,7 @@ export function newSenders(): Senders {
 /** The delivery of one node. */
 export class NodeDelivery implements Delivery, Disposable {
   readonly #setup: DeliverySetup;
-  readonly #counters: Counters = newCounters();
+  readonly #counters: Counters = new Counters();
   readonly #outgoing = new Map<string, OutgoingPeer>();
   readonly #incoming: IncomingMessages;
   readonly #room: OutboxRoom;

@@ -14,9 +14,7 @@ import { NodeDelivery } from "./delivery.ts";
 
 /** A configuration with its defaults filled in. */
 export function deliveryConfigOf(partial: Record<string, unknown> = {}): DeliveryConfig {
-  const result = deliveryConfig["~standard"].validate(partial);
-  if (result instanceof Promise || result.issues !== undefined) throw new Error("bad config");
-  return result.value;
+  return deliveryConfig.parse(partial);
 }
 
 /** Databases in memory that outlive whoever opened them, as files do, and can be looked into. */

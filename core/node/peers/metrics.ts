@@ -14,32 +14,19 @@ export interface CommunicationMetrics extends Readonly<Record<string, number>> {
   readonly active_connections: number;
 }
 
-/** The numbers of the category `health`: of links to other nodes, and of those at their other ends. */
-export interface HealthMetrics extends Readonly<Record<string, number>> {
-  readonly health_checks: number;
-  readonly failed_health_checks: number;
-  /** Means over all nodes that are linked. */
-  readonly average_latency_ms: number;
-  readonly packet_loss_rate: number;
-  /** What the links to all of them have been seen to carry of late, together. */
-  readonly bandwidth_mbps: number;
-  /** How often a node was given another share of the work since its health had changed. */
-  readonly route_optimizations: number;
-}
-
-/** Those of {@linkcode HealthMetrics} that rise and fall. */
+/** Those of {@linkcode healthMetrics} that rise and fall. */
 export const healthGauges: readonly string[] = [
   "average_latency_ms",
   "packet_loss_rate",
   "bandwidth_mbps",
 ];
 
-/** @param vitals of the nodes that are linked. */
+/** The numbers of the category `health`. @param vitals of the nodes that are linked. */
 export function healthMetrics(
   checks: { readonly made: number; readonly failed: number },
   changes: number,
   vitals: readonly Vitals[],
-): HealthMetrics {
+): Readonly<Record<string, number>> {
   const sum = (of: (vitals: Vitals) => number) => vitals.reduce((all, it) => all + of(it), 0);
   const count = Math.max(1, vitals.length);
   return {
@@ -47,7 +34,9 @@ export function healthMetrics(
     failed_health_checks: checks.failed,
     average_latency_ms: sum(({ averageMs = 0 }) => averageMs) / count,
     packet_loss_rate: sum(({ loss }) => loss) / count,
+    // What the links to all of them have been seen to carry of late, together.
     bandwidth_mbps: sum(({ bandwidth }) => bandwidth) * 8 / 1e6,
+    // How often a node was given another share of the work since its health had changed.
     route_optimizations: changes,
   };
 }

@@ -41,7 +41,6 @@ import { Dialler, RefusalLog } from "./dialler.ts";
 import {
   type CommunicationMetrics,
   ErrorCounts,
-  type HealthMetrics,
   healthMetrics,
   type NetworkMeasures,
 } from "./metrics.ts";
@@ -388,7 +387,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   /** How the nodes do that are linked. */
-  healthMetrics(): HealthMetrics {
+  healthMetrics(): Readonly<Record<string, number>> {
     const linked = [...this.#table.peers].filter(({ links }) => links.length > 0);
     const { checks } = this.#connections;
     return healthMetrics(checks, this.#table.healthChanges, linked.map((it) => this.#vitals(it)));

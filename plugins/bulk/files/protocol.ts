@@ -47,19 +47,34 @@ const sha256 = z.string().regex(/^[0-9a-f]{64}$/, "must be 64 hexadecimal digits
 const mode = z.int().min(0).max(0o777);
 
 const questions = z.discriminatedUnion("op", [
+  // How much of a transfer is there already.
   z.object({ op: z.literal("have"), path, transfer: transferId, total: bytes.optional() }),
+  // Puts what was transferred in its place.
   z.object({
     op: z.literal("commit"),
     path,
     transfer: transferId,
     bytes,
     sha256,
+    /** Permission bits; default 0o644. */
     mode: mode.optional(),
   }),
-  z.object({ op: z.literal("make"), path, transfer: transferId.optional(), mode: mode.optional() }),
+  // Makes a folder, and those on the way to it.
+  z.object({
+    op: z.literal("make"),
+    path,
+    /** What it is made for: whoever comes back with it hears again that it was made. */
+    transfer: transferId.optional(),
+    /** Permission bits, to which the owner's are added; default 0o755. A folder that is there keeps its own. */
+    mode: mode.optional(),
+  }),
+  // Says that what a folder was made for has happened: from now on it is one that was there.
   z.object({ op: z.literal("finish"), path, transfer: transferId }),
+  // What a file or folder is like.
   z.object({ op: z.literal("stat"), path: folderPath }),
+  // What is in a folder, a page at a time: `after` is `next` of the page before.
   z.object({ op: z.literal("list"), path: folderPath, after: anyName.optional() }),
+  // Asks for a transfer of a file from a byte on.
   z.object({
     op: z.literal("fetch"),
     path,
@@ -67,98 +82,12 @@ const questions = z.discriminatedUnion("op", [
     version,
     reply: z.string().startsWith(getPrefix).max(100),
   }),
+  // The SHA-256 of a file.
   z.object({ op: z.literal("digest"), path, version }),
 ]);
 
-/** How much of a transfer is there already. */
-export interface HaveQuestion {
-  readonly op: "have";
-  readonly path: string;
-  readonly transfer: string;
-  readonly total?: number | undefined;
-}
-
-/** Puts what was transferred in its place. */
-export interface CommitQuestion {
-  readonly op: "commit";
-  readonly path: string;
-  readonly transfer: string;
-  readonly bytes: number;
-  readonly sha256: string;
-  /** Permission bits; default 0o644. */
-  readonly mode?: number | undefined;
-}
-
-/** Makes a folder, and those on the way to it. */
-export interface MakeQuestion {
-  readonly op: "make";
-  readonly path: string;
-  /** What it is made for: whoever comes back with it hears again that it was made. */
-  readonly transfer?: string | undefined;
-  /** Permission bits, to which the owner's are added; default 0o755. A folder that is there keeps its own. */
-  readonly mode?: number | undefined;
-}
-
-/** Says that what a folder was made for has happened: from now on it is one that was there. */
-export interface FinishQuestion {
-  readonly op: "finish";
-  readonly path: string;
-  readonly transfer: string;
-}
-
-/** What a file or folder is like. */
-export interface StatQuestion {
-  readonly op: "stat";
-  /** Empty: the folder that is served. */
-  readonly path: string;
-}
-
-/** What is in a folder, a page at a time. */
-export interface ListQuestion {
-  readonly op: "list";
-  /** Empty: the folder that is served. */
-  readonly path: string;
-  /** `next` of the page before. Default: from the beginning. */
-  readonly after?: string | undefined;
-}
-
-/** Asks for a transfer of a file from a byte on. */
-export interface FetchQuestion {
-  readonly op: "fetch";
-  readonly path: string;
-  readonly offset: number;
-  readonly version: string;
-  readonly reply: string;
-}
-
-/** The SHA-256 of a file. */
-export interface DigestQuestion {
-  readonly op: "digest";
-  readonly path: string;
-  readonly version: string;
-}
-
-/** Everything that can be asked. */
-export type Question =
-  | HaveQuestion
-  | CommitQuestion
-  | MakeQuestion
-  | FinishQuestion
-  | StatQuestion
-  | ListQuestion
-  | FetchQuestion
-  | DigestQuestion;
-
-/** What a file or folder is like. */
-export interface FileStat {
-  readonly kind: "file" | "folder";
-  /** In bytes; 0 for a folder. */
-  readonly size: number;
-  /** Changes when the file does: size, time of change and place on the disk. */
-  readonly version: string;
-  /** Permission bits. */
-  readonly mode: number;
-}
+/** Everything that can be asked, or the question of one `op`. */
+export type Question<Op = string> = Extract<z.output<typeof questions>, { op: Op }>;
 
 /** Reads a question. @throws `invalid_argument` naming the field. */
 export function readQuestion(body: Uint8Array): Question {
@@ -171,49 +100,36 @@ export function readQuestion(body: Uint8Array): Question {
   return check(questions, value, "the question");
 }
 
-/** How much of a transfer is there. */
-export interface Had {
-  readonly bytes: number;
-  /** The size of what is in the file's place, for whoever may read it. */
-  readonly inPlace?: number | undefined;
-}
-
-/** Some of what is in a folder, by name. */
-export interface FolderPage {
-  readonly entries: readonly (FileStat & { readonly name: string })[];
-  /** Names that no path may have, as far as they can be shown. */
-  readonly unfit: readonly string[];
-  /** What this page passes over, by the reason: symbolic links; what is neither file nor folder. */
-  readonly skipped: { readonly links: number; readonly special: number };
-  /** The last name that was looked at; undefined: there are no more. */
-  readonly next?: string | undefined;
-}
-
 const count = z.int().nonnegative();
-const statFields = { kind: z.enum(["file", "folder"]), size: bytes, version, mode };
-const fetched: z.ZodType<{ bytes: number }> = z.object({ bytes });
-const have: z.ZodType<Had> = z.object({ bytes, inPlace: bytes.optional() });
-const done: z.ZodType<Record<never, never>> = z.object({});
-const made: z.ZodType<{ made: boolean }> = z.object({ made: z.boolean() });
-const stat: z.ZodType<FileStat> = z.object(statFields);
-const list: z.ZodType<FolderPage> = z.object({
-  // A name that another node made up must not lead out of where it is put.
-  entries: z.array(z.object({ name: anyName.refine(isName), ...statFields })).max(pageNames),
-  unfit: z.array(anyName).max(pageNames),
-  skipped: z.object({ links: count, special: count }),
-  next: anyName.optional(),
+const stat = z.object({
+  kind: z.enum(["file", "folder"]),
+  /** In bytes; 0 for a folder. */
+  size: bytes,
+  /** Changes when the file does: size, time of change and place on the disk. */
+  version,
+  mode,
 });
-const digest: z.ZodType<{ sha256: string }> = z.object({ sha256 });
+
 const answers = {
-  have,
-  commit: done,
-  make: made,
-  finish: done,
+  /** `inPlace`: the size of what is in the file's place, for whoever may read it. */
+  have: z.object({ bytes, inPlace: bytes.optional() }),
+  commit: z.object({}),
+  make: z.object({ made: z.boolean() }),
+  finish: z.object({}),
   stat,
-  list,
-  fetch: fetched,
-  digest,
-} as const;
+  list: z.object({
+    // A name that another node made up must not lead out of where it is put.
+    entries: z.array(z.object({ name: anyName.refine(isName), ...stat.shape })).max(pageNames),
+    /** Names that no path may have, as far as they can be shown. */
+    unfit: z.array(anyName).max(pageNames),
+    /** What this page passes over: symbolic links; what is neither file nor folder. */
+    skipped: z.object({ links: count, special: count }),
+    /** The last name that was looked at; undefined: there are no more. */
+    next: anyName.optional(),
+  }),
+  fetch: z.object({ bytes }),
+  digest: z.object({ sha256 }),
+};
 
 /** What each question is answered with. */
 export type Answer<Op extends Question["op"]> = z.output<(typeof answers)[Op]>;

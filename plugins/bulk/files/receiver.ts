@@ -26,14 +26,7 @@ import {
   syncFolder,
   unless,
 } from "./folder.ts";
-import {
-  type CommitQuestion,
-  type FinishQuestion,
-  type Had,
-  type HaveQuestion,
-  type MakeQuestion,
-  readPut,
-} from "./protocol.ts";
+import { type Answer, type Question, readPut } from "./protocol.ts";
 
 /** Running hashes that are remembered; for others the part is read once more. */
 const maxHashes = 64;
@@ -83,7 +76,7 @@ export class Receiver {
   }
 
   /** How much of a transfer is here. @throws `too_large` for a file that will not be taken. */
-  async have({ path, transfer, total }: HaveQuestion): Promise<Had> {
+  async have({ path, transfer, total }: Question<"have">): Promise<Answer<"have">> {
     this.#checkSize(total ?? 0);
     const { dir, name, size } = await this.#place(path);
     await this.#sweep(dir);
@@ -120,7 +113,7 @@ export class Receiver {
   }
 
   /** Puts a transfer in its place. @throws `corrupted` if it is not what was sent; it is gone then. */
-  async commit(question: CommitQuestion): Promise<void> {
+  async commit(question: Question<"commit">): Promise<void> {
     const { path, transfer, bytes, sha256, mode = usualMode } = question;
     const { dir, name } = await this.#place(path);
     const at = partOf(dir, name, transfer);
@@ -325,7 +318,9 @@ export class FolderMaker {
   }
 
   /** Sees to it that a folder is there; tells whether it was made, now or earlier for the same transfer. */
-  async make({ path, transfer, mode = usualFolderMode }: MakeQuestion): Promise<{ made: boolean }> {
+  async make(
+    { path, transfer, mode = usualFolderMode }: Question<"make">,
+  ): Promise<{ made: boolean }> {
     try {
       const { dir, name } = await this.#folder.place(path, true);
       const at = join(dir, name);
@@ -352,7 +347,7 @@ export class FolderMaker {
   }
 
   /** Forgets that a folder was made for a transfer. */
-  async finish({ path, transfer }: FinishQuestion): Promise<void> {
+  async finish({ path, transfer }: Question<"finish">): Promise<void> {
     try {
       const { info } = await this.#folder.look(path);
       const { dir, name } = await this.#folder.place(path, false);

@@ -19,11 +19,11 @@ import { z } from "zod";
 import {
   json,
   limitBody,
-  problem,
   problemOf,
   problemResponse,
   readChecked,
 } from "../../../core/admin/mod.ts";
+import { notAllowed } from "../../../core/admin/problem.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Bulk, IncomingBulk } from "../../../core/contracts/bulk.ts";
 import type { Messenger } from "../../../core/contracts/messenger.ts";
@@ -43,15 +43,13 @@ import {
 
 const root = "/api/v1/files";
 
-const commitBody: z.ZodType<
-  { readonly bytes: number; readonly sha256: string; readonly mode?: number | undefined }
-> = z.strictObject({
+const commitBody = z.strictObject({
   bytes: z.int().nonnegative(),
   sha256: z.string().regex(/^[0-9a-f]{64}$/, "must be 64 hexadecimal digits"),
   mode: z.int().min(0).max(0o777).optional(),
 });
 
-const makeBody: z.ZodType<{ readonly mode?: number | undefined }> = z.strictObject({
+const makeBody = z.strictObject({
   mode: z.int().min(0).max(0o777).optional(),
 });
 
@@ -141,10 +139,7 @@ export class FileRoutes implements AdminRoutes {
       case "POST":
         return await this.#post(request, { node, path, query }, signal);
       default:
-        return problemResponse(
-          problem("method_not_allowed", "only GET, PUT and POST are answered here"),
-          { allow: "GET, PUT, POST" },
-        );
+        return notAllowed("GET, PUT, POST");
     }
   }
 

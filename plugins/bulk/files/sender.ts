@@ -22,15 +22,7 @@ import {
   pieceBytes,
   Recent,
 } from "./folder.ts";
-import {
-  type DigestQuestion,
-  type FetchQuestion,
-  type FileStat,
-  type FolderPage,
-  type ListQuestion,
-  pageNames,
-  type StatQuestion,
-} from "./protocol.ts";
+import { type Answer, pageNames, type Question } from "./protocol.ts";
 
 /** Digests that are remembered. */
 const maxDigests = 64;
@@ -53,7 +45,7 @@ export class Sender {
   }
 
   /** What a file or folder is like. */
-  async stat({ path }: StatQuestion): Promise<FileStat> {
+  async stat({ path }: Question<"stat">): Promise<Answer<"stat">> {
     try {
       return statOf((await this.#setup.folder.look(path)).info);
     } catch (error) {
@@ -63,7 +55,7 @@ export class Sender {
 
   /** Starts a transfer to a node and says of how many bytes. What becomes of it, that node sees. */
   async fetch(
-    { path, offset, version, reply }: FetchQuestion,
+    { path, offset, version, reply }: Question<"fetch">,
     to: string,
   ): Promise<{ bytes: number }> {
     const open = await this.#open(path, version);
@@ -89,7 +81,7 @@ export class Sender {
   }
 
   /** The SHA-256 of a file. */
-  async digest({ path, version }: DigestQuestion): Promise<{ sha256: string }> {
+  async digest({ path, version }: Question<"digest">): Promise<{ sha256: string }> {
     using open = await this.#open(path, version);
     const key = `${version} ${path}`;
     let sha256 = this.#digests.get(key);
@@ -114,7 +106,7 @@ export class Sender {
 }
 
 /** What is said of a file or folder. */
-export function statOf({ isFile, size, mtime, ino, mode }: Deno.FileInfo): FileStat {
+export function statOf({ isFile, size, mtime, ino, mode }: Deno.FileInfo): Answer<"stat"> {
   return {
     kind: isFile ? "file" : "folder",
     size: isFile ? size : 0,
@@ -184,7 +176,7 @@ export class FolderReader {
   }
 
   /** A page, for the node `asker`. @throws `invalid_argument` for what is no folder; as Folder.look. */
-  async list({ path, after = "" }: ListQuestion, asker: string): Promise<FolderPage> {
+  async list({ path, after = "" }: Question<"list">, asker: string): Promise<Answer<"list">> {
     try {
       const { at, info } = await this.#folder.look(path);
       if (!info.isDirectory) {
@@ -246,8 +238,12 @@ function firstBehind(names: readonly string[], after: string): number {
   return low;
 }
 
-async function pageOf(folder: Folder, at: string, names: readonly string[]): Promise<FolderPage> {
-  const entries: FolderPage["entries"][number][] = [];
+async function pageOf(
+  folder: Folder,
+  at: string,
+  names: readonly string[],
+): Promise<Answer<"list">> {
+  const entries: Answer<"list">["entries"][number][] = [];
   const unfit: string[] = [];
   const skipped = { links: 0, special: 0 };
   const infos = await Promise.all(

@@ -4,7 +4,7 @@ import { codeOf } from "../../../core/kernel/errors.ts";
 import { latin1File } from "../../../tests/harness/latin1.ts";
 import { Folder } from "./folder.ts";
 import { FolderReader } from "./sender.ts";
-import { type FolderPage, pageNames } from "./protocol.ts";
+import { type Answer, pageNames } from "./protocol.ts";
 
 /** Runs a test with a served folder. */
 async function serving(test: (dir: string, folder: Folder) => Promise<void>): Promise<void> {
@@ -21,9 +21,9 @@ async function serving(test: (dir: string, folder: Folder) => Promise<void>): Pr
 async function all(
   listing: FolderReader,
   path = "",
-  between: (page: FolderPage) => void = () => {},
-): Promise<FolderPage[]> {
-  const pages: FolderPage[] = [];
+  between: (page: Answer<"list">) => void = () => {},
+): Promise<Answer<"list">[]> {
+  const pages: Answer<"list">[] = [];
   let after: string | undefined;
   do {
     const page = await listing.list({ op: "list", path, after }, "ada");
@@ -34,7 +34,7 @@ async function all(
   return pages;
 }
 
-const namesOf = (pages: readonly FolderPage[]) =>
+const namesOf = (pages: readonly Answer<"list">[]) =>
   pages.flatMap(({ entries }) => entries.map(({ name }) => name));
 
 Deno.test("pages give every name once and in order, whatever a scan can keep", async () => {

@@ -30,8 +30,8 @@ import {
 import { eventHeaders, eventStream } from "../../../core/admin/events.ts";
 import {
   json,
+  notAllowed,
   type Problem,
-  problem,
   problemOf,
   problemResponse,
 } from "../../../core/admin/problem.ts";
@@ -181,8 +181,7 @@ export class HttpCalls implements AsyncDisposable {
     }
     const wanted = method === undefined ? "GET" : "POST";
     if (request.method !== wanted && !(wanted === "GET" && request.method === "HEAD")) {
-      const detail = `only ${wanted} is answered here`;
-      return problemResponse(problem("method_not_allowed", detail), { allow: wanted });
+      return notAllowed(wanted);
     }
     if (name === undefined) return json({ services: this.#list(caller).map(outline) });
     this.#mustSee(caller, name, method);

@@ -55,44 +55,9 @@ const tuning = {
   maxFavoursPerSecond: count(1, 1_000_000).describe("Packets a second sent at others' request."),
   maxStreams: count(1, 65_536).describe("Exchanges answered at a time."),
   maxStreamBytes: count(65_536, 1024 * 1024 * 1024).describe("The largest state that is taken."),
-};
+} satisfies { [Name in keyof SwimConfig as WithoutUnit<Name>]?: z.ZodType<SwimConfig[Name]> };
 
-/** The name of each field in the machine's configuration. */
-const machineNames: Readonly<Record<keyof typeof tuning, keyof SwimConfig>> = {
-  probeInterval: "probeIntervalMs",
-  probeTimeout: "probeTimeoutMs",
-  indirectChecks: "indirectChecks",
-  streamFallback: "streamFallback",
-  streamTimeout: "streamTimeoutMs",
-  awarenessMax: "awarenessMax",
-  suspicionMult: "suspicionMult",
-  suspicionMin: "suspicionMinMs",
-  suspicionMaxMult: "suspicionMaxMult",
-  smallMembers: "smallMembers",
-  smallSuspicionMax: "smallSuspicionMaxMs",
-  suspicionConfirmations: "suspicionConfirmations",
-  tellSuspects: "tellSuspects",
-  gossipInterval: "gossipIntervalMs",
-  gossipNodes: "gossipNodes",
-  gossipToTheDead: "gossipToTheDeadMs",
-  retransmitMult: "retransmitMult",
-  pushPullInterval: "pushPullIntervalMs",
-  deadNodeReclaim: "deadNodeReclaimMs",
-  packetBytes: "packetBytes",
-  compressPackets: "compressPackets",
-  compressStreams: "compressStreams",
-  checksums: "checksums",
-  acceptPlaintext: "acceptPlaintext",
-  sendPlaintext: "sendPlaintext",
-  checkAckSource: "checkAckSource",
-  pause: "pauseMs",
-  lag: "lagMs",
-  deafPeriods: "deafPeriods",
-  maxMembers: "maxMembers",
-  maxFavoursPerSecond: "maxFavoursPerSecond",
-  maxStreams: "maxStreams",
-  maxStreamBytes: "maxStreamBytes",
-};
+type WithoutUnit<Name> = Name extends `${infer Bare}Ms` ? Bare : Name;
 
 /** The schema of the plugin's configuration. */
 export const swimConfig = z.strictObject({
@@ -151,8 +116,9 @@ export type SwimPluginConfig = z.output<typeof swimConfig>;
 
 /** What the machine is configured with: the preset, and what is set beside it. */
 export function machineConfig(config: SwimPluginConfig): SwimConfig {
-  const set = Object.entries(machineNames)
-    .map(([key, name]) => [name, config[key as keyof typeof tuning]] as const)
+  const preset = swimPresets[config.preset];
+  const set = Object.keys(tuning)
+    .map((key) => [key in preset ? key : `${key}Ms`, config[key as keyof typeof tuning]] as const)
     .filter(([, value]) => value !== undefined);
-  return { ...swimPresets[config.preset], ...Object.fromEntries(set) };
+  return { ...preset, ...Object.fromEntries(set) };
 }

@@ -4,6 +4,7 @@
  */
 import {
   encodeTags,
+  type SerfClocks,
   serfDefaults,
   type SerfEvent,
   SerfMachine,
@@ -21,7 +22,6 @@ import { textOf } from "@mycnet/protocols/text";
 import type { MemberEvent } from "../../../core/contracts/membership.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
-import type { Clocks } from "./memory.ts";
 import type { Spoken, Tags } from "./tags.ts";
 
 /** What a layer tells. None may throw. */
@@ -67,7 +67,7 @@ export interface LayerParts {
   readonly incarnation: number;
   readonly tags: Tags;
   readonly keyring: GossipKeyring;
-  readonly clocks: Clocks;
+  readonly clocks: SerfClocks;
   readonly random: () => number;
   readonly nowMs: number;
   readonly reconnectIntervalMs: number;

@@ -13,16 +13,11 @@
  * at once. A crash in between costs at most what a second taught.
  */
 import { isCount } from "@mycnet/protocols/identity";
+import type { SerfClocks } from "@mycnet/protocols/serf";
 import type { Store } from "../../../core/contracts/store.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { textOf } from "@mycnet/protocols/text";
-
-/** Lamport clocks of the layer above. */
-export interface Clocks {
-  readonly member: number;
-  readonly event: number;
-  readonly query: number;
-}
+import { jsonFields } from "../../../core/kit/parsing.ts";
 
 /** Others that are remembered; whoever was heard of longest ago goes first. */
 export const maxKnown = 1024;
@@ -35,25 +30,20 @@ const retryAfterMs = 30_000;
 interface Written {
   readonly version: 1;
   readonly incarnation: number;
-  readonly clocks: Clocks;
+  readonly clocks: SerfClocks;
   /** It was told to leave, and has not been among others since. Absent: false. */
   readonly left?: boolean;
   /** Names and addresses, the one that was heard of last at the end. */
   readonly known: readonly (readonly [name: string, address: string])[];
 }
 
-const noClocks: Clocks = { member: 0, event: 0, query: 0 };
+const noClocks: SerfClocks = { member: 0, event: 0, query: 0 };
 
 /** Reads what was written; undefined if it makes no sense. */
 function parse(text: string): Written | undefined {
-  let value: Partial<Written> | null;
-  try {
-    value = JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-  if (typeof value !== "object" || value === null || !isCount(value.incarnation)) return undefined;
-  const { member, event, query }: Partial<Clocks> = value.clocks ?? {};
+  const value: Partial<Written> = jsonFields(text);
+  if (!isCount(value.incarnation)) return undefined;
+  const { member, event, query }: Partial<SerfClocks> = value.clocks ?? {};
   const clocks = isCount(member) && isCount(event) && isCount(query)
     ? { member, event, query }
     : noClocks;
@@ -75,7 +65,7 @@ export class GossipMemory implements AsyncDisposable {
   readonly #host: Host;
   readonly #known = new Map<string, string>();
   #incarnation: number;
-  #clocks: Clocks;
+  #clocks: SerfClocks;
   #left: boolean;
   #timer: Timer | undefined;
   #writing: Promise<void> | undefined;
@@ -83,7 +73,7 @@ export class GossipMemory implements AsyncDisposable {
   /** The last write failed, which was said. */
   #failing = false;
   #ended = false;
-  #readClocks: () => Clocks = () => this.#clocks;
+  #readClocks: () => SerfClocks = () => this.#clocks;
 
   private constructor(store: Store, host: Host, written: Written | undefined) {
     this.#store = store;
@@ -123,7 +113,7 @@ export class GossipMemory implements AsyncDisposable {
   }
 
   /** The clocks at the last write. */
-  get clocks(): Clocks {
+  get clocks(): SerfClocks {
     return this.#clocks;
   }
 
@@ -138,7 +128,7 @@ export class GossipMemory implements AsyncDisposable {
   }
 
   /** Has the clocks read at each write from now on. */
-  followClocks(read: () => Clocks): void {
+  followClocks(read: () => SerfClocks): void {
     this.#readClocks = read;
   }
 

@@ -25,6 +25,7 @@ import {
   problemResponse,
 } from "../../../core/admin/mod.ts";
 import { readChecked } from "../../../core/admin/mod.ts";
+import { notAllowed } from "../../../core/admin/problem.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Membership, QueryReply } from "../../../core/contracts/membership.ts";
 import { requiredDuration } from "../../../core/kernel/config.ts";
@@ -228,9 +229,3 @@ const operations = ([
   { method: "POST", path: "/event", summary: "Sends an event to all.", body: bodies.event },
   { method: "POST", path: "/query", summary: "Asks all members.", body: bodies.query },
 ] as const).map((it) => ({ ...it, path: `${root}/gossip${it.path}` }));
-
-function notAllowed(allow: string): Response {
-  return problemResponse(problem("method_not_allowed", `only ${allow} is answered here`), {
-    allow,
-  });
-}

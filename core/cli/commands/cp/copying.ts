@@ -22,6 +22,7 @@ export interface Copying {
   readonly client: AdminClient;
   readonly host: Host;
   readonly progress: Progress;
+  /** Attempts without progress after the first one. */
   readonly retries: number;
   readonly signal: AbortSignal;
   /** Whether a file that is in place already with the same bytes is left alone. Default false. */
@@ -104,53 +105,37 @@ export function passes(error: unknown): boolean {
   return passing.has(codeOf(error) ?? "");
 }
 
-/** How a copy is repeated. */
-export interface Retrying {
-  readonly host: Host;
-  readonly signal: AbortSignal;
-  /** Attempts without progress after the first one. */
-  readonly retries: number;
-  /** How far it is, in bytes. */
-  moved(): number;
-  /** Told before each wait. */
-  again(error: Error, waitMs: number): void;
-}
-
 /**
  * Runs `attempt` until it works.
  * @returns what it gave, and how many attempts that took.
  * @throws what cannot pass by itself, and the last failure when the bound is reached.
  */
 export async function retrying<T>(
-  { host, signal, retries, moved, again }: Retrying,
+  { host, signal, retries, progress }: Omit<Copying, "client">,
   attempt: () => Promise<T>,
 ): Promise<{ readonly value: T; readonly attempts: number }> {
   let idle = 0;
   for (let attempts = 1;; attempts++) {
-    const before = moved();
+    const before = progress.bytes;
     try {
       return { value: await attempt(), attempts };
     } catch (caught) {
       if (signal.aborted) throw signal.reason;
       const error = broken(caught);
       if (!passes(error)) throw error;
-      idle = moved() > before ? 1 : idle + 1;
+      idle = progress.bytes > before ? 1 : idle + 1;
       if (idle > retries) throw error;
-      const waitMs = backoffMs(backoff, idle - 1, host.random());
-      again(error, waitMs);
-      await host.sleep(waitMs, signal);
+      progress.note(`interrupted (${error.message}); trying again`);
+      await host.sleep(backoffMs(backoff, idle - 1, host.random()), signal);
     }
   }
 }
 
 /** Asks something small until it is answered. @throws as {@linkcode retrying}. */
 export async function patiently<T>(copying: Copying, ask: () => Promise<T>): Promise<T> {
-  const { value } = await retrying({
-    ...copying,
-    moved: () => 0,
-    again: (error) => copying.progress.note(`interrupted (${error.message}); trying again`),
-  }, ask);
-  return value;
+  // What other files move meanwhile is no progress of this question.
+  const progress = { bytes: 0, total: 0, note: (text: string) => copying.progress.note(text) };
+  return (await retrying({ ...copying, progress }, ask)).value;
 }
 
 /** What `fetch` says of a body that broke off is no error of ours, but means a lost connection. */
@@ -205,12 +190,6 @@ export class RunningHash {
       }
     }
     await file.seek(to, Deno.SeekMode.Start);
-  }
-
-  /** Begins anew. */
-  reset(): void {
-    this.#hash = createHash("sha256");
-    this.#at = 0;
   }
 
   /** What it has come to, hexadecimal; it may go on. */

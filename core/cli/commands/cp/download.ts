@@ -44,11 +44,7 @@ export async function downloadTo(
 ): Promise<Copied> {
   const { client, progress } = copying;
   let resumedAt: number | undefined;
-  const { value, attempts } = await retrying({
-    ...copying,
-    moved: () => progress.bytes,
-    again: (error) => progress.note(`interrupted (${error.message}); trying again`),
-  }, async () => {
+  const { value, attempts } = await retrying(copying, async () => {
     const stat = await client.get<Stat>(routeOf(from, { op: "stat" }));
     if (stat.kind === "folder") throw folderNamed(`${from.node}:${from.path}`);
     progress.total = stat.size;
@@ -86,8 +82,7 @@ async function digestOf(
   { version }: Stat,
 ): Promise<string> {
   const route = routeOf(from, { op: "digest", version });
-  const response = await client.ask(route, { limitMs: wholeFileMs });
-  return (await response.json() as { sha256: string }).sha256;
+  return (await client.get<{ sha256: string }>(route, wholeFileMs)).sha256;
 }
 
 /** The SHA-256 of the file that is in place, if it is the same as the node's. */
@@ -256,12 +251,9 @@ export async function* remotePages(
 ): AsyncGenerator<Page> {
   let after: string | undefined;
   do {
-    const page = await patiently(copying, async () => {
-      // A folder with very much in it is read whole.
-      const route = routeOf(from, { op: "list", after });
-      const response = await copying.client.ask(route, { limitMs: wholeFileMs });
-      return await response.json() as RemotePage;
-    });
+    const route = routeOf(from, { op: "list", after });
+    // A folder with very much in it is read whole.
+    const page = await patiently(copying, () => copying.client.get<RemotePage>(route, wholeFileMs));
     if (page.next !== undefined && after !== undefined && page.next <= after) {
       throw new MycnetError("corrupted", `the list of ${from.path} goes round in circles`);
     }

@@ -139,11 +139,8 @@ async function send(
   const { piece, total, hash } = source;
   let resumedAt: number | undefined;
   let hasSent = false;
-  const { value, attempts } = await retrying({
-    ...copying,
-    moved: () => progress.bytes,
-    again: (error) => progress.note(`interrupted (${error.message}); trying again`),
-  }, async () => {
+  const commit = (whole: object) => client.post(routeOf(to, { transfer }), whole, wholeFileMs);
+  const { value, attempts } = await retrying(copying, async () => {
     const response = await client.ask(routeOf(to, { op: "have", transfer, total }), {
       limitMs: wholeFileMs,
     });
@@ -156,7 +153,7 @@ async function send(
     if (copying.skipEqual && offset === 0 && inPlace === total && source.readAll !== undefined) {
       await source.readAll();
       // Nothing was sent: a commit is then right only if the same bytes are in place.
-      const isThere = await commit(client, to, transfer, await wholeOf(hash.bytes))
+      const isThere = await commit(await wholeOf(hash.bytes))
         .then(() => true, unlessDifferent);
       // What was sent before is there because of that: only the answer got lost.
       if (isThere) return { bytes: hash.bytes, ...(hasSent ? {} : { isUnchanged: true as const }) };
@@ -172,7 +169,7 @@ async function send(
       offset += body.length;
       if (body.length === 0) break;
     }
-    await commit(client, to, transfer, await wholeOf(offset));
+    await commit(await wholeOf(offset));
     return { bytes: offset };
   });
   return { ...value, sha256: hash.digest(), resumedAt: resumedAt ?? 0, attempts };
@@ -189,21 +186,6 @@ async function put(
     body,
     headers: { "content-type": "application/octet-stream" },
     limitMs: pieceMs,
-  });
-  await response.body?.cancel();
-}
-
-async function commit(
-  client: AdminClient,
-  to: RemotePlace,
-  transfer: string,
-  whole: { readonly bytes: number; readonly sha256: string; readonly mode?: number },
-): Promise<void> {
-  const response = await client.ask(routeOf(to, { transfer }), {
-    method: "POST",
-    body: JSON.stringify(whole),
-    headers: { "content-type": "application/json" },
-    limitMs: wholeFileMs,
   });
   await response.body?.cancel();
 }
