@@ -33,11 +33,11 @@ interface Subject {
 
 const subjects: Readonly<Record<PeerName, readonly Subject[]>> = {
   moleculer: [
-    { peer: "Moleculer 0.15", ours: "message", theirs: "message", target: 15 },
-    { peer: "Moleculer 0.15", ours: "typed", theirs: "typed", target: 4 },
+    { peer: "Moleculer 0.15", ours: "message", theirs: "message", target: 20 },
+    { peer: "Moleculer 0.15", ours: "typed", theirs: "typed", target: 10 },
   ],
-  nats: [{ peer: "NATS", ours: "message", theirs: "message", target: 20 }],
-  grpc: [{ peer: "grpc-js", ours: "message", theirs: "message", target: 100 }],
+  nats: [{ peer: "NATS", ours: "message", theirs: "message", target: 40 }],
+  grpc: [{ peer: "grpc-js", ours: "message", theirs: "message", target: 150 }],
   erlang: [
     { peer: "Erlang, a process a call", ours: "message", theirs: "message", target: 12 },
     { peer: "Erlang, one pipelining", ours: "message", theirs: "pipelined", target: undefined },
