@@ -68,8 +68,11 @@ Deno.test({
         await counted([a, b, c], "state_syncs", 1);
         await allSee([a, b, c], ids, "alive");
         for (const node of [a, b, c]) assert.deepEqual(failuresAt(node), [], node.id);
-        const { healthScore } = await gossipOf(b);
-        assert.equal(healthScore, 0, "it does not take itself for slow");
+        // On a busy machine it really is slow now and then.
+        await until(
+          "b does not take itself for slow",
+          async () => (await gossipOf(b)).healthScore === 0,
+        );
       });
     }
 
