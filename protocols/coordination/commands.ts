@@ -209,12 +209,16 @@ function unpack(compared: any[], then: unknown[], other: unknown[]): Transaction
   return { if: comparisons, then: unpackWrites(then), else: unpackWrites(other) };
 }
 
+/** Writes that follow each other share the name of their table, which is then hashed and kept once. */
+let lastTable = "";
+
 // deno-lint-ignore no-explicit-any -- as above.
 function unpackWrites(flat: any[]): TableWrite[] {
   const writes = new Array<TableWrite>(flat.length / 4);
   for (let i = 0; i < flat.length; i += 4) {
     const value = flat[i + 2] ?? undefined;
-    writes[i / 4] = { table: flat[i], key: flat[i + 1], value, bound: flat[i + 3] };
+    if (flat[i] !== lastTable) lastTable = flat[i];
+    writes[i / 4] = { table: lastTable, key: flat[i + 1], value, bound: flat[i + 3] };
   }
   return writes;
 }

@@ -7,7 +7,7 @@
  * Nearly all of it is never asked for. So only the very latest changes are objects, and those before
  * them blocks of bytes: to keep them as objects cost the collector more than it cost to apply them.
  */
-import { decode, encode } from "../codec/mod.ts";
+import { decode, encodeShared } from "../codec/mod.ts";
 import type { DeletedEntry, TableChange, TableEntry } from "./state.ts";
 
 /** Into so many blocks what is remembered is cut. */
@@ -63,14 +63,25 @@ export class TableHistory {
     if (this.#latestSize < this.#maxBytes / blocks) return;
     const [latest, size] = [this.#latest, this.#latestSize];
     [this.#latest, this.#latestSize] = [[], 0];
+    let freed: ArrayBufferLike | undefined;
     while (this.#blocks.length > 0 && this.#size + size > this.#maxBytes) {
       const oldest = this.#blocks.shift()!;
       this.#forgotten = oldest.revision;
       this.#size -= oldest.size;
+      freed = oldest.bytes.buffer;
     }
     if (size > this.#maxBytes) return void (this.#forgotten = revision);
     const tables = new Set(latest.map((it) => it.table));
-    this.#blocks.push({ revision, tables, bytes: pack(latest), size });
+    const packed = pack(latest);
+    // New buffers that last bring the next full collection nearer, so one of the usual size is used again.
+    const room = Math.max(packed.length, Math.ceil(this.#maxBytes / blocks));
+    const bytes = new Uint8Array(
+      freed?.byteLength === room ? freed : new ArrayBuffer(room),
+      0,
+      packed.length,
+    );
+    bytes.set(packed);
+    this.#blocks.push({ revision, tables, bytes, size });
     this.#size += size;
   }
 
@@ -93,14 +104,14 @@ export class TableHistory {
   }
 }
 
-/** One flat list, six items an entry. */
+/** One flat list, six items an entry; valid until anything else is encoded. */
 function pack(entries: readonly Changed[]): Uint8Array {
   const flat: unknown[] = [];
   for (const it of entries) {
     if (it.value === undefined) flat.push(it.table, it.key, it.revision, null, 0, 0);
     else flat.push(it.table, it.key, it.revision, it.value, it.created, it.session);
   }
-  return encode(flat);
+  return encodeShared(flat);
 }
 
 function* unpack(bytes: Uint8Array): Generator<Changed, void, undefined> {

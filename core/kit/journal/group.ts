@@ -30,37 +30,52 @@ export interface Group {
   readonly records: readonly Uint8Array[] | undefined;
 }
 
-/** How long a group of records is on disk. */
-export function groupBytes(records: readonly Uint8Array[]): number {
-  return toSectors(records.reduce((sum, { length }) => sum + 4 + length, headerBytes));
-}
+/** A writer keeps a buffer of so many bytes for the next group. */
+const keptBytes = 512 * 1024;
 
-/** Writes a group. @param room is written into if it is large enough. */
-export function encodeGroup(
-  identity: bigint,
-  number: number,
-  records: readonly Uint8Array[],
-  room?: ArrayBuffer,
-): Uint8Array<ArrayBuffer> {
-  const length = groupBytes(records);
-  const bytes = room && room.byteLength >= length
-    ? new Uint8Array(room, 0, length)
-    : new Uint8Array(length);
-  const view = new DataView(bytes.buffer);
-  let at = headerBytes;
-  for (const record of records) {
-    view.setUint32(at, record.length);
-    bytes.set(record, at + 4);
-    at += 4 + record.length;
+/** Writes one group after the other, into the same buffer. */
+export class GroupWriter {
+  #bytes = new Uint8Array(sectorBytes);
+  #at = headerBytes;
+
+  /** What the records of this group take, with their lengths; 0: there are none. */
+  get recordBytes(): number {
+    return this.#at - headerBytes;
   }
-  bytes.fill(0, at);
-  view.setUint32(4, magic);
-  view.setBigUint64(8, identity);
-  view.setBigUint64(16, BigInt(number));
-  view.setUint32(24, at - headerBytes);
-  view.setUint32(28, crc32(bytes.subarray(headerBytes, at)));
-  view.setUint32(0, crc32(bytes.subarray(4, headerBytes)));
-  return bytes;
+
+  /** How long it is on disk. */
+  get length(): number {
+    return toSectors(this.#at);
+  }
+
+  /** Copies a record into it. */
+  add(record: Uint8Array): this {
+    const at = this.#at;
+    this.#at += 4 + record.length;
+    if (this.#at > this.#bytes.length) {
+      const grown = new Uint8Array(Math.max(this.length, 2 * this.#bytes.length));
+      grown.set(this.#bytes);
+      this.#bytes = grown;
+    }
+    new DataView(this.#bytes.buffer).setUint32(at, record.length);
+    this.#bytes.set(record, at + 4);
+    return this;
+  }
+
+  /** Ends the group. Its bytes are valid until a record of the next one is added. */
+  finish(identity: bigint, number: number): Uint8Array<ArrayBuffer> {
+    const bytes = this.#bytes.subarray(0, this.length).fill(0, this.#at);
+    const view = new DataView(bytes.buffer);
+    view.setUint32(4, magic);
+    view.setBigUint64(8, identity);
+    view.setBigUint64(16, BigInt(number));
+    view.setUint32(24, this.recordBytes);
+    view.setUint32(28, crc32(bytes.subarray(headerBytes, this.#at)));
+    view.setUint32(0, crc32(bytes.subarray(4, headerBytes)));
+    this.#at = headerBytes;
+    if (this.#bytes.length > keptBytes) this.#bytes = new Uint8Array(sectorBytes);
+    return bytes;
+  }
 }
 
 /**

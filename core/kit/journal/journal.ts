@@ -22,7 +22,7 @@ import { codeOf, MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { textOf } from "@mycnet/protocols/text";
 import { GroupCommit } from "../group_commit.ts";
-import { decodeGroup, encodeGroup, type Group, groupBytes, sectorBytes } from "./group.ts";
+import { decodeGroup, type Group, GroupWriter, sectorBytes } from "./group.ts";
 
 /** The usual length of a segment. A group that is longer gets one of its own. */
 const usualSegmentBytes = 4 * 1024 * 1024;
@@ -45,12 +45,6 @@ export interface JournalOptions {
   readonly segmentBytes?: number;
 }
 
-/** What goes to disk together. */
-interface Batch {
-  readonly records: Uint8Array[];
-  bytes: number;
-}
-
 /** See the head of this file. */
 export class Journal implements AsyncDisposable {
   readonly #store: Store;
@@ -60,10 +54,11 @@ export class Journal implements AsyncDisposable {
   readonly #lock: ReservedFile;
   readonly #commits: GroupCommit;
   readonly #closing = new AbortController();
-  /** Holds the group that is being written, unless that is larger. */
-  readonly #buffer = new ArrayBuffer(256 * 1024);
   #identity = 0n;
-  #batch: Batch = { records: [], bytes: 0 };
+  /** One gathers records while the group of the other is on its way to disk. */
+  #gathering = new GroupWriter();
+  #spare = new GroupWriter();
+  #gatheredBytes = 0;
   #waitingBytes = 0;
   /** The oldest segment that is there. */
   #first = 1;
@@ -112,7 +107,7 @@ export class Journal implements AsyncDisposable {
   }
 
   /**
-   * Adds a record. It must stay as it is until it is on disk; what is appended later is never there
+   * Adds a copy of a record. What is appended later is never there
    * without it. @throws `overloaded` while too much waits, and why the journal takes nothing more.
    */
   append(record: Uint8Array): void {
@@ -123,8 +118,8 @@ export class Journal implements AsyncDisposable {
       throw new MycnetError("overloaded", `${this.#waitingBytes} bytes wait for the disk`);
     }
     this.#commits.begin();
-    this.#batch.records.push(record);
-    this.#batch.bytes += record.length;
+    this.#gathering.add(record);
+    this.#gatheredBytes += record.length;
     this.#waitingBytes += record.length;
   }
 
@@ -169,18 +164,17 @@ export class Journal implements AsyncDisposable {
   /** Puts on disk what has gathered. */
   #commit(): Promise<void> | void {
     if (this.#ended !== undefined) throw this.#ended;
-    const { records, bytes } = this.#batch;
-    if (records.length === 0) return;
-    this.#batch = { records: [], bytes: 0 };
-    return this.#write(records).finally(() => this.#waitingBytes -= bytes);
+    const [writer, bytes] = [this.#gathering, this.#gatheredBytes];
+    if (writer.recordBytes === 0) return;
+    [this.#gathering, this.#spare, this.#gatheredBytes] = [this.#spare, writer, 0];
+    return this.#write(writer).finally(() => this.#waitingBytes -= bytes);
   }
 
-  async #write(records: Uint8Array[]): Promise<void> {
+  async #write(writer: GroupWriter): Promise<void> {
     try {
-      const begins = this.#file === undefined ||
-        this.#at + groupBytes(records) > this.#file.size;
-      if (begins) records.push(this.#options.summary()); // Now, while it says what these come to.
-      const group = encodeGroup(this.#identity, this.#group, records, this.#buffer);
+      const begins = this.#file === undefined || this.#at + writer.length > this.#file.size;
+      if (begins) writer.add(this.#options.summary()); // Now, while it says what these come to.
+      const group = writer.finish(this.#identity, this.#group);
       if (begins) await this.#begin(group.length);
       await this.#file!.write(this.#at, group);
       this.#at += group.length;

@@ -6,7 +6,7 @@ import { kernelNode, type NodeContext } from "../../simulation/node.ts";
 import { Random } from "../../simulation/random.ts";
 import { simulate } from "../../simulation/simulate.ts";
 import type { Simulation } from "../../simulation/simulation.ts";
-import { encodeGroup } from "./group.ts";
+import { GroupWriter } from "./group.ts";
 import { Journal, maxWaitingBytes } from "./journal.ts";
 
 /**
@@ -130,7 +130,9 @@ Deno.test("what was told to be on disk survives every crash, and of the rest a b
 Deno.test("what a crash left of a write is no damage, whatever was in it and whatever comes after", async () => {
   // Looks like groups of this journal to whoever does not know its identity.
   const forged = new Uint8Array(8192);
-  for (let at = 476; at < 7500; at += 512) forged.set(encodeGroup(1n, 99, [new Uint8Array(9)]), at);
+  for (let at = 476; at < 7500; at += 512) {
+    forged.set(new GroupWriter().add(new Uint8Array(9)).finish(1n, 99), at);
+  }
   let torn = 0;
   for (let seed = 0; seed < 40; seed++) {
     await simulate({ seed, runs: 1 }, async (sim) => {

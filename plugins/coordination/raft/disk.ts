@@ -13,7 +13,7 @@
  * member.
  */
 import { crc32 } from "node:zlib";
-import { codecLimits, decodeViews, defined, encode } from "@mycnet/protocols/codec";
+import { codecLimits, decodeViews, defined, encode, encodeShared } from "@mycnet/protocols/codec";
 import type {
   PieceRequest,
   RaftBallot,
@@ -320,7 +320,7 @@ function nameOf(snapshot: number): string {
 
 /** What could not be read again must not be written. */
 function encodeEntry(entry: RaftEntry): Uint8Array {
-  const bytes = encode(entry, "entry");
+  const bytes = encodeShared(entry, "entry");
   if (bytes.length <= codecLimits.bytes) return bytes;
   throw new MycnetError("too_large", `entry ${entry.index} has ${bytes.length} bytes`);
 }
