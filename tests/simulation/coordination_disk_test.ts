@@ -136,3 +136,23 @@ scenario(
     assert.equal(await epoch(), 1);
   },
 );
+
+scenario(
+  "a write whose answer was lost is not made again after a recovery",
+  { seeds: 1 },
+  async (sim) => {
+    const a = await sim.node("a", simulatedNode({ plugins: { file: {}, raft: { found: true } } }));
+    const plugins = { static: { seeds: ["a:7000"] }, raft: {} };
+    const b = await sim.node("b", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
+    const [here, there] = [a, b].map((it) => it.value.store("numbers", z.int()));
+    await there.set("x", 0);
+    sim.partitionOneWay(["a"], ["b"]);
+    const unanswered = there.set("x", 1).catch((error) => error.code);
+    await sim.run(100);
+    assert.equal(await here.update("x", (it) => it! + 1).then(() => here.get("x")), 2);
+    await recover(a);
+    await sim.run(2000);
+    sim.heal();
+    assert.deepEqual([await unanswered, await here.get("x")], ["lease_lost", 2]);
+  },
+);

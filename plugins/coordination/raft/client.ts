@@ -3,7 +3,8 @@
  *
  * It asks whoever led last, goes where it is sent, and after a loss asks anybody. That is safe for
  * everything: reads change nothing, and the group writes a numbered commit once, however often it comes.
- * What callers ask for in one turn of the event loop goes out as one message.
+ * What callers ask for in one turn of the event loop goes out together. Each message is sent again on its
+ * own, so commits that are under way at once may be written in any order.
  *
  * The session begins with the first commit and lives until the node stops, or loses touch for so long
  * that the group may have ended it. Then all that was bound to it is gone, and the next commit begins
@@ -39,7 +40,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { Bag } from "../../../core/kit/bag.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/within.ts";
+import { anySignal, onAbort } from "../../../core/kit/within.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
 import { coordinationService, type GroupStatus, maxReads } from "./service.ts";
 
@@ -51,6 +52,8 @@ const usualMs = 10_000;
 const attemptMs = 2000;
 /** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
 const usualBatchBytes = 56 * 1024;
+/** No more is sent while so many bytes are unanswered: renewals queue behind them, and attempts run out there. */
+const windowBytes = 1 << 20;
 /** Waits while nobody leads. */
 const pauses = { initial: 20, cap: 500, least: 0.5 };
 
@@ -87,6 +90,8 @@ interface Commit {
 interface Batch {
   readonly first: number;
   readonly commits: readonly Commit[];
+  /** How often it was sent. */
+  attempts: number;
 }
 
 interface Read {
@@ -146,6 +151,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #reads: Read[] = [];
   /** Who led when somebody last knew. */
   #leader: string | undefined;
+  /** Aborts when that is no longer believed: a link to one that froze ends much later. */
+  #reign = new AbortController();
   /** The one that lives. */
   #session: Session | undefined;
   /** Who waits for the one that is being opened. A promise for all would keep those who gave up. */
@@ -212,6 +219,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const { host } = this.#setup;
     let after: number | undefined;
     for (let failures = 0; !signal.aborted; failures++) {
+      let reign: AbortSignal | undefined;
       try {
         if (after === undefined) {
           const view = await this.#list(table, signal);
@@ -220,7 +228,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
         }
         // Followers hear of a change some milliseconds later, for which a lock would lie idle.
         const node = failures === 0 && table.startsWith("lock/") ? this.#leader : undefined;
-        const to = { signal, ...node && { node, attempts: 1, timeout: attemptMs } };
+        if (node !== undefined) reign = this.#reign.signal;
+        const to = { signal: anySignal(signal, reign), ...node && { node, attempts: 1 } };
         for await (const change of this.#client.changes({ table, after }, to)) {
           failures = 0;
           after = change.revision;
@@ -229,7 +238,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       } catch (error) {
         if (signal.aborted) return;
         if (isServiceError(coordinationService, error)) after = undefined; // It is forgotten there.
-        else if (!passing.has(codeOf(error) ?? "")) throw error;
+        else if (!reign?.aborted && !passing.has(codeOf(error) ?? "")) throw error;
       }
       await backOff(host, pauses, failures, signal);
     }
@@ -240,7 +249,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       const ask = () => this.ask((to) => this.#client.status({}, to), signal);
       let status = await ask();
       if (status.leader !== undefined && status.leader !== this.#leader) {
-        this.#leader = status.leader; // Only the leader knows who has caught up.
+        this.#believe(status.leader); // Only the leader knows who has caught up.
         status = await ask();
       }
       const { leader, term, members, group, recoveries } = status;
@@ -286,7 +295,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
         const isLed = isServiceError(coordinationService, error);
         if (!isLed && !passing.has(codeOf(error) ?? "")) throw error;
         const leader = isLed && error.errorName === "not_leading" ? error.data.leader : undefined;
-        this.#leader = leader;
+        this.#believe(leader);
         if (leader !== undefined && leader !== node) continue;
         await backOff(host, pauses, failures, signal);
       }
@@ -304,6 +313,13 @@ export class GroupClient implements Coordination, AsyncDisposable {
     using _timer = this.#setup.host.after(1000, () => late.abort());
     await this.ask((to) => this.#client.close({ session: session.id }, to), late.signal)
       .catch(() => {}); // It ends by itself.
+  }
+
+  #believe(leader: string | undefined): void {
+    if (leader === this.#leader) return;
+    this.#leader = leader;
+    this.#reign.abort();
+    this.#reign = new AbortController();
   }
 
   /** Asks for the reads of this turn until each is answered or given up. */
@@ -418,6 +434,8 @@ class Session extends OwnLease {
   #next = 1;
   /** Messages without an answer, oldest first. */
   readonly #batches: Batch[] = [];
+  /** What they take, in bytes. */
+  #sentBytes = 0;
   /** Commits that have yet to go out: at the end of this turn, or when the group takes more of them. */
   #gathered: Commit[] = [];
   /** Some of those may have been given up. */
@@ -495,37 +513,50 @@ class Session extends OwnLease {
     this.#hasGivenUp = false;
     const room = this.#oldest + coordinationLimits.unanswered - this.#next;
     let [commits, bytes]: [Commit[], number] = [[], 0];
-    for (const commit of this.#gathered.splice(0, room)) {
+    let taken = 0;
+    for (const commit of this.#gathered) {
+      if (taken === room) break;
       const size = transactionSize(commit.transaction);
       if (bytes + size > usualBatchBytes && commits.length > 0) {
-        void this.#bring(commits);
+        void this.#bring(commits, bytes);
         [commits, bytes] = [[], 0];
       }
+      if (this.#sentBytes >= windowBytes) break;
+      taken++;
       commits.push(commit);
       bytes += size;
     }
-    if (commits.length > 0) void this.#bring(commits);
+    this.#gathered.splice(0, taken);
+    if (commits.length > 0) void this.#bring(commits, bytes);
   }
 
   /** Numbers commits, and sends them until they are answered. */
-  async #bring(commits: readonly Commit[]): Promise<void> {
-    const batch = { first: this.#next, commits };
+  async #bring(commits: readonly Commit[], bytes: number): Promise<void> {
+    const batch = { first: this.#next, commits, attempts: 0 };
+    this.#sentBytes += bytes;
     this.#next += commits.length;
     this.#batches.push(batch);
-    let unwritten: Commit[] = [];
+    let orphans: Commit[] = [];
     try {
-      unwritten = await this.#group.ask((to) => this.#attempt(batch, to), this.signal);
+      orphans = await this.#group.ask((to) => this.#attempt(batch, to), this.signal);
     } catch (error) {
       for (const { wait } of commits) wait.fail(error);
     }
     this.#batches.splice(this.#batches.indexOf(batch), 1);
-    if (unwritten.length > 0) this.end("the group has ended it");
-    for (const commit of unwritten.filter(isAwaited)) this.#group.submit(commit);
+    this.#sentBytes -= bytes;
+    if (orphans.length > 0) this.end("the group has ended it");
+    for (const commit of orphans.filter(isAwaited)) {
+      // What came of an earlier attempt is forgotten with the session: the next might write it twice.
+      if (batch.attempts > 1) commit.wait.fail(this.signal.reason);
+      else this.#group.submit(commit);
+    }
     this.#sendSoon();
   }
 
-  /** Asks one member, and tells the callers. @returns what the next session is to write. */
-  async #attempt({ first, commits: all }: Batch, to: CallOptions): Promise<Commit[]> {
+  /** Asks one member, and tells the callers. @returns the commits that found this session ended. */
+  async #attempt(batch: Batch, to: CallOptions): Promise<Commit[]> {
+    const { first, commits: all } = batch;
+    batch.attempts++;
     const commits: [number, unknown][] = [];
     all.forEach((it, i) => {
       if (isAwaited(it)) commits.push([first + i, packTransaction(it.transaction)]);
@@ -537,18 +568,20 @@ class Session extends OwnLease {
       answered: this.#oldest,
       commits,
     }, to);
-    const unwritten: Commit[] = [];
+    const orphans: Commit[] = [];
     asked.forEach((commit, i) => {
+      // One that was given up is refused if a later one overtook it, which says nothing of the session.
+      if (!isAwaited(commit)) return;
       const it = outcomes[i];
       const { held, revision, refused }: CommandOutcome = typeof it === "number"
         ? { held: true, revision: it }
         : it;
       if (refused === undefined) return commit.wait.answer({ held, revision, lease: this });
       const error = errorFor(refused);
-      if (error === undefined) unwritten.push(commit);
+      if (error === undefined) orphans.push(commit);
       else commit.wait.fail(error);
     });
-    return unwritten;
+    return orphans;
   }
 }
 

@@ -89,6 +89,16 @@ interface Proposal {
   bytes: number;
 }
 
+/** How a wait for the change of a table ended. */
+interface Waited {
+  /** Its time is over, or its signal has aborted. */
+  readonly isQuiet: boolean;
+  /** Up to this revision the table stayed as it was when the wait began; 0: that is not known. */
+  readonly unchanged: number;
+}
+
+const stopping = () => new CallError("unavailable", "this member of the group is stopping");
+
 /** See the head of this file. */
 export class Member implements AsyncDisposable {
   /** What the group has agreed on, as far as this member knows. */
@@ -102,7 +112,7 @@ export class Member implements AsyncDisposable {
   /** On which node each member is that was heard of and is in no membership here yet. */
   readonly #senders = new Map<number, string>();
   /** Those who wait for a change of a table. */
-  readonly #waiting = new Map<string, Set<(isChanged: boolean) => void>>();
+  readonly #waiting = new Map<string, Set<(waited: Waited) => void>>();
   #isAwake = false;
   /** It takes part no more. */
   isClosed = false;
@@ -112,7 +122,7 @@ export class Member implements AsyncDisposable {
   #ledMs: number;
   /** What the machine wants done with the state, in order; while a snapshot is read, it waits. */
   readonly #later: RaftOutput[] = [];
-  #isLoading = false;
+  #isLoading = true;
   #isSaving = false;
   #saveFromMs = -Infinity;
   #checkFromMs = -Infinity;
@@ -227,6 +237,7 @@ export class Member implements AsyncDisposable {
     commands: readonly CoordinationCommand[],
     bytes = smallBytes,
   ): Promise<CommandOutcome[]> {
+    if (this.isClosed) throw stopping();
     if (this.#machine.role !== "leader") throw new NotLeading(this.leader);
     const open = this.#gathering;
     if (open && (open.commands.length >= maxCommands || open.bytes + bytes > maxEntryBytes)) {
@@ -245,6 +256,7 @@ export class Member implements AsyncDisposable {
 
   /** Resolves when `state` is as fresh as anything that anybody was told until now. @throws {NotLeading} */
   fresh(): Promise<void> {
+    if (this.isClosed) return Promise.reject(stopping());
     this.#wake();
     return (this.#nextRead ??= Promise.withResolvers<void>()).promise;
   }
@@ -262,18 +274,15 @@ export class Member implements AsyncDisposable {
     return this.state.session(session)?.owner === owner;
   }
 
-  /**
-   * Waits for the next change of a table.
-   * @returns false if there was none for so long, in ms, or the signal aborts.
-   */
-  async changed(table: string, ms: number, signal: AbortSignal): Promise<boolean> {
-    if (signal.aborted) return false;
+  /** Waits for the next change of a table, for so many ms at most or until the signal aborts. */
+  async changed(table: string, ms: number, signal: AbortSignal): Promise<Waited> {
+    if (signal.aborted) return { isQuiet: true, unchanged: 0 };
     this.#watchedMs = this.#parts.host.now();
     this.#wake();
-    const { promise, resolve } = Promise.withResolvers<boolean>();
+    const { promise, resolve } = Promise.withResolvers<Waited>();
     const waiting = this.#waiting.get(table) ?? new Set();
     this.#waiting.set(table, waiting.add(resolve));
-    const quiet = () => resolve(false);
+    const quiet = () => resolve({ isQuiet: true, unchanged: this.state.revision });
     using _timer = this.#parts.host.after(ms, quiet);
     signal.addEventListener("abort", quiet);
     try {
@@ -301,7 +310,9 @@ export class Member implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.isClosed = true;
     this.#owned.dispose();
-    this.#fail(new CallError("unavailable", "this member of the group is stopping"));
+    this.#gathering?.outcomes.reject(stopping());
+    this.#nextRead?.reject(stopping());
+    this.#fail(stopping());
     this.#tellAll();
     await this.#parts.disk[Symbol.asyncDispose]();
   }
@@ -312,15 +323,15 @@ export class Member implements AsyncDisposable {
       ?.node ?? this.#senders.get(member);
   }
 
-  #tell(table: string): void {
+  #tell(table: string, unchanged: number): void {
     const waiting = this.#waiting.get(table);
     if (waiting === undefined) return;
-    for (const tell of waiting) tell(true);
+    for (const tell of waiting) tell({ isQuiet: false, unchanged });
     this.#waiting.delete(table);
   }
 
   #tellAll(): void {
-    for (const table of [...this.#waiting.keys()]) this.#tell(table);
+    for (const table of [...this.#waiting.keys()]) this.#tell(table, 0);
   }
 
   #remember(member: number, node: string): void {
@@ -406,10 +417,9 @@ export class Member implements AsyncDisposable {
       if (snapshot !== undefined && this.#applied < snapshot.index) {
         this.#applied = snapshot.index;
         this.#isLoading = true;
-        this.#load().then(() => {
-          this.#isLoading = false;
-          this.#apply();
-        }).catch((error) => this.isClosed || this.#parts.failed(error));
+        this.#load().then(() => this.#apply()).catch((error) =>
+          this.isClosed || this.#parts.failed(error)
+        );
         return;
       }
       this.#later.shift();
@@ -444,7 +454,7 @@ export class Member implements AsyncDisposable {
       this.#mindSessions(command, outcome);
       if (change !== undefined) {
         this.history.add(change);
-        for (const { table } of change.entries) this.#tell(table);
+        for (const { table } of change.entries) this.#tell(table, change.revision - 1);
       }
       return outcome;
     });
@@ -524,6 +534,7 @@ export class Member implements AsyncDisposable {
   async #load(): Promise<void> {
     this.state = await stateOn(this.#parts.disk);
     this.history = new TableHistory(this.state.revision, historyBytes);
+    this.#isLoading = false;
     this.#tellAll();
   }
 

@@ -348,8 +348,14 @@ async function* changes(
       at = missed.revision;
       continue; // There may be more, also since whoever reads took his time.
     }
-    if (isQuiet && at > told) yield { revision: told = at, entries: [] };
-    isQuiet = !await member.changed(table, bookmarkMs, signal);
+    if (isQuiet && at > told) {
+      isQuiet = false;
+      yield { revision: told = at, entries: [] };
+      continue; // The wait must begin in the turn of the last look.
+    }
+    const waited = await member.changed(table, bookmarkMs, signal);
+    isQuiet = waited.isQuiet;
+    at = Math.max(at, waited.unchanged); // Other tables may have filled all the history meanwhile.
   }
 }
 
