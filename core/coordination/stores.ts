@@ -285,7 +285,8 @@ export class SharedStore<S extends Schema<unknown, unknown>> {
   async #parsed({ key, value, revision }: TableEntry): Promise<StoreRecord<SchemaOutput<S>>> {
     const place = `"${key}" of "${this.#name}"`;
     try {
-      const parsed = await parseValue(this.#schema, decode(value));
+      const parsing = parseValue(this.#schema, decode(value));
+      const parsed = parsing instanceof Promise ? await parsing : parsing;
       if (parsed.issues === undefined) {
         return { key, value: parsed.value as SchemaOutput<S>, revision };
       }

@@ -54,6 +54,8 @@ const attemptMs = 2000;
 const usualBatchBytes = 56 * 1024;
 /** No more is sent while so many bytes are unanswered: renewals queue behind them, and attempts run out there. */
 const windowBytes = 1 << 20;
+/** More reads than this take longer to answer than a message costs. */
+const manyReads = 128;
 /** Waits while nobody leads. */
 const pauses = { initial: 20, cap: 500, least: 0.5 };
 
@@ -195,7 +197,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const fault = nameFault(table, "table") ?? nameFault(key, "key"); // It would spoil its whole message.
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
     const wait = this.#wait<TableView>(options);
-    if (this.#reads.push({ table, key, wait }) === 1) queueMicrotask(() => void this.#sendReads());
+    if (this.#reads.push({ table, key, wait }) === 1) queueMicrotask(() => this.#sendReads());
     return await wait.promise;
   }
 
@@ -322,19 +324,27 @@ export class GroupClient implements Coordination, AsyncDisposable {
     this.#reign = new AbortController();
   }
 
-  /** Asks for the reads of this turn until each is answered or given up. */
-  async #sendReads(): Promise<void> {
-    let reads = this.#reads;
+  /** Sends the reads of this turn; many in two halves, so that both ends have one to work on. */
+  #sendReads(): void {
+    const reads = this.#reads;
     this.#reads = [];
+    if (reads.length > manyReads) void this.#askFor(reads.splice(0, reads.length >> 1));
+    void this.#askFor(reads);
+  }
+
+  /** Asks for reads until each is answered or given up. */
+  async #askFor(reads: Read[]): Promise<void> {
     const askSome = async (to: CallOptions) => {
       reads = reads.filter(isAwaited);
       if (reads.length === 0) return;
       const keys = reads.slice(0, maxReads).map((it): [string, string] => [it.table, it.key]);
-      const { revision, found } = await this.#client.read(keys, to);
+      const { revision, found, values } = await this.#client.read(keys, to);
+      let at = 0;
       reads.splice(0, found.length).forEach(({ table, key, wait }, i) => {
         const it = found[i];
         if (it === null) return wait.answer({ revision, entries: [] });
-        const entry = { table, key, value: it[0], created: it[1], revision: it[2], session: it[3] };
+        const value = values.subarray(at, at += it[0]);
+        const entry = { table, key, value, created: it[1], revision: it[2], session: it[3] };
         wait.answer({ revision, entries: [entry] });
       });
     };

@@ -6,6 +6,7 @@
  * nothing. Whoever follows names the revision that it knows, and is told all that came after, or that
  * this member remembers less.
  */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import {
   type CommandOutcome,
   type CommandRefusal,
@@ -67,7 +68,7 @@ type ShortOutcome = CommandOutcome | number;
 const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
 
 /** A {@linkcode TableEntry} without what whoever asked for it knows. */
-type Found = readonly [value: Uint8Array, created: number, revision: number, session: number];
+type Found = readonly [valueBytes: number, created: number, revision: number, session: number];
 
 /** How a group does, as one of its members sees it. */
 export interface GroupStatus extends CoordinationOrigin {
@@ -112,10 +113,10 @@ export const coordinationService = defineService("mycnet.coordination", {
       output: z.custom<ShortOutcome[]>(Array.isArray),
       idempotent: true,
     },
-    /** Keys, each with its table. It answers for the first of them, as many as fit a message. */
+    /** Keys, each with its table. It answers for the first of them, as many as fit a message; values in a row. */
     read: {
       input: pairs<string, string>(maxReads, (table, key) => isName(table) && isName(key)),
-      output: z.custom<{ revision: number; found: (Found | null)[] }>(),
+      output: z.custom<{ revision: number; found: (Found | null)[]; values: Uint8Array }>(),
       idempotent: true,
     },
     /** A whole table, in pieces of one revision, since it may be larger than a message. */
@@ -303,13 +304,15 @@ async function read(member: Member, keys: readonly [table: string, key: string][
   await member.fresh();
   const { state } = member;
   const found: (Found | null)[] = [];
+  const values: Uint8Array[] = [];
   let bytes = 0;
   for (const [table, key] of keys) {
     const it = state.get(table, key);
-    found.push(it === undefined ? null : [it.value, it.created, it.revision, it.session]);
+    found.push(it === undefined ? null : [it.value.length, it.created, it.revision, it.session]);
+    if (it !== undefined) values.push(it.value);
     if ((bytes += it?.value.length ?? 0) >= pieceBytes) break;
   }
-  return { revision: state.revision, found };
+  return { revision: state.revision, found, values: joinBytes(values) };
 }
 
 /** Entries in lists that each fit a message; the last may be empty. */
