@@ -37,6 +37,9 @@ Deno.test("the usual expressions of filters match as in Go", () => {
     ["^\\x41\\x{1F600}$", "A😀", true],
     ["^.$", "😀", true],
     ["^\\W\\S\\D$", "-xx", true],
+    ["(?m)^b$", "a\nb", true],
+    ["(?i)^[а-я]+$", "Да", true],
+    ["^(\\d){8}(-\\d{4}){3}-(\\d){12}$", "1", false],
     ["", "", true],
     ["", "anything", true],
     ["^$", "", true],
@@ -69,7 +72,7 @@ Deno.test("what is wrong or not supported is refused with a reason", () => {
     "(?<!a)b",
     "[b-a]",
     "[[:alpha:]]",
-    "(?m)a",
+    "\\Q(\\E",
     "a{2,1}",
     "a{1001}",
     "\\xZZ",
@@ -85,7 +88,18 @@ Deno.test("what is wrong or not supported is refused with a reason", () => {
 });
 
 Deno.test("repetitions of repetitions cannot make a program large, or compiling slow", () => {
-  for (const expression of ["(a{100}){100}", "((((){1000}){1000}){1000}){1000}", "(a?){600}"]) {
+  const heavy = [
+    "(a{100}){100}",
+    "((((){1000}){1000}){1000}){1000}",
+    "(a?){600}",
+    "(?i)[" + "B-\u{1e942}".repeat(60),
+    "a{1000}".repeat(36),
+    "(abcdef)*(?i){200}",
+    "(abcdef[(]\\(){1,200}",
+    "(?i)[B-\\x{1e942}]",
+    "(?i)[B-\u{1e942}]",
+  ];
+  for (const expression of heavy) {
     assert.throws(() => new Regexp(expression), /repeats too much/, expression);
   }
 });

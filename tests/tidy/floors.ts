@@ -20,7 +20,7 @@ interface Floor {
 /** From the ground up. A file may import floors that stand before its own, and its own. */
 export const floors: readonly Floor[] = [
   { name: "client", holds: /^client\//, packages: [] },
-  { name: "protocols", holds: /^protocols\//, packages: ["@msgpack/msgpack"] },
+  { name: "protocols", holds: /^protocols\//, packages: ["@msgpack/msgpack", "re2js"] },
   { name: "core/kernel", holds: /^core\/kernel\//, packages: ["zod"] },
   { name: "core/contracts", holds: /^core\/contracts\//, packages: [] },
   { name: "core/kit", holds: /^core\/kit\//, packages: ["*"] },
