@@ -21,6 +21,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
 import { json, problem, problemResponse, readChecked } from "../admin/mod.ts";
+import { notAllowed } from "../admin/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../contracts/admin.ts";
 import { identity, type Policy, policy } from "../contracts/identity.ts";
 import { type Messenger, messenger } from "../contracts/messenger.ts";
@@ -307,6 +308,7 @@ function routesOf(upkeep: Upkeep, self: string): AdminRoutes {
           rest === "" ? { self, ...await upkeep.nodes() } : await upkeep.report(rest),
         );
       }
+      if (request.method !== "POST") return notAllowed("GET, POST");
       if (rest === "drain") {
         const { id = self, timeout } = await readChecked(request, drainBody);
         await upkeep.drain(id, { timeout });

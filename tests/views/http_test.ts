@@ -150,3 +150,12 @@ clusterTest(
     for (const { body } of open) await body!.cancel();
   },
 );
+
+clusterTest("no other method than POST drains a node", async () => {
+  await using it = await lab(1);
+  for (const method of ["HEAD", "DELETE", "OPTIONS"]) {
+    const { status, body } = await it.send(`${method} /api/v1/network/upkeep/drain`, bearer(token));
+    await body?.cancel();
+    assert.equal(status, 405, method);
+  }
+});
