@@ -288,6 +288,7 @@ class Job implements CronJob {
     const key = `run:${this.name}`;
     for (let failures = 0;; failures++) {
       try {
+        await engine.commit({ then: [] }); // After this the claim is written, or never will be.
         const mark = (await engine.read(table, { key })).entries.find((it) => it.key === key);
         if (mark === undefined || new TextDecoder().decode(mark.value) !== this.#id) return;
         await engine.commit({

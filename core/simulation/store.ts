@@ -162,6 +162,8 @@ export class SimDisk {
   #waiting: Operation[] = [];
   /** While true, whatever changes a file rejects with `unavailable`, and may be done in part. */
   failing = false;
+  /** So much longer takes each operation that begins from now on, in ms. */
+  delayMs = 0;
 
   /** An empty disk. */
   constructor(scheduler: Scheduler, random: Random, note: (line: string) => void) {
@@ -226,7 +228,7 @@ export class SimDisk {
   }
 
   #begin(operation: Operation): void {
-    this.#scheduler.after(operation.takesMs, () => {
+    this.#scheduler.after(operation.takesMs + this.delayMs, () => {
       if (this.#waiting[0] !== operation) return; // The machine crashed meanwhile.
       operation.run();
       this.#waiting.shift();

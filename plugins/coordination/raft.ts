@@ -17,7 +17,7 @@ import {
 import { identity, policy } from "../../core/contracts/identity.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
 import { settings } from "../../core/contracts/node.ts";
-import { peers } from "../../core/contracts/peers.ts";
+import { peerHealth, peers } from "../../core/contracts/peers.ts";
 import { services } from "../../core/contracts/services.ts";
 import { store } from "../../core/contracts/store.ts";
 import { type HealthReport, healthSources } from "../../core/contracts/telemetry.ts";
@@ -52,7 +52,13 @@ const plugin: Plugin<Coordination> = definePlugin({
   }),
   async setup({ id, config, needs, host, own, contribute }) {
     const { identity, messenger, peers, services, settings, store } = needs;
-    const client = own(new GroupClient({ id, host, services, node: identity.self.id }));
+    const hears = (node: string) =>
+      node === identity.self.id ||
+      peers.link(node) !== undefined && peers.vitals(node)?.health !== "unhealthy";
+    const client = own(new GroupClient({ id, host, services, node: identity.self.id, hears }));
+    own(host.on(peerHealth, ({ peer, vitals }) => {
+      if (peer.type === "sclerotia" && vitals.health === "unhealthy") client.lost(peer.id);
+    }));
     contribute(adminRoutes, coordinationRoutes(client));
     if (identity.self.type !== "sclerotia" || store === undefined) return client;
     const mark = identity.dir === undefined ? undefined : clusterPaths(settings.stateDir).founder;
@@ -76,9 +82,7 @@ const plugin: Plugin<Coordination> = definePlugin({
       }),
     );
     contribute(adminRoutes, stateRoutes(seat));
-    const isSilent = (node: string) =>
-      !peers.link(node) || peers.vitals(node)?.health === "unhealthy";
-    const missing = () => seat.voters.filter((it) => it !== identity.self.id && isSilent(it));
+    const missing = () => seat.voters.filter((it) => !hears(it));
     const touch = own(new QuorumTouch(host, missing));
     own(new KeptLease(host, client, (isHeld) => touch.changed(isHeld)));
     contribute(healthSources, () => seat.health());

@@ -26,9 +26,9 @@ interface Block {
   readonly size: number;
 }
 
-/** What changed in one table, up to a revision. */
+/** What changed in some tables, up to a revision. */
 export interface TableChanges {
-  /** Up to here nothing else has changed in it. */
+  /** Up to here nothing else has changed in them. */
   readonly revision: number;
   /** Oldest first, without the entries of other tables. */
   readonly changes: readonly TableChange[];
@@ -86,15 +86,17 @@ export class TableHistory {
   }
 
   /**
-   * What changed next in a table after a revision: ask again with the revision that this names, until
+   * What changed next in tables after a revision: ask again with the revision that this names, until
    * that stays the same. Undefined if some of it is forgotten.
    */
-  after(revision: number, table: string): TableChanges | undefined {
+  after(revision: number, tables: ReadonlySet<string>): TableChanges | undefined {
     if (revision < this.#forgotten) return undefined;
-    const block = this.#blocks.find((it) => it.revision > revision && it.tables.has(table));
+    const block = this.#blocks.find((it) =>
+      it.revision > revision && !it.tables.isDisjointFrom(tables)
+    );
     const changes: { revision: number; entries: Changed[] }[] = [];
     for (const it of block === undefined ? this.#latest : unpack(block.bytes)) {
-      if (it.revision <= revision || it.table !== table) continue;
+      if (it.revision <= revision || !tables.has(it.table)) continue;
       const last = changes.at(-1);
       if (last?.revision === it.revision) last.entries.push(it);
       else changes.push({ revision: it.revision, entries: [it] });

@@ -5,7 +5,7 @@ import { put, Writer } from "./testing.ts";
 
 /** All that a history tells of a table; undefined if it has forgotten some. */
 function since(history: TableHistory, revision: number, table: string): TableChange[] | undefined {
-  const next = history.after(revision, table);
+  const next = history.after(revision, new Set([table]));
   if (next === undefined) return undefined;
   return next.revision === revision
     ? []
@@ -22,11 +22,11 @@ Deno.test("who was away hears of each change since, as long as all are remembere
   });
   const last = revisions.at(-1)!;
   assert.deepEqual(since(history, last, "t"), []);
-  const oldest = revisions.find((it) => history.after(it, "t") !== undefined)!;
+  const oldest = revisions.find((it) => history.after(it, new Set(["t"])) !== undefined)!;
   assert.ok(last - oldest > 300 && last - oldest < 500, `${last - oldest}`);
   assert.equal(since(history, oldest, "t")!.length, last - oldest);
-  assert.equal(history.after(oldest - 1, "t"), undefined);
-  assert.deepEqual(history.after(oldest, "quiet"), { revision: last, changes: [] });
+  assert.equal(history.after(oldest - 1, new Set(["t"])), undefined);
+  assert.deepEqual(history.after(oldest, new Set(["quiet"])), { revision: last, changes: [] });
 });
 
 Deno.test("the changes of one table are told whole, in order and as they were, from any revision", () => {
@@ -58,6 +58,6 @@ Deno.test("a change that is larger than the whole history is forgotten, with all
   const history = new TableHistory(0, 1000);
   const changes = ["", "x".repeat(2000), ""].map((it) => writer.put("t", "k", it).change!);
   for (const it of changes) history.add(it);
-  assert.equal(history.after(changes[0].revision, "t"), undefined);
+  assert.equal(history.after(changes[0].revision, new Set(["t"])), undefined);
   assert.deepEqual(since(history, changes[1].revision, "t"), [changes[2]]);
 });

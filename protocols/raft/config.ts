@@ -15,7 +15,8 @@ export interface RaftConfig {
   readonly silenceMs: number;
   /**
    * An election that nobody has won is begun anew after this to twice this, by chance, ms. Should
-   * exceed a few round trips and writes to disk. Default 150 (the paper's 150 to 300).
+   * exceed a few round trips and writes to disk; it doubles with each term that nobody wins, up to 32
+   * times this. Default 150 (the paper's 150 to 300).
    */
   readonly electionMs: number;
   /** Between two heartbeats of a leader, ms. At most a third of `silenceMs`. Default 100. */

@@ -55,6 +55,8 @@ import type {
 const noBytes = new Uint8Array();
 /** After so many times the silence without the end of a write, a leader's disk is taken for stuck. */
 const stuckSilences = 5;
+/** How often the time of an election doubles while none is won. */
+const maxDoublings = 5;
 
 /**
  * One member of a group. See {@linkcode RaftOptions}, {@linkcode RaftOutput}.
@@ -100,6 +102,8 @@ export class RaftMachine {
   /** Who leads this term, as far as is known and recent; 0: nobody. */
   #leader = 0;
   #leaderHeardMs = -Infinity;
+  /** Terms that this member has entered since it last knew of a leader. */
+  #unledTerms = 0;
   /** While this member leads. */
   #leadership: Leadership | undefined;
   /** Who has given this candidate a vote. */
@@ -409,6 +413,7 @@ export class RaftMachine {
   /** What was known of a leader ends with its term. */
   #enterTerm(term: number, vote = 0): void {
     this.#ballot(term, vote);
+    this.#unledTerms++;
     this.#arriving = { index: 0, offset: 0 };
     this.#sharedIndex = this.#toldIndex = 0;
     this.#follow(0);
@@ -434,13 +439,15 @@ export class RaftMachine {
     this.#role = "follower";
     this.#leader = leader;
     if (leader === 0) return;
+    this.#unledTerms = 0;
     this.#leaderHeardMs = this.#nowMs;
     this.#timerMs = this.#nowMs + silenceMs + this.#random() * electionMs;
   }
 
-  /** How long an election may take, or wait for another's. */
+  /** How long an election may take, or wait for another's. Slow disks or lines may need longer. */
   #electionMs(): number {
-    return this.#config.electionMs * (1 + this.#random());
+    const doublings = Math.min(maxDoublings, Math.max(0, this.#unledTerms - 1));
+    return this.#config.electionMs * 2 ** doublings * (1 + this.#random());
   }
 
   #campaign(role: "precandidate" | "candidate", transfer = false): void {
@@ -494,6 +501,7 @@ export class RaftMachine {
   #lead(): void {
     this.#role = "leader";
     this.#leader = this.id;
+    this.#unledTerms = 0;
     this.#timerMs = this.#nowMs + this.#config.heartbeatMs;
     this.#leadership = new Leadership({
       id: this.id,

@@ -1,47 +1,8 @@
 // Coordination under load: writes that go out together, locks that many want, watches beside both.
 import assert from "node:assert/strict";
-import type { Node } from "../../mod.ts";
-import { Random, type SimNode, simulatedNode, type Simulation } from "../../simulation.ts";
-import { coordination } from "../../core/contracts/coordination.ts";
 import { coordinationService } from "../../plugins/coordination/raft/service.ts";
+import { cluster, once, watched, write } from "./coordination_cluster.ts";
 import { scenario } from "./harness.ts";
-
-const once = { seeds: 1, runs: 1 } as const;
-
-/** A node that only asks, and then full ones with these letters for names, of which `a` leads. */
-async function cluster(sim: Simulation, names = "abc"): Promise<SimNode<Node>[]> {
-  const seeds = [...names].map((it) => `${it}:7000`);
-  const nodes: SimNode<Node>[] = [];
-  for (const name of names) {
-    const plugins = { static: { seeds }, file: {}, raft: { found: name === "a" } };
-    nodes.push(await sim.node(name, simulatedNode({ plugins })));
-  }
-  const plugins = { static: { seeds }, raft: {} };
-  const user = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
-  const engine = user.value.get(coordination);
-  while ((await engine.status({ timeout: "60s" })).spare < names.length >> 1) await sim.run(500);
-  await engine.lease();
-  return [user, ...nodes];
-}
-
-const random = new Random(1);
-const noise = new Uint8Array(1 << 20).map(() => random.below(256));
-
-/** Writes so many bytes that do not compress. @returns the revision. */
-async function write(node: SimNode<Node>, table: string, bytes = 1): Promise<number> {
-  const then = [{ table, key: "key", value: noise.subarray(0, bytes) }];
-  return (await node.value.get(coordination).commit({ then }, { timeout: "60s" })).revision;
-}
-
-/** The kind and revision of all that a watch tells after its first view. */
-async function watched(sim: Simulation, node: SimNode<Node>, table: string) {
-  const seen: [string, number][] = [];
-  const news = node.value.get(coordination).watch(table, new AbortController().signal);
-  void Array.fromAsync(news, ({ kind, revision }) => seen.push([kind, revision]));
-  await sim.run(100);
-  seen.shift();
-  return seen;
-}
 
 scenario("those who wait long for a lock get it at once, and in their order", once, async (sim) => {
   const [user, a] = await cluster(sim);
@@ -106,7 +67,9 @@ scenario("a follower that applies at leisure tells of the last write soon", once
   const [user] = await cluster(sim);
   const raw = user.value.client(coordinationService);
   let told = 0;
-  const changes = raw.changes({ table: "quiet", after: await write(user, "busy") }, { node: "c" });
+  const changes = raw.changes({ tables: ["quiet"], after: await write(user, "busy") }, {
+    node: "c",
+  });
   Array.fromAsync(changes, (it) => told = it.revision).catch(() => {}); // It ends with the nodes.
   for (let writes = 3; writes < 8; writes++) {
     await sim.run(200);

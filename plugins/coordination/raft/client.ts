@@ -16,7 +16,6 @@ import {
   coordinationLimits,
   nameFault,
   packTransaction,
-  type TableChange,
   type TableEntry,
   type Transaction,
   transactionFault,
@@ -35,14 +34,15 @@ import type {
 import type { CallOptions, Client, Services } from "../../../core/contracts/services.ts";
 import { OwnLease } from "../../../core/coordination/lease.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { Bag } from "../../../core/kit/bag.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { anySignal, onAbort } from "../../../core/kit/within.ts";
+import { onAbort } from "../../../core/kit/within.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
-import { coordinationService, type GroupStatus, maxReads } from "./service.ts";
+import { Feed } from "./feed.ts";
+import { coordinationService, type GroupStatus, isPassing, maxReads, pauses } from "./service.ts";
 
 /** How long a session lives without its node, in ms: what a lock of a dead holder costs the next one. */
 const ttlMs = 10_000;
@@ -50,29 +50,14 @@ const ttlMs = 10_000;
 const usualMs = 10_000;
 /** How long one member has to answer before another is asked, in ms. */
 const attemptMs = 2000;
+/** The same for what may be slow, at a leader that is heard. */
+const slowMs = 60_000;
 /** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
 const usualBatchBytes = 56 * 1024;
-/** No more is sent while so many bytes are unanswered: renewals queue behind them, and attempts run out there. */
+/** No more is sent while so many bytes are unanswered: reads queue behind them. */
 const windowBytes = 1 << 20;
 /** More reads than this take longer to answer than a message costs. */
 const manyReads = 128;
-/** Waits while nobody leads. */
-const pauses = { initial: 20, cap: 500, least: 0.5 };
-
-/** Why a call may be made again: whoever was asked did not, or did not say so. */
-const passing = new Set([
-  "unavailable",
-  "link_lost",
-  "unreachable",
-  "timeout",
-  "deadline_exceeded",
-  "cancelled",
-  "closed",
-  "unhandled",
-  "not_found",
-  "unknown_peer",
-  "overloaded",
-]);
 
 /** What the client works with. */
 export interface ClientSetup {
@@ -81,6 +66,8 @@ export interface ClientSetup {
   readonly services: Services;
   /** This node's own. */
   readonly node: string;
+  /** True for this node, and for one that answers on a link. */
+  hears(node: string): boolean;
 }
 
 interface Commit {
@@ -153,8 +140,12 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #reads: Read[] = [];
   /** Who led when somebody last knew. */
   #leader: string | undefined;
-  /** Aborts when that is no longer believed: a link to one that froze ends much later. */
-  #reign = new AbortController();
+  #isFindingLeader = false;
+  /** By leader, what aborts when it is lost. */
+  readonly #heard = new Map<string, AbortController>();
+  readonly #feed: Feed;
+  /** Followers hear of a change some milliseconds later, for which a lock would lie idle. */
+  readonly #lockFeed: Feed;
   /** The one that lives. */
   #session: Session | undefined;
   /** Who waits for the one that is being opened. A promise for all would keep those who gave up. */
@@ -165,6 +156,11 @@ export class GroupClient implements Coordination, AsyncDisposable {
     this.#setup = setup;
     this.#deadlines = new Deadlines(setup.host);
     this.#client = setup.services.client(coordinationService, { priority: "high" });
+    this.#feed = new Feed(setup.host, (input, signal) => this.#client.changes(input, { signal }));
+    this.#lockFeed = new Feed(setup.host, (input, signal, isAgain) => {
+      const node = isAgain ? undefined : this.#leader;
+      return this.#client.changes(input, { signal, ...node && { node, attempts: 1 } });
+    });
   }
 
   async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<Committed> {
@@ -203,47 +199,31 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   async *watch(table: string, signal: AbortSignal): AsyncGenerator<TableNews, void, undefined> {
     const over = new AbortController();
-    const news = this.#follow(table, AbortSignal.any([signal, over.signal, this.#closing.signal]));
+    const ends = AbortSignal.any([signal, over.signal, this.#closing.signal]);
+    const feed = table.startsWith("lock/") ? this.#lockFeed : this.#feed;
     try {
-      while (true) {
-        // It must not end with a handler's call: who waits for a lock would get it and never know.
-        const { done, value } = await outsideCalls(() => news.next());
-        if (done) return;
-        yield value;
+      while (!ends.aborted) {
+        const view = await this.#list(table, ends);
+        yield { kind: "view", ...view };
+        for await (const it of feed.follow(table, view.revision, ends)) {
+          yield { kind: "change", ...it };
+        }
+        await backOff(this.#setup.host, pauses, 0, ends);
       }
+    } catch (error) {
+      if (!ends.aborted) throw error;
     } finally {
       over.abort();
-      await news.return();
     }
   }
 
-  async *#follow(table: string, signal: AbortSignal): AsyncGenerator<TableNews, void, undefined> {
-    const { host } = this.#setup;
-    let after: number | undefined;
-    for (let failures = 0; !signal.aborted; failures++) {
-      let reign: AbortSignal | undefined;
-      try {
-        if (after === undefined) {
-          const view = await this.#list(table, signal);
-          after = view.revision;
-          yield { kind: "view", ...view };
-        }
-        // Followers hear of a change some milliseconds later, for which a lock would lie idle.
-        const node = failures === 0 && table.startsWith("lock/") ? this.#leader : undefined;
-        if (node !== undefined) reign = this.#reign.signal;
-        const to = { signal: anySignal(signal, reign), ...node && { node, attempts: 1 } };
-        for await (const change of this.#client.changes({ table, after }, to)) {
-          failures = 0;
-          after = change.revision;
-          if (change.entries.length > 0) yield { kind: "change", ...change as TableChange };
-        }
-      } catch (error) {
-        if (signal.aborted) return;
-        if (isServiceError(coordinationService, error)) after = undefined; // It is forgotten there.
-        else if (!reign?.aborted && !passing.has(codeOf(error) ?? "")) throw error;
-      }
-      await backOff(host, pauses, failures, signal);
-    }
+  /** Nothing is heard of a full node any more. Its link ends much later, which nobody is to wait for. */
+  lost(node: string): void {
+    this.#heard.get(node)?.abort();
+    this.#heard.delete(node);
+    if (node === this.#leader) this.#believe(undefined);
+    this.#feed.move();
+    this.#lockFeed.move();
   }
 
   async status(options: CoordinationOptions = {}): Promise<CoordinationStatus> {
@@ -281,23 +261,32 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   /**
    * Asks whoever leads, until the signal aborts.
+   * @param mayBeSlow true: it waits for disks, or is large. Then a leader is waited for while it is
+   * heard, also beyond the signal: to send it again would only lengthen the queue.
    * @throws its reason, and what is no matter of who was asked.
    */
-  async ask<T>(call: (to: CallOptions) => Promise<T>, signal: AbortSignal): Promise<T> {
+  async ask<T>(
+    call: (to: CallOptions) => Promise<T>,
+    signal: AbortSignal,
+    mayBeSlow = false,
+  ): Promise<T> {
     const { host } = this.#setup;
     for (let failures = 0;; failures++) {
       signal.throwIfAborted();
       const node = this.#leader;
+      if (node === undefined) void this.#findLeader();
+      const heard = mayBeSlow && node !== undefined ? this.#whileHeard(node) : undefined;
       try {
+        const timeout = heard === undefined ? attemptMs : slowMs;
+        const to = { signal: heard ?? signal, timeout, attempts: 1, ...node && { node } };
         // Renewals and batches are everybody's: they must not end with the handler that began them.
-        const to = { signal, timeout: attemptMs, attempts: 1, ...node && { node } };
         return await outsideCalls(() => call(to));
       } catch (error) {
         signal.throwIfAborted();
         const isLed = isServiceError(coordinationService, error);
-        if (!isLed && !passing.has(codeOf(error) ?? "")) throw error;
+        if (!isLed && !heard?.aborted && !isPassing(error)) throw error;
         const leader = isLed && error.errorName === "not_leading" ? error.data.leader : undefined;
-        this.#believe(leader);
+        if (leader !== undefined || node === this.#leader) this.#believe(leader);
         if (leader !== undefined && leader !== node) continue;
         await backOff(host, pauses, failures, signal);
       }
@@ -308,6 +297,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     this.#closing.abort(new MycnetError("closed", "this node is stopping"));
     for (const wait of this.#waits) wait.fail(this.#closing.signal.reason);
     this.#deadlines[Symbol.dispose]();
+    for (const it of this.#heard.values()) it.abort();
     const session = this.#session;
     if (session === undefined) return;
     session.end("this node is stopping"); // Before the group may give its locks to others.
@@ -320,8 +310,24 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #believe(leader: string | undefined): void {
     if (leader === this.#leader) return;
     this.#leader = leader;
-    this.#reign.abort();
-    this.#reign = new AbortController();
+    this.#lockFeed.move();
+  }
+
+  /** An answer does not say who gave it. */
+  async #findLeader(): Promise<void> {
+    if (this.#isFindingLeader) return;
+    this.#isFindingLeader = true;
+    const to = { signal: this.#closing.signal, timeout: attemptMs, priority: "critical" } as const;
+    const status = await outsideCalls(() => this.#client.status({}, to)).catch(() => undefined);
+    this.#believe(this.#leader ?? status?.leader);
+    this.#isFindingLeader = false;
+  }
+
+  /** What aborts when a node is lost, or this one stops; undefined: it is not heard now. */
+  #whileHeard(node: string): AbortSignal | undefined {
+    if (!this.#setup.hears(node)) return undefined;
+    if (!this.#heard.has(node)) this.#heard.set(node, new AbortController());
+    return this.#heard.get(node)!.signal;
   }
 
   /** Sends the reads of this turn; many in two halves, so that both ends have one to work on. */
@@ -349,21 +355,25 @@ export class GroupClient implements Coordination, AsyncDisposable {
       });
     };
     try {
-      while (reads.length > 0) await this.ask(askSome, this.#closing.signal);
+      while (reads.length > 0) await this.ask(askSome, this.#closing.signal, true);
     } catch (error) {
       for (const { wait } of reads) wait.fail(error);
     }
   }
 
   #list(table: string, signal: AbortSignal): Promise<TableView> {
-    return this.ask(async (to) => {
+    const list = async (to: CallOptions) => {
+      const over = new AbortController();
+      using _asker = onAbort(signal, () => over.abort());
+      using _leader = onAbort(to.signal!, () => over.abort());
       const view = { revision: 0, entries: [] as TableEntry[] };
-      for await (const { revision, entries } of this.#client.list({ table }, to)) {
-        view.revision = revision;
-        view.entries.push(...entries);
+      for await (const piece of this.#client.list({ table }, { ...to, signal: over.signal })) {
+        view.revision = piece.revision;
+        view.entries.push(...piece.entries);
       }
       return view;
-    }, signal);
+    };
+    return this.ask(list, signal, true);
   }
 
   /** Goes on with the session, at once or when a new one is open. */
@@ -380,10 +390,14 @@ export class GroupClient implements Coordination, AsyncDisposable {
       let session: Session;
       do {
         let sentMs = 0;
-        const id = await this.ask((to) => {
-          sentMs = host.now();
-          return this.#client.open({ ttlMs }, to);
-        }, this.#closing.signal);
+        const id = await this.ask(
+          (to) => {
+            sentMs = host.now();
+            return this.#client.open({ ttlMs }, to);
+          },
+          this.#closing.signal,
+          true,
+        );
         this.#closing.signal.throwIfAborted();
         session = new Session(host, id, sentMs, this.#client, this);
       } while (session.signal.aborted);
@@ -488,7 +502,7 @@ class Session extends OwnLease {
         let sentMs = 0;
         const lives = await this.#group.ask((to) => {
           sentMs = this.host.now();
-          return this.#client.renew({ session: this.id }, to);
+          return this.#client.renew({ session: this.id }, { ...to, priority: "critical" });
         }, this.signal);
         if (lives) this.renewed(sentMs);
         else this.end("the group has ended it");
@@ -548,7 +562,7 @@ class Session extends OwnLease {
     this.#batches.push(batch);
     let orphans: Commit[] = [];
     try {
-      orphans = await this.#group.ask((to) => this.#attempt(batch, to), this.signal);
+      orphans = await this.#group.ask((to) => this.#attempt(batch, to), this.signal, true);
     } catch (error) {
       for (const { wait } of commits) wait.fail(error);
     }

@@ -7,9 +7,20 @@ import { GroupClient } from "./client.ts";
 Deno.test("a write that was given up, and overtaken by the next, costs its node no lease", async () => {
   const host = fakeHost();
   const answer = Promise.withResolvers<CommandOutcome[]>();
-  const group = { open: () => 1, close: () => null, commit: () => answer.promise };
+  const group = {
+    open: () => 1,
+    close: () => null,
+    status: () => Promise.resolve({}),
+    commit: () => answer.promise,
+  };
   const services = { client: () => group } as unknown as Services;
-  await using client = new GroupClient({ id: "raft", host, services, node: "a" });
+  await using client = new GroupClient({
+    id: "raft",
+    host,
+    services,
+    node: "a",
+    hears: () => true,
+  });
   const lease = await client.lease();
   const late = assert.rejects(client.commit({ then: [] }, { timeout: 10 }), { code: "no_quorum" });
   await host.advance(100);

@@ -31,6 +31,7 @@ import {
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { LazyTimer, regularly } from "../../../core/kit/time.ts";
+import { onAbort } from "../../../core/kit/within.ts";
 import type { RaftDisk } from "./disk.ts";
 
 /** A transaction of the largest kind, with what is around it. */
@@ -39,9 +40,11 @@ const maxEntryBytes = 4 << 20;
 const maxCommands = 1024;
 /** What a command without a transaction takes, at most. */
 const smallBytes = 1024;
+/** Entries in one message that heartbeats are not to wait for, in bytes. */
+const bulkBytes = 128 << 10;
 /** How often the leader looks for sessions that have run out, in ms. */
 const leaseBeatMs = 250;
-/** A leader whose disk has not ended a write for so long lets another one lead, in ms. */
+/** A member whose disk has not ended a write for so long leaves lead and watches to others, in ms. */
 const diskPatienceMs = 3000;
 /** Without a leader for longer than an election takes, a member is cut off, in ms. */
 const leaderlessMs = 5000;
@@ -64,8 +67,8 @@ export interface MemberParts {
   readonly stored: RaftStored;
   /** What differs from Raft's defaults. */
   readonly config?: Partial<RaftConfig>;
-  /** Brings a message to the node of a member, or loses it. */
-  send(node: string, message: RaftMessage): void;
+  /** Brings a message to the node of a member, or loses it. @param isBulk others may overtake it. */
+  send(node: string, message: RaftMessage, isBulk: boolean): void;
   /** The disk has failed, or the log cannot be read: this member is of no use any more. */
   failed(error: unknown): void;
 }
@@ -91,10 +94,15 @@ interface Proposal {
 
 /** How a wait for the change of a table ended. */
 interface Waited {
-  /** Its time is over, or its signal has aborted. */
+  /** Its time is over. */
   readonly isQuiet: boolean;
   /** Up to this revision the table stayed as it was when the wait began; 0: that is not known. */
   readonly unchanged: number;
+}
+
+interface Watcher extends Disposable {
+  /** Waits for the next change of its tables, for so many ms at most or until its signal aborts. */
+  changed(ms: number): Promise<Waited>;
 }
 
 const stopping = () => new CallError("unavailable", "this member of the group is stopping");
@@ -112,10 +120,12 @@ export class Member implements AsyncDisposable {
   /** On which node each member is that was heard of and is in no membership here yet. */
   readonly #senders = new Map<number, string>();
   /** Those who wait for a change of a table. */
-  readonly #waiting = new Map<string, Set<(waited: Waited) => void>>();
+  readonly #waiting = new Map<string, Set<(unchanged: number) => void>>();
   #isAwake = false;
   /** It takes part no more. */
   isClosed = false;
+  /** Its disk has ended no write for a while. */
+  isStuck = false;
   /** It has heard of no leader for a while, so others may know more than it does. */
   isCutOff = false;
   /** When it last knew of one. */
@@ -140,6 +150,8 @@ export class Member implements AsyncDisposable {
   #leases: Leases | undefined;
   /** Sessions whose time is over, until the log says so. */
   readonly #expired = new Set<number>();
+  /** Members to which bulk is on the way, and up to which entry. */
+  readonly #bulk = new Map<number, number>();
   #gathering: Proposal | undefined;
   /** In the order of the log. No Map, whose former tables would keep them all from the collector. */
   readonly #proposals: (Proposal & LogPosition)[] = [];
@@ -215,6 +227,12 @@ export class Member implements AsyncDisposable {
     // A member is on one node for ever, so another one that claims its id is wrong.
     if (known !== undefined && known !== node) return;
     if (known === undefined) this.#remember(from, node);
+    if (
+      message.type === "append_response" &&
+      message.position.index >= (this.#bulk.get(from) ?? Infinity)
+    ) {
+      this.#bulk.delete(from);
+    }
     this.#machine.handleMessage(message, this.#parts.host.now());
     this.#wake();
   }
@@ -274,24 +292,30 @@ export class Member implements AsyncDisposable {
     return this.state.session(session)?.owner === owner;
   }
 
-  /** Waits for the next change of a table, for so many ms at most or until the signal aborts. */
-  async changed(table: string, ms: number, signal: AbortSignal): Promise<Waited> {
-    if (signal.aborted) return { isQuiet: true, unchanged: 0 };
-    this.#watchedMs = this.#parts.host.now();
-    this.#wake();
-    const { promise, resolve } = Promise.withResolvers<Waited>();
-    const waiting = this.#waiting.get(table) ?? new Set();
-    this.#waiting.set(table, waiting.add(resolve));
-    const quiet = () => resolve({ isQuiet: true, unchanged: this.state.revision });
-    using _timer = this.#parts.host.after(ms, quiet);
-    signal.addEventListener("abort", quiet);
-    try {
-      return await promise;
-    } finally {
-      signal.removeEventListener("abort", quiet);
-      waiting.delete(resolve);
-      if (waiting.size === 0 && this.#waiting.get(table) === waiting) this.#waiting.delete(table);
-    }
+  /** Minds tables until disposed. */
+  watch(tables: ReadonlySet<string>, signal: AbortSignal): Watcher {
+    let wake: ((waited: Waited) => void) | undefined;
+    const tell = (unchanged: number, isQuiet = false) => {
+      wake?.({ isQuiet, unchanged });
+      wake = undefined;
+    };
+    const listening = onAbort(signal, () => tell(0));
+    for (const it of tables) this.#waiting.set(it, (this.#waiting.get(it) ?? new Set()).add(tell));
+    return {
+      changed: async (ms) => {
+        this.#watchedMs = this.#parts.host.now();
+        this.#wake();
+        using _timer = this.#parts.host.after(ms, () => tell(this.state.revision, true));
+        return await new Promise<Waited>((resolve) => wake = resolve);
+      },
+      [Symbol.dispose]: () => {
+        listening[Symbol.dispose]();
+        for (const it of tables) {
+          const waiting = this.#waiting.get(it);
+          if (waiting?.delete(tell) && waiting.size === 0) this.#waiting.delete(it);
+        }
+      },
+    };
   }
 
   /** Changes who belongs to the group; see {@linkcode RaftMachine.changeMembers}. */
@@ -326,12 +350,11 @@ export class Member implements AsyncDisposable {
   #tell(table: string, unchanged: number): void {
     const waiting = this.#waiting.get(table);
     if (waiting === undefined) return;
-    for (const tell of waiting) tell({ isQuiet: false, unchanged });
-    this.#waiting.delete(table);
+    for (const tell of waiting) tell(unchanged);
   }
 
   #tellAll(): void {
-    for (const table of [...this.#waiting.keys()]) this.#tell(table, 0);
+    for (const table of this.#waiting.keys()) this.#tell(table, 0);
   }
 
   #remember(member: number, node: string): void {
@@ -373,11 +396,8 @@ export class Member implements AsyncDisposable {
   }
 
   #carryOut(output: RaftOutput): void {
-    const { host, disk, send, failed } = this.#parts;
-    for (const message of output.messages) {
-      const node = this.#nodeOf(message.to);
-      if (node !== undefined) send(node, message);
-    }
+    const { host, disk, failed } = this.#parts;
+    for (const message of output.messages) this.#send(message);
     if (output.write !== undefined) {
       const { sequence } = output.write;
       if (this.#writes++ === 0) this.#writtenMs = host.now();
@@ -400,6 +420,24 @@ export class Member implements AsyncDisposable {
     const { snapshot, committed, reads } = output;
     if (snapshot || committed.length + reads.length > 0) this.#later.push(output);
     if (snapshot) this.#apply(); // Before another one takes its place on the disk.
+  }
+
+  /**
+   * Large entries may travel for longer than a leader may be silent. So until they are acknowledged, they
+   * and what must follow them go as bulk, and heartbeats overtake them, speaking of no entry.
+   */
+  #send(message: RaftMessage): void {
+    const { send } = this.#parts;
+    const node = this.#nodeOf(message.to);
+    if (node === undefined) return;
+    if (message.type !== "append_request") return send(node, message, false);
+    const { to, previous, entries } = message;
+    const isBulk = this.#bulk.has(to) ||
+      entries.reduce((sum, it) => sum + it.payload.length, 0) > bulkBytes;
+    send(node, message, isBulk);
+    if (!isBulk) return;
+    this.#bulk.set(to, previous.index + entries.length);
+    if (entries.length === 0) send(node, { ...message, previous: { index: 0, term: 0 } }, false);
   }
 
   /** When what is committed is applied at the latest. Many entries in one go cost half as much each. */
@@ -473,10 +511,12 @@ export class Member implements AsyncDisposable {
     }
   }
 
-  /** A leader applies nothing that is not on its disk, so one that waits for it keeps everybody waiting. */
+  /** A member applies nothing that is not on its disk, so one that waits for it keeps others waiting. */
   #mindDisk(): void {
-    const { host } = this.#parts;
-    if (this.#writes > 0 && host.now() - this.#writtenMs > diskPatienceMs) this.abdicate();
+    this.isStuck = this.#writes > 0 && this.#parts.host.now() - this.#writtenMs > diskPatienceMs;
+    if (!this.isStuck) return;
+    this.abdicate();
+    this.#tellAll();
   }
 
   /** Whoever follows changes here is to follow them elsewhere when none can arrive. */

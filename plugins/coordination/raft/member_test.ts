@@ -60,7 +60,7 @@ Deno.test("a change that comes while a watcher is told how far it is follows at 
     };
     const { signal } = new AbortController();
     const changes = coordinationHandlers({ member: () => member } as ServiceSetup)
-      .changes({ table: "quiet", after: session }, { signal } as never) as AsyncGenerator<
+      .changes({ tables: ["quiet"], after: session }, { signal } as never) as AsyncGenerator<
         TableChange
       >;
     await write(1, "other");

@@ -184,10 +184,10 @@ export class Seat implements AsyncDisposable {
   async #start(failed: (error: unknown) => void): Promise<Member> {
     const { host, store } = this.#setup;
     const { disk, stored } = await RaftDisk.open(store, host);
-    const send = (node: string, message: RaftMessage) => {
+    const send = (node: string, message: RaftMessage, isBulk: boolean) => {
       this.#setup.messenger.send(node, messageName, encodeRaftMessage(message), {
         reliability: "best-effort",
-        priority: "critical",
+        priority: isBulk ? "high" : "critical",
         wait: false,
       }).catch(() => {}); // Raft says it again.
     };

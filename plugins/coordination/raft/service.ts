@@ -29,6 +29,7 @@ import type { TableView } from "../../../core/contracts/coordination.ts";
 import type { Policy } from "../../../core/contracts/identity.ts";
 import { removedMemoriesKey } from "../../../core/contracts/memory.ts";
 import type { Handlers, ServiceDefinition } from "../../../core/contracts/services.ts";
+import { codeOf } from "../../../core/kernel/errors.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { defineService } from "../../../core/kit/define_service.ts";
@@ -53,6 +54,31 @@ const batchBytes = 4 << 20;
 
 /** Keys that are read by one call. */
 export const maxReads = 1024;
+
+/** Tables that one stream tells of. */
+export const maxFollowed = 4096;
+
+/** A caller's waits while nobody leads. */
+export const pauses = { initial: 20, cap: 500, least: 0.5 };
+
+const passing = new Set([
+  "unavailable",
+  "link_lost",
+  "unreachable",
+  "timeout",
+  "deadline_exceeded",
+  "cancelled",
+  "closed",
+  "unhandled",
+  "not_found",
+  "unknown_peer",
+  "overloaded",
+]);
+
+/** True if a call may be made again: whoever was asked did not, or did not say so. */
+export function isPassing(error: unknown): boolean {
+  return passing.has(codeOf(error) ?? "");
+}
 
 /** A list of pairs. A schema for each of them would cost as much as what they ask for. */
 function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean) {
@@ -82,7 +108,7 @@ export interface GroupStatus extends CoordinationOrigin {
 
 /** The definition. */
 export const coordinationService = defineService("mycnet.coordination", {
-  version: 2,
+  version: 3,
   errors: {
     /** This member does not lead. Nothing was done, or it is to be asked for again. */
     not_leading: z.object({ leader: z.string().optional() }),
@@ -121,9 +147,9 @@ export const coordinationService = defineService("mycnet.coordination", {
     },
     /** A whole table, in pieces of one revision, since it may be larger than a message. */
     list: { input: z.object({ table: name }), stream: z.custom<TableView>(), idempotent: true },
-    /** What changes in a table after a revision; at times without entries, to say how far it is. */
+    /** What changes in tables after a revision; without entries when it has caught up, and at times after. */
     changes: {
-      input: z.object({ table: name, after: z.int().min(0) }),
+      input: z.object({ tables: z.array(name).max(maxFollowed), after: z.int().min(0) }),
       stream: z.custom<TableChange>(),
     },
     /** How the group does. */
@@ -213,7 +239,7 @@ export function coordinationHandlers(
         listed.give(caller.id, bytes);
       }
     },
-    changes: ({ table, after }, { signal }) => changes(present(), table, after, signal),
+    changes: ({ tables, after }, { signal }) => changes(present(), new Set(tables), after, signal),
     status: () => statusOf(present()),
     join: ({ member, node }, { caller }) =>
       leading((present) => {
@@ -330,15 +356,19 @@ function* pieces(entries: readonly TableEntry[]): Generator<TableEntry[], void, 
 
 async function* changes(
   member: Member,
-  table: string,
+  tables: ReadonlySet<string>,
   after: number,
   signal: AbortSignal,
 ): AsyncGenerator<TableChange, void, undefined> {
+  using watcher = member.watch(tables, signal);
   let [at, told] = [after, after];
+  /** With this revision it has caught up; Infinity once that was said. */
+  let present = member.state.revision;
   for (let isQuiet = false; !signal.aborted;) {
     if (member.isClosed) throw new CallError("unavailable", "this member of the group is stopping");
     if (member.isCutOff) throw new CallError("unavailable", "this member hears of no leader");
-    const missed = member.history.after(at, table);
+    if (member.isStuck) throw new CallError("unavailable", "this member waits for its disk");
+    const missed = member.history.after(at, tables);
     if (missed === undefined) throw serviceError(coordinationService, "forgotten", {});
     for (const change of missed.changes) {
       if (change.entries.length > maxChanged) {
@@ -347,16 +377,15 @@ async function* changes(
       told = change.revision;
       yield change;
     }
-    if (missed.revision > at) {
-      at = missed.revision;
-      continue; // There may be more, also since whoever reads took his time.
-    }
-    if (isQuiet && at > told) {
-      isQuiet = false;
+    const hasMoved = missed.revision > at;
+    at = missed.revision;
+    if (at >= present || !hasMoved && (present < Infinity || isQuiet && at > told)) {
+      [present, isQuiet] = [Infinity, false];
       yield { revision: told = at, entries: [] };
       continue; // The wait must begin in the turn of the last look.
     }
-    const waited = await member.changed(table, bookmarkMs, signal);
+    if (hasMoved) continue; // There may be more, also since whoever reads took his time.
+    const waited = await watcher.changed(bookmarkMs);
     isQuiet = waited.isQuiet;
     at = Math.max(at, waited.unchanged); // Other tables may have filled all the history meanwhile.
   }
