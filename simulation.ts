@@ -66,7 +66,7 @@ export { type Delay, maxDelayMs, Random } from "./core/simulation/random.ts";
 export {
   EventQueue,
   Loop,
-  type Queued,
+  type QueueEntry,
   Scheduler,
   type SchedulerOptions,
 } from "./core/simulation/scheduler.ts";

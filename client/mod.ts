@@ -8,7 +8,14 @@
  * breaks off fails, and never looks as if it had ended.
  * @module
  */
-import type { CallOptions, Client, ClientOptions, Declared, Problem, Service } from "./types.ts";
+import type {
+  CallOptions,
+  Client,
+  ClientOptions,
+  DeclaredError,
+  Problem,
+  Service,
+} from "./types.ts";
 import { decode, encode, events, type Items, uploadBody } from "./wire.ts";
 
 export type * from "./types.ts";
@@ -42,7 +49,7 @@ export class CallError extends Error {
 /** True for an error that the service declares; `errorName` then tells the type of `data`. */
 export function isServiceError<D extends Service>(
   error: unknown,
-): error is CallError & Declared<D> {
+): error is CallError & DeclaredError<D> {
   return error instanceof CallError && error.errorName !== undefined;
 }
 

@@ -35,12 +35,12 @@ export type Infer<S, Side extends "input" | "output"> = S extends
   : never;
 
 /** A value as it arrives: JSON has null for an answer that is undefined. */
-export type Arrived<T> = T extends undefined ? null : T;
+export type JsonAnswer<T> = T extends undefined ? null : T;
 
 /** What a method answers with. */
 export type Result<M> = M extends { stream: infer S extends object }
-  ? AsyncIterable<Arrived<Infer<S, "output">>>
-  : M extends { output: infer S } ? Promise<Arrived<Infer<S, "output">>>
+  ? AsyncIterable<JsonAnswer<Infer<S, "output">>>
+  : M extends { output: infer S } ? Promise<JsonAnswer<Infer<S, "output">>>
   : never;
 
 /** A method as a function. */
@@ -67,7 +67,7 @@ export type Client<D extends Service> = {
 };
 
 /** One of the errors that a service declares. */
-export type Declared<D extends Service> = {
+export type DeclaredError<D extends Service> = {
   [K in keyof D["errors"]]: {
     readonly errorName: K;
     readonly data: Infer<D["errors"][K], "output">;

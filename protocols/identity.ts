@@ -106,7 +106,7 @@ export function idProblem(field: string, value: unknown): string {
 // send more), and a problem is told as the field and what would be right.
 
 /** A value as it should be, or the sentence that names the field at fault. */
-export type Checked<T> =
+export type CheckResult<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly message: string };
 
@@ -125,8 +125,8 @@ export const descriptionLimits = {
 } as const;
 
 /** Reads a description. `path` is put before the names of fields, e.g. `"node."`. */
-export function checkDescription(value: unknown, path = ""): Checked<NodeDescription> {
-  const fail = (message: string): Checked<never> => ({ ok: false, message: path + message });
+export function checkDescription(value: unknown, path = ""): CheckResult<NodeDescription> {
+  const fail = (message: string): CheckResult<never> => ({ ok: false, message: path + message });
   if (!isRecord(value)) return fail("an object expected");
   const { cluster, type, id, generation, version, datacenter, rack } = value;
   if (!isNodeId(cluster)) return fail(idProblem("cluster", cluster));
@@ -161,7 +161,7 @@ export function checkDescription(value: unknown, path = ""): Checked<NodeDescrip
   };
 }
 
-function checkCapacity(value: unknown): Checked<NodeCapacity | undefined> {
+function checkCapacity(value: unknown): CheckResult<NodeCapacity | undefined> {
   if (value === undefined) return { ok: true, value };
   if (!isRecord(value)) return { ok: false, message: "capacity: an object expected" };
   const capacity: { -readonly [K in keyof NodeCapacity]: number } = {};
@@ -176,7 +176,7 @@ function checkCapacity(value: unknown): Checked<NodeCapacity | undefined> {
   return { ok: true, value: capacity };
 }
 
-function checkMetadata(value: unknown): Checked<Readonly<Record<string, string>> | undefined> {
+function checkMetadata(value: unknown): CheckResult<Readonly<Record<string, string>> | undefined> {
   if (value === undefined) return { ok: true, value };
   if (!isRecord(value)) return { ok: false, message: "metadata: an object expected" };
   const entries = Object.entries(value);

@@ -19,7 +19,7 @@ import { decode, defined, encode } from "./codec/mod.ts";
 import { writeU32 } from "./frame/format.ts";
 import {
   checkDescription,
-  type Checked,
+  type CheckResult,
   isRecord,
   isText,
   type NodeDescription,
@@ -465,7 +465,7 @@ export function encodeHello(hello: Hello): Uint8Array<ArrayBuffer> {
 }
 
 /** Reads a hello, or says which field is wrong. Never throws. */
-export function decodeHello(bytes: Uint8Array): Checked<Hello> {
+export function decodeHello(bytes: Uint8Array): CheckResult<Hello> {
   let value: unknown;
   try {
     value = decode(bytes);

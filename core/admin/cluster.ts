@@ -89,7 +89,7 @@ export function clusterRoutes(parts: ClusterParts): readonly Route[] {
 }
 
 function streamRoutes(parts: ClusterParts): readonly Route[] {
-  const stream = streams(parts);
+  const stream = streamResponder(parts);
   /** All who watch are sent the same bytes. */
   const frames = new WeakMap<ClusterView, Uint8Array>();
   return [{
@@ -144,7 +144,7 @@ function streamRoutes(parts: ClusterParts): readonly Route[] {
 }
 
 /** Answers with streams: a bounded number for each token, and only while that token holds. */
-function streams({ host, access, signal }: ClusterParts) {
+function streamResponder({ host, access, signal }: ClusterParts) {
   const open = new Map<string, number>();
   return ({ req }: Context, source: (ends: AbortSignal) => AsyncIterator<Uint8Array>): Response => {
     const headers = eventHeaders;

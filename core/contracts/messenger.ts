@@ -217,7 +217,7 @@ export interface ArrivedMessage {
  * be handled. `busy`: too many are being handled. A promise, for `guaranteed` alone: resolves when the
  * handler is done, rejects with what it failed with.
  */
-export type Taken = "taken" | "unhandled" | "refused" | "invalid" | "busy" | Promise<void>;
+export type MessageVerdict = "taken" | "unhandled" | "refused" | "invalid" | "busy" | Promise<void>;
 
 /**
  * Why a message was set aside. `invalid`: its schema, or its handler, says that it can never be
@@ -286,7 +286,7 @@ export interface Delivery {
     options: SendOptions,
   ): Promise<void>;
   /** Registers who handles what arrives; it must not throw. One at a time: without one, everything waits. */
-  receive(receiver: (message: ArrivedMessage) => Taken): Disposable;
+  receive(receiver: (message: ArrivedMessage) => MessageVerdict): Disposable;
   /** A handler was registered: guaranteed messages that found none are handled now. */
   retryUnhandled(): void;
   /** What is not acknowledged yet. */

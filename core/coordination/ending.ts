@@ -1,5 +1,5 @@
 /** The end of jobs and offices, whose work may not heed its signal. */
-import { type Host, type LogFields, within } from "../kernel/host.ts";
+import { atMost, type Host, type LogFields } from "../kernel/host.ts";
 
 /** How long work has to end once its signal has aborted, in ms. */
 const endingMs = 5000;
@@ -10,7 +10,7 @@ const endingMs = 5000;
  * @param fields name it in the log.
  */
 export function untilEnd(host: Host, work: Promise<void>, fields: LogFields): Promise<void> {
-  return within(host, endingMs, work, () => {
+  return atMost(host, endingMs, work, () => {
     host.log.warn("A job or an office has not ended in time, and is waited for no longer", {
       ...fields,
       remedy: "Have it return when its signal aborts.",

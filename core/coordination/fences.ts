@@ -24,7 +24,7 @@ export interface Fence {
 }
 
 /** What a handler is told of it, if anything was said. */
-type Fenced = { readonly [K in keyof Fence]: Fence[K] | undefined };
+type FenceFields = { readonly [K in keyof Fence]: Fence[K] | undefined };
 
 /** See the head of this file. */
 export class Fences {
@@ -41,7 +41,7 @@ export class Fences {
    * @returns undefined: at once; a promise: when it resolves.
    * @throws `lease_lost`, also by the promise, for work under a lock that somebody else has held since.
    */
-  admit({ affinity = "", fencingEpoch: epoch }: Fenced): Promise<void> | undefined {
+  admit({ affinity = "", fencingEpoch: epoch }: FenceFields): Promise<void> | undefined {
     if (epoch === undefined) return undefined;
     const highest = this.#highest.get(affinity);
     if (highest !== undefined && epoch < highest) throw tooOld(affinity);
@@ -85,7 +85,7 @@ function tooOld(affinity: string): CallError {
 }
 
 /** The same handler, behind fences. @param answersInItems true: what it returns is iterated. */
-export function behindFences<In, C extends Fenced, R>(
+export function behindFences<In, C extends FenceFields, R>(
   fences: Fences,
   handler: (input: In, context: C) => R,
   answersInItems = false,

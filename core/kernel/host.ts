@@ -109,7 +109,7 @@ export function sleepOn(
  * What `work` gives, or what `late` gives if that takes longer than `limitMs`.
  * The work goes on by itself then; what becomes of it is the caller's business.
  */
-export async function within<T>(
+export async function atMost<T>(
   host: Host,
   limitMs: number,
   work: Promise<T>,

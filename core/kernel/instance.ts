@@ -19,7 +19,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { abortFor, type Disposer, disposerOf } from "./callback.ts";
 import { sameRaw } from "./config.ts";
 import { MycnetError, partsOf } from "./errors.ts";
-import { errorFields, type Host, within } from "./host.ts";
+import { atMost, errorFields, type Host } from "./host.ts";
 import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
@@ -158,7 +158,7 @@ async function runSetup(
   const interrupt = () => interruption.reject(closing.reason);
   closing.addEventListener("abort", interrupt, { once: true });
   try {
-    return await within(
+    return await atMost(
       host,
       setupTimeoutMs,
       Promise.race([setup, interruption.promise]),
@@ -212,7 +212,7 @@ async function limited(
       });
     }
   });
-  return await within(host, stopTimeoutMs, work, () => {
+  return await atMost(host, stopTimeoutMs, work, () => {
     late = true;
     return [new Error(`took more than ${stopTimeoutMs} ms to ${what}`)];
   });

@@ -86,7 +86,7 @@ export interface LiveList<T> extends Iterable<T> {
 export type Needs = Readonly<Record<string, Need<unknown>>>;
 
 /** What a plugin finds under `scope.needs`. */
-export type Resolved<N extends Needs> = {
+export type Providers<N extends Needs> = {
   readonly [K in keyof N]: N[K] extends Need<infer T> ? T : never;
 };
 
@@ -97,7 +97,7 @@ export interface Scope<C, N extends Needs> {
   /** The parsed configuration. After an accepted reconfiguration it reads as the new one. */
   readonly config: C;
   /** What the plugin needs, resolved. */
-  readonly needs: Resolved<N>;
+  readonly needs: Providers<N>;
   /** The impure world, its logger naming this plugin. */
   readonly host: Host;
   /** Aborts first thing when the plugin stops. */

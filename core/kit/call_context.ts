@@ -20,7 +20,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import type { Priority } from "@mycnet/protocols/frame";
 
 /** A nested call under way, to be cancelled with the call that made it. */
-export interface Nested {
+export interface NestedCall {
   /** Gives up, since nobody waits for the answer any more. */
   cancel(): void;
 }
@@ -38,9 +38,9 @@ export interface Ambient {
   /** Milliseconds left to answer in; `Infinity` without a deadline, 0 when it has passed. */
   deadline(): number;
   /** Has `nested` cancelled with it, until {@linkcode Ambient.release}. */
-  adopt(nested: Nested): void;
+  adopt(nested: NestedCall): void;
   /** The nested call is over. */
-  release(nested: Nested): void;
+  release(nested: NestedCall): void;
 }
 
 const storage = new AsyncLocalStorage<Ambient | undefined>();
@@ -84,7 +84,7 @@ export function serveWithin<T extends Ambient>(
 export function outsideCalls<T>(work: () => T): T {
   return storage.getStore() === undefined && onStack === undefined
     ? work()
-    : within(undefined, work);
+    : runIn(undefined, work);
 }
 
 /**
@@ -105,7 +105,7 @@ export function detached<T>(work: () => T): T {
   const call = ambientCall();
   if (call === undefined) return work();
   const { metadata, priority, depth } = call;
-  return within({
+  return runIn({
     finished: false,
     metadata,
     priority,
@@ -117,7 +117,7 @@ export function detached<T>(work: () => T): T {
   }, work);
 }
 
-function within<T>(call: Ambient | undefined, work: () => T): T {
+function runIn<T>(call: Ambient | undefined, work: () => T): T {
   const outer = onStack;
   onStack = undefined;
   try {

@@ -26,14 +26,14 @@ export interface GroupedDisk {
 }
 
 /** Told once what was written is on disk, or with the error that it is not. Must not throw. */
-export type Committed = (error?: MycnetError) => void;
+export type CommitCallback = (error?: MycnetError) => void;
 
 /** See the head of this file. */
 export class GroupCommit implements Disposable {
   readonly #host: Pick<Host, "now" | "after">;
   readonly #disk: GroupedDisk;
   /** Those who wrote into the group that is open. */
-  #writers: Committed[] = [];
+  #writers: CommitCallback[] = [];
   #open = false;
   /** An earlier group is on its way to disk. */
   #busy = false;
@@ -62,7 +62,7 @@ export class GroupCommit implements Disposable {
   }
 
   /** Has `committed` told of the group of this turn. @throws as {@linkcode GroupCommit.begin}. */
-  tell(committed: Committed): void {
+  tell(committed: CommitCallback): void {
     this.begin();
     this.#writers.push(committed);
   }
@@ -117,7 +117,7 @@ export class GroupCommit implements Disposable {
     this.#pause?.[Symbol.dispose]();
   }
 
-  #close(): Committed[] {
+  #close(): CommitCallback[] {
     this.#open = false;
     const writers = this.#writers;
     this.#writers = [];

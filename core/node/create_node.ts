@@ -19,7 +19,7 @@ import {
   resolveDeclaration,
 } from "../kernel/declaration.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { errorFields, type Host, within } from "../kernel/host.ts";
+import { atMost, errorFields, type Host } from "../kernel/host.ts";
 import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
@@ -103,7 +103,7 @@ const loadTimeoutMs = 30_000;
 
 /** Loads a module within a limit: one that awaits the node at its top level, say, would never end. */
 async function loadWithin(host: Host, specifier: string): Promise<unknown> {
-  return await within(host, loadTimeoutMs, importModule(specifier), () => {
+  return await atMost(host, loadTimeoutMs, importModule(specifier), () => {
     throw new MycnetError(
       "plugin_setup_timeout",
       `it was not evaluated within ${loadTimeoutMs} ms; look at what it awaits at its top level`,

@@ -45,7 +45,7 @@ import { LatentTables } from "../spores/tables.ts";
 import { behindFences } from "../coordination/fences.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { type Host, within } from "../kernel/host.ts";
+import { atMost, type Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
 import type { Schema } from "../kernel/schema.ts";
@@ -675,7 +675,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
       const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (this.#host.now() - sinceMs));
       const deliveries = this.get(delivery);
       const withdrawn = Promise.all([...this.#withdrawals].map((withdraw) => withdraw()));
-      await within(this.#host, leftMs(), withdrawn, () => []);
+      await atMost(this.#host, leftMs(), withdrawn, () => []);
       await deliveries.delivered(leftMs());
     }
     this.#host.emit(drained, undefined);

@@ -27,11 +27,11 @@ export function floorTicks(ms: number): number {
 }
 
 /** An event that waits. Disposing it cancels it. */
-class Scheduled implements Queued, Timer {
+class ScheduledEvent implements QueueEntry, Timer {
   sequence = 0;
   index = -1;
   constructor(
-    readonly queue: EventQueue<Scheduled>,
+    readonly queue: EventQueue<ScheduledEvent>,
     readonly at: number,
     readonly run: (argument: unknown) => void,
     readonly argument: unknown,
@@ -54,7 +54,7 @@ export class Scheduler {
     freeMethods(this);
   }
 
-  readonly #queue: EventQueue<Scheduled>;
+  readonly #queue: EventQueue<ScheduledEvent>;
   #now = 0;
   #fired = 0;
 
@@ -106,7 +106,7 @@ export class Scheduler {
       throw new RangeError(`timeMs must be a finite number, not ${timeMs}`);
     }
     const at = Math.max(this.#now, toTicks(timeMs));
-    const event = new Scheduled(this.#queue, at, run as (argument: unknown) => void, argument);
+    const event = new ScheduledEvent(this.#queue, at, run as (argument: unknown) => void, argument);
     this.#queue.push(event);
     return event;
   }
@@ -152,7 +152,7 @@ export class Scheduler {
 // end fails with an error instead of eating the memory.
 
 /** Something that will happen at a time. */
-export interface Queued {
+export interface QueueEntry {
   /** Virtual time in ms. */
   readonly at: number;
   /** Given by the queue: the order of arrival. */
@@ -162,7 +162,7 @@ export interface Queued {
 }
 
 /** Events by (time, order of arrival). */
-export class EventQueue<E extends Queued> {
+export class EventQueue<E extends QueueEntry> {
   readonly #heap: E[] = [];
   readonly #maxSize: number;
   #sequence = 0;
@@ -260,7 +260,7 @@ export class EventQueue<E extends Queued> {
   }
 }
 
-function before(a: Queued, b: Queued): boolean {
+function before(a: QueueEntry, b: QueueEntry): boolean {
   return a.at < b.at || (a.at === b.at && a.sequence < b.sequence);
 }
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { MachineClock, Network } from "./network.ts";
 import { DatagramSocket } from "./datagrams.ts";
-import { EventQueue, Loop, type Queued, Scheduler } from "./scheduler.ts";
+import { EventQueue, Loop, type QueueEntry, Scheduler } from "./scheduler.ts";
 import { Random } from "./random.ts";
 import { codeOf } from "../kernel/errors.ts";
 
@@ -88,7 +88,7 @@ Deno.test("10,000 bare machines gossip until all know, in one process and one se
   assert.notDeepEqual(gossip(6), first);
 });
 
-interface Numbered extends Queued {
+interface Numbered extends QueueEntry {
   readonly number: number;
 }
 

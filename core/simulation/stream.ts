@@ -53,7 +53,7 @@ export class StreamEnd implements End {
   #other!: StreamEnd;
   #out!: Pipe;
   #in!: Pipe;
-  #inbox: (Uint8Array | undefined)[] = [];
+  #unread: (Uint8Array | undefined)[] = [];
   #handlers: ConnectionHandlers | undefined;
   #pending: PendingWrite | undefined;
   #paused = false;
@@ -203,7 +203,7 @@ export class StreamEnd implements End {
       const what = bytes === undefined ? "end" : `${bytes.length} ${crc32(bytes).toString(16)}`;
       network.note(`${this.remoteAddress}>${this.localAddress} ${what}`);
     }
-    this.#inbox.push(bytes);
+    this.#unread.push(bytes);
     this.pump();
   }
 
@@ -232,11 +232,11 @@ export class StreamEnd implements End {
 
   /** Lets the process read, if it wants to and there is something. One entry waits at a time. */
   pump(): void {
-    if (this.#reading || this.#inbox.length === 0 || !this.#wantsData()) return;
+    if (this.#reading || this.#unread.length === 0 || !this.#wantsData()) return;
     this.#reading = true;
     this.#parts.loop.enter(() => {
       this.#reading = false;
-      while (this.#inbox.length > 0 && this.#wantsData()) this.#deliver();
+      while (this.#unread.length > 0 && this.#wantsData()) this.#deliver();
     });
   }
 
@@ -245,7 +245,7 @@ export class StreamEnd implements End {
   }
 
   #deliver(): void {
-    const first = this.#inbox.shift();
+    const first = this.#unread.shift();
     this.#in.consumed(first);
     if (first === undefined) {
       this.finish(); // Nothing follows in either direction.
@@ -254,10 +254,10 @@ export class StreamEnd implements End {
     }
     const pieces = [first];
     let size = first.length;
-    while (this.#inbox.length > 0) {
-      const next = this.#inbox[0];
+    while (this.#unread.length > 0) {
+      const next = this.#unread[0];
       if (next === undefined || size + next.length > maxPieceBytes) break;
-      this.#inbox.shift();
+      this.#unread.shift();
       this.#in.consumed(next);
       pieces.push(next);
       size += next.length;
@@ -286,7 +286,7 @@ export class StreamEnd implements End {
   }
 
   #forget(): void {
-    this.#inbox = [];
+    this.#unread = [];
     this.#pending = undefined;
     this.#closeTimer?.[Symbol.dispose]();
     this.#parts.machine.ends.delete(this);

@@ -11,7 +11,7 @@ import type { Coordination } from "../contracts/coordination.ts";
 import type { SporeDraft } from "../contracts/spores.ts";
 import { type Candidacy, type Office, standForElection } from "../coordination/elections.ts";
 import type { LockSetup } from "../coordination/locks.ts";
-import { within } from "../kernel/host.ts";
+import { atMost } from "../kernel/host.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 
 /** A history of the cluster. */
@@ -35,7 +35,7 @@ export function standAsWriter(
     get elected() {
       return candidacy.elected;
     },
-    [Symbol.asyncDispose]: () => within(setup.host, farewellMs, withdraw(), () => {}),
+    [Symbol.asyncDispose]: () => atMost(setup.host, farewellMs, withdraw(), () => {}),
   };
 }
 

@@ -33,7 +33,7 @@ import {
 } from "../../core/contracts/vm.ts";
 import { liveConfig } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { errorFields, within } from "../../core/kernel/host.ts";
+import { atMost, errorFields } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
@@ -249,7 +249,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
   /** Migrates what has a backup. */
   async evacuate(): Promise<void> {
     const migrations = [...this.#here].filter((it) => it.isBacked).map((it) => it.migrate());
-    await within(this.#site.host, leaveMs, Promise.allSettled(migrations), () => []);
+    await atMost(this.#site.host, leaveMs, Promise.allSettled(migrations), () => []);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -48,7 +48,7 @@ import {
 } from "../../core/contracts/telemetry.ts";
 import { type Port, type Sockets, sockets, transport } from "../../core/contracts/transport.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { type Host, within } from "../../core/kernel/host.ts";
+import { atMost, type Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { machineConfig, swimConfig, type SwimPluginConfig } from "./swim/config.ts";
@@ -372,7 +372,7 @@ async function leaveWithin(
 ): Promise<void> {
   if (limitMs <= 0) return;
   try {
-    await within(host, limitMs, membership.leave(), () => {
+    await atMost(host, limitMs, membership.leave(), () => {
       host.log.warn("Leaving was cut short: some members will see this node as failed.", {
         limitMs,
       });

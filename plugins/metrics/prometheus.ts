@@ -206,7 +206,7 @@ export interface ReadyFamily {
 }
 
 /** Told what was left out, and why. */
-export type Skipped = (metric: string, why: string) => void;
+export type SkipListener = (metric: string, why: string) => void;
 
 const metricName = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/;
 const labelName = /^[a-zA-Z_][a-zA-Z0-9_]*$/;
@@ -227,7 +227,7 @@ export function categoryName(
 export function categoryFamilies(
   sources: Iterable<MetricsSource>,
   node_id: string,
-  skipped: Skipped,
+  skipped: SkipListener,
 ): MetricFamily[] {
   const families: MetricFamily[] = [];
   for (const source of sources) {
@@ -248,7 +248,7 @@ export function categoryFamilies(
 }
 
 /** Reads families and adds up what belongs together. */
-export function collect(families: Iterable<MetricFamily>, skipped: Skipped): ReadyFamily[] {
+export function collect(families: Iterable<MetricFamily>, skipped: SkipListener): ReadyFamily[] {
   const all = new Map<string, { first: MetricFamily; samples: Map<string, MetricSample> }>();
   for (const family of families) {
     const { name, type } = family;
@@ -311,7 +311,7 @@ function sum(
   return both;
 }
 
-function tried<T>(read: () => T, metric: string, skipped: Skipped): T | undefined {
+function tried<T>(read: () => T, metric: string, skipped: SkipListener): T | undefined {
   try {
     return read();
   } catch (error) {

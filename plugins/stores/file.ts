@@ -92,14 +92,14 @@ async function sweep(dir: string): Promise<void> {
 }
 
 /** What writes to a file; a failure of the disk is noted, and named. */
-type Writing = <T>(path: string, action: () => Promise<T>) => Promise<T>;
+type WriteGuard = <T>(path: string, action: () => Promise<T>) => Promise<T>;
 
 /** A file that is written in place. */
 class OpenFile implements ReservedFile {
   readonly size: number;
   readonly #path: string;
   readonly #file: Deno.FsFile;
-  readonly #writing: Writing;
+  readonly #writing: WriteGuard;
   readonly #closed: () => void;
   readonly #turns = new Turns(64, "writes wait for the disk");
   /** Where the next write goes by itself. */
@@ -107,7 +107,13 @@ class OpenFile implements ReservedFile {
   /** Why nothing more is taken. */
   #ended: MycnetError | undefined;
 
-  constructor(path: string, file: Deno.FsFile, size: number, writing: Writing, closed: () => void) {
+  constructor(
+    path: string,
+    file: Deno.FsFile,
+    size: number,
+    writing: WriteGuard,
+    closed: () => void,
+  ) {
     this.#path = path;
     this.#file = file;
     this.size = size;

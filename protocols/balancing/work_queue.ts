@@ -22,7 +22,7 @@ const quantumMs = 1;
 const mostOwedMs = 100;
 
 /** A piece of work in the queue, or one that has been there. */
-export class Waiting<T> {
+export class WorkItem<T> {
   /** What waits. */
   readonly work: T;
   /** @internal */
@@ -30,9 +30,9 @@ export class Waiting<T> {
   /** @internal */
   waits = true;
   /** @internal */
-  before: Waiting<T> | undefined;
+  before: WorkItem<T> | undefined;
   /** @internal */
-  after: Waiting<T> | undefined;
+  after: WorkItem<T> | undefined;
 
   /** @internal */
   constructor(work: T, line: Line<T>) {
@@ -46,8 +46,8 @@ export class Waiting<T> {
 interface Line<T> {
   readonly lane: number;
   readonly caller: string;
-  oldest: Waiting<T> | undefined;
-  newest: Waiting<T> | undefined;
+  oldest: WorkItem<T> | undefined;
+  newest: WorkItem<T> | undefined;
   newestFirst: boolean;
   /** What is left of its turn, in ms; below 0 it owes some. */
   leftMs: number;
@@ -67,7 +67,7 @@ export class WorkQueue<T> {
   }
 
   /** Has something wait. */
-  add(work: T, caller: string, priority: Priority): Waiting<T> {
+  add(work: T, caller: string, priority: Priority): WorkItem<T> {
     const lane = priorities.indexOf(priority);
     const lines = this.#lanes[lane]!;
     let line = lines.get(caller);
@@ -75,7 +75,7 @@ export class WorkQueue<T> {
       line = { lane, caller, oldest: undefined, newest: undefined, newestFirst: false, leftMs: 0 };
       lines.set(caller, line);
     }
-    const waiting = new Waiting(work, line);
+    const waiting = new WorkItem(work, line);
     if (line.newest === undefined) line.oldest = waiting;
     else line.newest.after = waiting;
     line.newest = waiting;
@@ -84,7 +84,7 @@ export class WorkQueue<T> {
   }
 
   /** Takes out what is to be done now; undefined when nothing waits. */
-  next(): Waiting<T> | undefined {
+  next(): WorkItem<T> | undefined {
     if (this.#size === 0) return undefined;
     const line = this.#turnOf(this.#lanes[this.#turns.next(this.#waits)]!);
     const waiting = line.newestFirst ? line.newest! : line.oldest!;
@@ -93,20 +93,20 @@ export class WorkQueue<T> {
   }
 
   /** What was taken out is done, or has begun and goes on by itself: that took so long, in ms. */
-  took({ line }: Waiting<T>, ms: number): void {
+  took({ line }: WorkItem<T>, ms: number): void {
     line.leftMs = Math.max(-mostOwedMs, line.leftMs - ms);
     if (this.#size === 0) this.#turns.reset();
     else this.#turns.took(line.lane, ms);
   }
 
   /** It has waited for too long, and is refused: there is more to do than can be done. */
-  expire(waiting: Waiting<T>): void {
+  expire(waiting: WorkItem<T>): void {
     waiting.line.newestFirst = true;
     this.remove(waiting);
   }
 
   /** It waits no more. Nothing happens if it did not. */
-  remove(waiting: Waiting<T>): void {
+  remove(waiting: WorkItem<T>): void {
     const { line, before, after } = waiting;
     if (!waiting.waits) return;
     waiting.waits = false;
@@ -120,7 +120,7 @@ export class WorkQueue<T> {
   }
 
   /** What a caller can do without most if it has something more urgent to ask: its oldest work of the lowest priority below. */
-  dispensable(caller: string, priority: Priority): Waiting<T> | undefined {
+  dispensable(caller: string, priority: Priority): WorkItem<T> | undefined {
     for (let lane = priorities.length - 1; lane > priorities.indexOf(priority); lane--) {
       const line = this.#lanes[lane]!.get(caller);
       if (line !== undefined) return line.oldest;

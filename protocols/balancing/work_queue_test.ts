@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { priorities } from "../frame/mod.ts";
-import { type Waiting, WorkQueue } from "./mod.ts";
+import { type WorkItem, WorkQueue } from "./mod.ts";
 
 /** Does everything that waits, each piece in `ms`, and tells in which order. */
 function drain<T>(queue: WorkQueue<T>, ms = 1, most = Infinity): T[] {
@@ -97,7 +97,7 @@ Deno.test("whatever comes and goes, each piece of work comes out once or was tak
   );
   fc.assert(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
     const queue = new WorkQueue<number>();
-    const waiting = new Map<number, Waiting<number>>();
+    const waiting = new Map<number, WorkItem<number>>();
     let added = 0;
     for (const it of steps) {
       if ("add" in it) waiting.set(added, queue.add(added++, it.caller, it.add));

@@ -13,7 +13,7 @@ import type { DeletedEntry, TableChange, TableEntry } from "./state.ts";
 /** Into so many blocks what is remembered is cut. */
 const blocks = 128;
 
-type Changed = TableEntry | DeletedEntry;
+type ChangedEntry = TableEntry | DeletedEntry;
 
 /** Whole changes that followed each other. */
 interface Block {
@@ -39,7 +39,7 @@ export class TableHistory {
   readonly #maxBytes: number;
   readonly #blocks: Block[] = [];
   /** What came after the blocks. */
-  #latest: Changed[] = [];
+  #latest: ChangedEntry[] = [];
   #latestSize = 0;
   #size = 0;
   #forgotten: number;
@@ -92,7 +92,7 @@ export class TableHistory {
   after(revision: number, table: string): TableChanges | undefined {
     if (revision < this.#forgotten) return undefined;
     const block = this.#blocks.find((it) => it.revision > revision && it.tables.has(table));
-    const changes: { revision: number; entries: Changed[] }[] = [];
+    const changes: { revision: number; entries: ChangedEntry[] }[] = [];
     for (const it of block === undefined ? this.#latest : unpack(block.bytes)) {
       if (it.revision <= revision || it.table !== table) continue;
       const last = changes.at(-1);
@@ -105,7 +105,7 @@ export class TableHistory {
 }
 
 /** One flat list, six items an entry; valid until anything else is encoded. */
-function pack(entries: readonly Changed[]): Uint8Array {
+function pack(entries: readonly ChangedEntry[]): Uint8Array {
   const flat: unknown[] = [];
   for (const it of entries) {
     if (it.value === undefined) flat.push(it.table, it.key, it.revision, null, 0, 0);
@@ -114,7 +114,7 @@ function pack(entries: readonly Changed[]): Uint8Array {
   return encodeShared(flat);
 }
 
-function* unpack(bytes: Uint8Array): Generator<Changed, void, undefined> {
+function* unpack(bytes: Uint8Array): Generator<ChangedEntry, void, undefined> {
   // deno-lint-ignore no-explicit-any -- it is what `pack` wrote.
   const flat = decode(bytes) as any[];
   for (let at = 0; at < flat.length; at += 6) {

@@ -10,7 +10,7 @@
  */
 
 /** Why a sender waits. */
-export type Waiting = "none" | "credit" | "room";
+export type WaitReason = "none" | "credit" | "room";
 
 /** One exchange. Objects are reused: hold a stream's number, not this. */
 export class Exchange<Owner = undefined> {
@@ -35,7 +35,7 @@ export class Exchange<Owner = undefined> {
   owed = 0;
   /** What the peer may send beyond the link's window. */
   widened = 0;
-  waiting: Waiting = "none";
+  waiting: WaitReason = "none";
   /** True once it has items, and so counts as a stream. */
   streaming = false;
   /** Where in its lane's output the request stands; -1 for one that the peer sent. */

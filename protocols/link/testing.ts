@@ -15,10 +15,10 @@ import type { LinkCloseReason, LinkHandler, LinkOptions } from "./types.ts";
 /** A digest for tests: 32 bytes that every byte of the input moves. Not a cryptographic one. */
 export function toyDigest(bytes: Uint8Array): Uint8Array {
   const digest = new Uint8Array(32);
-  for (let lane = 0; lane < 8; lane++) {
-    let hash = 0x811c9dc5 ^ lane;
+  for (let word = 0; word < 8; word++) {
+    let hash = 0x811c9dc5 ^ word;
     for (const byte of bytes) hash = Math.imul(hash ^ byte, 0x01000193);
-    writeU32(digest, lane * 4, hash >>> 0);
+    writeU32(digest, word * 4, hash >>> 0);
   }
   return digest;
 }
@@ -55,15 +55,15 @@ export function options(
 }
 
 /** One event as the recorder writes it down; short bodies as text. */
-export type Recorded = readonly unknown[];
+export type RecordedEvent = readonly unknown[];
 
 /** A handler that writes everything down and lets a test hook in. */
 export class Recorder implements LinkHandler {
-  readonly events: Recorded[] = [];
+  readonly events: RecordedEvent[] = [];
   readonly fields: MessageFields[] = [];
   closedBecause: LinkCloseReason | undefined;
   /** Runs after the event has been recorded. */
-  hook: ((event: Recorded, body: Uint8Array | undefined) => void) | undefined;
+  hook: ((event: RecordedEvent, body: Uint8Array | undefined) => void) | undefined;
 
   up(peer: NodeDescription): void {
     this.#add(["up", peer.id]);
@@ -131,11 +131,11 @@ export class Recorder implements LinkHandler {
   }
 
   /** The events since the last call, without round trips. */
-  take(): Recorded[] {
+  take(): RecordedEvent[] {
     return this.events.splice(0);
   }
 
-  #add(event: Recorded, body?: Uint8Array): void {
+  #add(event: RecordedEvent, body?: Uint8Array): void {
     this.events.push(event);
     this.hook?.(event, body);
   }

@@ -9,7 +9,7 @@
 import type { Workbench } from "./cards.ts";
 import type { Context } from "./context.ts";
 import type { Favours, Prober } from "./probing.ts";
-import type { Membership } from "./membership.ts";
+import type { Judge } from "./rumours.ts";
 import { checkCrc, crcOverhead, decompress, eachOfCompound, open } from "./wire/envelope.ts";
 import { type AckFields, messageType } from "./wire/messages.ts";
 import { WireError } from "./wire/msgpack.ts";
@@ -22,7 +22,7 @@ const maxAnswers = 4;
 /** Reads the packets of one machine. */
 export class Dispatcher {
   readonly #c: Context;
-  readonly #membership: Membership;
+  readonly #judge: Judge;
   readonly #prober: Prober;
   readonly #favours: Favours;
   readonly #bench: Workbench;
@@ -31,9 +31,9 @@ export class Dispatcher {
   #answers = 0;
 
   /** On the shared context. */
-  constructor(context: Context, membership: Membership, prober: Prober, favours: Favours) {
+  constructor(context: Context, judge: Judge, prober: Prober, favours: Favours) {
     this.#c = context;
-    this.#membership = membership;
+    this.#judge = judge;
     this.#prober = prober;
     this.#favours = favours;
     this.#bench = context.store.bench;
@@ -56,7 +56,7 @@ export class Dispatcher {
       }
       bytes = plain ?? packet;
     }
-    this.#membership.heard();
+    this.#judge.heard();
     this.#unpacked = this.#answers = 0;
     this.#try(bytes, 0, bytes.length, from, 0);
   }
@@ -102,13 +102,13 @@ export class Dispatcher {
         return;
       case messageType.suspect:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#membership.hearSuspect(bench.verdict.read(reader), bytes);
+        return this.#judge.hearSuspect(bench.verdict.read(reader), bytes);
       case messageType.alive:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#membership.hearAlive(bench.alive.read(reader), bytes);
+        return this.#judge.hearAlive(bench.alive.read(reader), bytes);
       case messageType.dead:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#membership.hearDead(bench.verdict.read(reader), bytes);
+        return this.#judge.hearDead(bench.verdict.read(reader), bytes);
       case messageType.user:
         this.#c.counters.gossipMessagesReceived++;
         return this.#c.delegate.notifyMsg?.(bytes.subarray(start + 1, end), this.#c.nowMs);

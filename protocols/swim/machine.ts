@@ -3,9 +3,9 @@
  *
  * This is the face of the machine; each room behind it has its own header.
  * Memory: table.ts (who is there, and the order of verdicts), cards.ts (what they
- * say of themselves), suspicions.ts. Decisions: membership.ts (rumours), probing.ts
+ * say of themselves), suspicions.ts. Decisions: rumours.ts, probing.ts
  * (failure detection, and what others ask of us). Spreading: transmit_queue.ts,
- * gossip.ts. Wire: dispatcher.ts, streams.ts and wire/.
+ * gossip.ts. Wire: dispatcher.ts, conversations.ts and wire/.
  *
  * The driver brings datagrams, drives streams, and arms one timer for
  * `nextTimerMs`, read after each call. Nothing that arrives makes a method throw.
@@ -24,9 +24,9 @@ import {
 } from "./context.ts";
 import { Gossip, PacketSender } from "./gossip.ts";
 import { Dispatcher } from "./dispatcher.ts";
-import { Membership, OwnWord, Rumours } from "./membership.ts";
+import { Judge, OwnWord, Rumours } from "./rumours.ts";
 import { Favours, Prober } from "./probing.ts";
-import { Streams } from "./streams.ts";
+import { Conversations } from "./conversations.ts";
 import { stateOf, type SwimMember } from "./table.ts";
 import { maxMetaBytes, messageType } from "./wire/messages.ts";
 
@@ -35,14 +35,14 @@ export class SwimMachine {
   /** What has been counted. */
   readonly counters: Readonly<SwimCounters>;
   readonly #c: Context;
-  readonly #membership: Membership;
+  readonly #judge: Judge;
   readonly #own: OwnWord;
   readonly #sender: PacketSender;
   readonly #prober: Prober;
   readonly #favours: Favours;
   readonly #gossip: Gossip;
   readonly #dispatcher: Dispatcher;
-  readonly #streams: Streams;
+  readonly #conversations: Conversations;
   #promisedMs: number;
   #lagUntilMs = -Infinity;
   #leaveSent = false;
@@ -63,17 +63,17 @@ export class SwimMachine {
     this.counters = c.counters;
     const rumours = new Rumours(c.store, c.queue);
     this.#own = new OwnWord(c, rumours);
-    this.#membership = new Membership(c, rumours, this.#own);
+    this.#judge = new Judge(c, rumours, this.#own);
     this.#sender = new PacketSender(c);
-    this.#streams = new Streams(c, this.#membership, () => this.#settle());
+    this.#conversations = new Conversations(c, this.#judge, () => this.#settle());
     this.#prober = new Prober(
       c,
-      this.#membership,
+      this.#judge,
       this.#own,
       this.#sender,
       (address, sequence, name, deadlineMs, answered) => {
         const { source } = this.#prober;
-        this.#streams.open(
+        this.#conversations.open(
           address,
           { kind: "ping", sequence, name, source, answered },
           deadlineMs,
@@ -85,10 +85,10 @@ export class SwimMachine {
     this.#gossip = new Gossip(
       c,
       this.#sender,
-      (address) => this.#streams.open(address, { kind: "push_pull", join: false }),
+      (address) => this.#conversations.open(address, { kind: "push_pull", join: false }),
       nowMs,
     );
-    this.#dispatcher = new Dispatcher(c, this.#membership, this.#prober, this.#favours);
+    this.#dispatcher = new Dispatcher(c, this.#judge, this.#prober, this.#favours);
     this.#promisedMs = Infinity;
     this.#settle();
   }
@@ -164,7 +164,7 @@ export class SwimMachine {
     if (!this.#enter(nowMs)) return;
     this.#favours.timer();
     this.#prober.timer();
-    this.#membership.expire();
+    this.#judge.expire();
     this.#gossip.timer();
     this.#settle();
   }
@@ -172,14 +172,14 @@ export class SwimMachine {
   /** Somebody connected. Undefined: too many streams; close it. */
   accept(from: string, nowMs: number): SwimStream | undefined {
     this.#enter(nowMs);
-    return this.#streams.accept(from);
+    return this.#conversations.accept(from);
   }
 
   /** Opens a joining push/pull to each address (`host:port`); a `synced` event tells how each went. */
   join(addresses: readonly string[], nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     for (const address of addresses) {
-      this.#streams.open(address, { kind: "push_pull", join: true });
+      this.#conversations.open(address, { kind: "push_pull", join: true });
     }
     this.#settle();
   }
@@ -187,7 +187,7 @@ export class SwimMachine {
   /** A push/pull with one address that is not a join. */
   sync(address: string, nowMs: number): void {
     if (!this.#enter(nowMs)) return;
-    this.#streams.open(address, { kind: "push_pull", join: false });
+    this.#conversations.open(address, { kind: "push_pull", join: false });
     this.#settle();
   }
 
@@ -249,7 +249,7 @@ export class SwimMachine {
     const { table, selfId, store } = this.#c;
     const id = this.#find(name);
     if (table.state(id) !== stateOf.alive || id === selfId) return false;
-    this.#membership.suspect(id, table.incarnation(id), selfId, store.nameBytes(selfId));
+    this.#judge.suspect(id, table.incarnation(id), selfId, store.nameBytes(selfId));
     this.#settle();
     return true;
   }
@@ -280,7 +280,7 @@ export class SwimMachine {
   /** One user message to one address, over a stream; `sent` tells. False above the bound. */
   sendReliable(to: string, message: Uint8Array, nowMs: number): boolean {
     if (!this.#enter(nowMs) || message.length > this.#c.config.maxStreamBytes / 2) return false;
-    this.#streams.open(to, { kind: "user", message: message.slice() });
+    this.#conversations.open(to, { kind: "user", message: message.slice() });
     this.#settle();
     return true;
   }
@@ -373,7 +373,7 @@ export class SwimMachine {
       this.#prober.nextMs,
       this.#favours.nextMs,
       this.#gossip.nextMs,
-      this.#membership.nextMs,
+      this.#judge.nextMs,
     );
     // A confirmation may end a suspicion in the past: that is no time slept through.
     this.#promisedMs = Math.max(nextMs, c.nowMs);

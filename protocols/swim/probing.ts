@@ -21,7 +21,7 @@ import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
 import type { Context } from "./context.ts";
 import type { PacketSender } from "./gossip.ts";
-import type { Membership, OwnWord } from "./membership.ts";
+import type { Judge, OwnWord } from "./rumours.ts";
 import { stateOf } from "./table.ts";
 import {
   type AckFields,
@@ -77,7 +77,7 @@ const maxEarly = 64;
 /** The probes of one machine that it makes on its own account. */
 export class Prober {
   readonly #c: Context;
-  readonly #membership: Membership;
+  readonly #judge: Judge;
   readonly #own: OwnWord;
   readonly #sender: PacketSender;
   readonly #streamPing: StreamPing;
@@ -91,14 +91,14 @@ export class Prober {
   /** The first probe comes within a period, at random, so that members are not in step. */
   constructor(
     context: Context,
-    membership: Membership,
+    judge: Judge,
     own: OwnWord,
     sender: PacketSender,
     streamPing: StreamPing,
     nowMs: number,
   ) {
     this.#c = context;
-    this.#membership = membership;
+    this.#judge = judge;
     this.#own = own;
     this.#sender = sender;
     this.#streamPing = streamPing;
@@ -184,7 +184,7 @@ export class Prober {
     this.#nextProbeMs += (late + 1) * probeIntervalMs;
     if (status !== "active") return;
     const wanted = (id: number) => id !== selfId && table.state(id) <= stateOf.suspect;
-    const id = this.#nextEarly(wanted) ?? table.next(wanted, () => this.#membership.reap());
+    const id = this.#nextEarly(wanted) ?? table.next(wanted, () => this.#judge.reap());
     if (id < 0) return;
     const card = table.card(id);
     const sequence = this.newSequence();
@@ -272,7 +272,7 @@ export class Prober {
     if (probe.streamAnswered) return this.#c.adjustHealth(-1);
     counters.failedPingCount++;
     this.#c.adjustHealth(probe.nacksExpected ? probe.silent.size : 1);
-    this.#membership.suspect(
+    this.#judge.suspect(
       probe.id,
       table.incarnation(probe.id),
       selfId,

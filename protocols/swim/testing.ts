@@ -42,10 +42,10 @@ export const toyCipher: GossipCipher = {
 
 function toyTag(...parts: readonly Uint8Array[]): Uint8Array {
   const tag = new Uint8Array(16);
-  for (let lane = 0; lane < 16; lane++) {
-    let hash = 0x811c9dc5 ^ lane;
+  for (let at = 0; at < 16; at++) {
+    let hash = 0x811c9dc5 ^ at;
     for (const part of parts) for (const byte of part) hash = Math.imul(hash ^ byte, 0x01000193);
-    tag[lane] = hash >>> 13;
+    tag[at] = hash >>> 13;
   }
   return tag;
 }

@@ -1,6 +1,6 @@
 /** Nodes that invite, and machines that join them, over real sockets in one process. */
 import { type JoinToken, parseToken } from "@mycnet/protocols/joining";
-import { askToJoin, type Joined } from "../../core/cli/joining/ask.ts";
+import { askToJoin, type JoinSession } from "../../core/cli/joining/ask.ts";
 import {
   type Invitation,
   type InvitationOptions,
@@ -50,7 +50,7 @@ export class Machine {
   }
 
   /** Asks once. Dispose of the answer. @param exact that id or none. */
-  ask(token: JoinToken, exact = false): Promise<Joined> {
+  ask(token: JoinToken, exact = false): Promise<JoinSession> {
     const wish = { id: this.id, exact, privateKey: this.privateKey, unanswered: 0 };
     const signal = new AbortController().signal;
     return askToJoin(token, wish, { runtime: { host, dialToJoin }, signal });

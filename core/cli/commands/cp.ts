@@ -5,7 +5,7 @@ import { MycnetError } from "../../kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { exitCodes, printable } from "../output.ts";
-import type { Copied, CopiedTree, Copying } from "./cp/copying.ts";
+import type { CopiedTree, CopyResult, CopySetup } from "./cp/copying.ts";
 import { download, downloadTree, statOf } from "./cp/download.ts";
 import { type Copy, copyOf } from "./cp/places.ts";
 import { ProgressLine, reportTree, shownCopy } from "./cp/progress.ts";
@@ -34,11 +34,11 @@ function retriesOf(text: string | undefined): number {
 }
 
 async function run(
-  copying: Copying & { readonly progress: ProgressLine },
+  copying: CopySetup & { readonly progress: ProgressLine },
   copy: Copy,
   stdin: () => ReadableStream<Uint8Array>,
   recursive: boolean,
-): Promise<Copied | CopiedTree> {
+): Promise<CopyResult | CopiedTree> {
   if (copy.kind === "download") {
     const { from, to, keep } = copy;
     if (recursive) {
@@ -82,7 +82,7 @@ export const cp: Command = defineCommand({
     const retries = retriesOf(context.options.retries);
     const client = await AdminClient.open(context);
     const startMs = host.now();
-    let copied: Copied | CopiedTree;
+    let copied: CopyResult | CopiedTree;
     {
       using progress = new ProgressLine(io, host, !out.json);
       const copying = { client, host, progress, retries, signal };

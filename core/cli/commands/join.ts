@@ -16,7 +16,7 @@ import { type JoiningFolder, openJoiningFolder } from "../../node/identity/joine
 import { hostId } from "../../node/settings.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { type EditableConfig, editableConfig, withSettings, writeConfig } from "../config_edit.ts";
-import { askToJoin, type Joined, mayPass, type Wish } from "../joining/ask.ts";
+import { askToJoin, type JoinSession, mayPass, type Wish } from "../joining/ask.ts";
 import { clientAdminAddress, isOwnAddress, type Place, takePlace } from "../joining/place.ts";
 import { isKeyNamed, keyPathVariable } from "../../kit/sealing.ts";
 import { serviceUnit } from "../joining/service.ts";
@@ -86,7 +86,7 @@ function wordsOf({ positionals, io }: Context): readonly [JoinToken, module: str
 }
 
 /** Asks until somebody answers, and says what it waits for. */
-async function ask(token: JoinToken, wish: Wish, context: Context): Promise<Joined> {
+async function ask(token: JoinToken, wish: Wish, context: Context): Promise<JoinSession> {
   const { runtime, signal, out, options: { timeout = "1m" } } = context;
   const { host } = runtime;
   const untilMs = host.now() + parseDuration(timeout, "--timeout");
@@ -279,7 +279,7 @@ async function run(context: Context): Promise<number> {
     return exitCodes.ok;
   }
   const who = `the cluster ${out.style("bold", cluster)} as ${out.style("bold", id)} (${type})`;
-  out.line(before === undefined ? `Joined ${who}.` : `This machine is in ${who} already.`);
+  out.line(before === undefined ? `JoinSession ${who}.` : `This machine is in ${who} already.`);
   if (reached !== undefined) out.line(`Others reach it at ${reached}.`);
   out.line("Next:");
   if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);

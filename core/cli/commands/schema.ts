@@ -8,19 +8,19 @@ import { exitCodes } from "../output.ts";
 import { configOf } from "../state_folder.ts";
 
 /** As much of a JSON Schema as a table shows. */
-interface Shown {
+interface SchemaOutline {
   readonly $ref?: string;
   readonly type?: string;
   readonly pattern?: string;
   readonly enum?: readonly unknown[];
-  readonly anyOf?: readonly Shown[];
+  readonly anyOf?: readonly SchemaOutline[];
   readonly default?: unknown;
   readonly description?: string;
-  readonly properties?: Readonly<Record<string, Shown>>;
+  readonly properties?: Readonly<Record<string, SchemaOutline>>;
 }
 
 /** What a value may be, in a word or two. */
-function typeOf({ type, enum: values, anyOf }: Shown): string {
+function typeOf({ type, enum: values, anyOf }: SchemaOutline): string {
   if (anyOf?.some(({ pattern }) => pattern === durationPattern.source)) return "duration";
   if (values !== undefined) return values.map((it) => JSON.stringify(it)).join(" | ");
   return type ?? [...new Set(anyOf?.map(typeOf))].join(" | ");
@@ -28,8 +28,8 @@ function typeOf({ type, enum: values, anyOf }: Shown): string {
 
 /** A row for each setting, those of a group under the group's name. */
 function rowsOf(
-  settings: Shown,
-  definitions: Readonly<Record<string, Shown>>,
+  settings: SchemaOutline,
+  definitions: Readonly<Record<string, SchemaOutline>>,
   prefix = "",
 ): string[][] {
   return Object.entries(settings.properties ?? {}).flatMap(([key, it]) => {
@@ -46,19 +46,22 @@ function rowsOf(
 const columns = ["setting", "type", "default", "what it says"];
 
 /** The plugins that a schema defines, in order. */
-function pluginsOf(definitions: Readonly<Record<string, Shown>>): string[] {
+function pluginsOf(definitions: Readonly<Record<string, SchemaOutline>>): string[] {
   return Object.keys(definitions)
     .flatMap((it) => /^(?:plugin|instance)\.([^.]+)$/.exec(it)?.[1] ?? []).sort();
 }
 
-function settingsOf(name: string, definitions: Readonly<Record<string, Shown>>): Shown | undefined {
+function settingsOf(
+  name: string,
+  definitions: Readonly<Record<string, SchemaOutline>>,
+): SchemaOutline | undefined {
   return name === "node"
     ? definitions.node
     : definitions[`instance.${name}`] ?? definitions[`plugin.${name}`];
 }
 
 /** The lines of a page with all settings. */
-function* pageOf(definitions: Readonly<Record<string, Shown>>): Generator<string> {
+function* pageOf(definitions: Readonly<Record<string, SchemaOutline>>): Generator<string> {
   const row = (cells: string[]) =>
     `| ${cells.map((it) => it.replaceAll("|", "\\|")).join(" | ")} |`;
   const code = (text: string) => text && `\`${text}\``;
@@ -106,7 +109,7 @@ export const schema: Command = defineCommand({
       return exitCodes.ok;
     }
     const whole = await runtime.schema(file?.path);
-    const definitions = (whole.$defs ?? {}) as Readonly<Record<string, Shown>>;
+    const definitions = (whole.$defs ?? {}) as Readonly<Record<string, SchemaOutline>>;
     if (name === undefined) {
       if (options.markdown) io.stdout.write(`${[...pageOf(definitions)].join("\n")}\n`);
       else out.value(whole);

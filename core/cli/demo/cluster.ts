@@ -7,7 +7,7 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import { join } from "node:path";
 import process from "node:process";
 import { adminTokenPath } from "../../admin/files.ts";
-import { type Host, within } from "../../kernel/host.ts";
+import { atMost, type Host } from "../../kernel/host.ts";
 import { readSecret } from "../../kit/state_files.ts";
 import { Condition } from "../../kit/within.ts";
 import { initCluster } from "../../node/identity/authority.ts";
@@ -192,7 +192,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   async until(what: string, condition: () => boolean): Promise<void> {
     const { host, signal } = this.#setting;
     const over = this.#reports.until(() => this.#failure !== undefined || condition(), signal);
-    await within(host, stepMs, over, () => {
+    await atMost(host, stepMs, over, () => {
       throw new Error(`it took more than ${stepMs / 1000} s until ${what}`);
     });
     if (this.#failure !== undefined) throw new Error(this.#failure);

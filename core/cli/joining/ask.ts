@@ -42,7 +42,7 @@ export interface Wish {
 }
 
 /** One who was let in, while the conversation lasts. Dispose of it to end that. */
-export interface Joined extends Disposable {
+export interface JoinSession extends Disposable {
   readonly grant: JoinGrant;
   /** Where it was let in, `host:port`. */
   readonly address: string;
@@ -61,7 +61,7 @@ export interface Asker {
  * @throws with the code of the refusal, `identity_invalid` if whoever answers is not of that cluster, or
  * what the last address failed with (`unreachable`, `timeout`, `link_lost`).
  */
-export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Promise<Joined> {
+export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Promise<JoinSession> {
   let failure: unknown;
   for (const address of token.addresses) {
     try {
@@ -92,7 +92,7 @@ async function askAt(
   token: JoinToken,
   wish: Wish,
   { runtime: { host, dialToJoin }, signal }: Asker,
-): Promise<Joined> {
+): Promise<JoinSession> {
   const options = { host, address, signal, timeoutMs: dialMs };
   const stranger = new Talk(await dialToJoin(options), host, signal, address);
   let root: X509Certificate;

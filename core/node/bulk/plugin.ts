@@ -2,7 +2,7 @@
  * Byte streams between nodes: the transfers of one node, both ways.
  *
  * Each transfer is one exchange of the frame type `bulk.data` (wire.ts) on a link that is apart
- * from the others where the peer has several. outgoing.ts and incoming.ts are its two ends. This
+ * from the others where the peer has several. The `*_transfer.ts` files are its two ends. This
  * one finds the link, knows who handles which name, keeps transfers within their bound, and at
  * intervals asks each whether it moved: a transfer that stands still for the idle timeout because
  * of the other side is given up, since it holds a window of memory.
@@ -34,8 +34,8 @@ import { freeMethods } from "../../kit/free_methods.ts";
 import { Shares } from "../../kit/shares.ts";
 import { regularly } from "../../kit/time.ts";
 import { LinkFinder } from "../link_finder.ts";
-import { IncomingTransfer } from "./incoming.ts";
-import { OutgoingTransfer } from "./outgoing.ts";
+import { IncomingTransfer } from "./incoming_transfer.ts";
+import { OutgoingTransfer } from "./outgoing_transfer.ts";
 import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
 
 const config = z.strictObject({

@@ -22,8 +22,8 @@ import type {
   ArrivedMessage,
   DeadLetter,
   DeadReason,
+  MessageVerdict,
   RetriedLetter,
-  Taken,
 } from "../../contracts/messenger.ts";
 import type { SqlDatabase, SqlRow } from "../../contracts/store.ts";
 import { codeOf, MycnetError } from "../../kernel/errors.ts";
@@ -69,7 +69,7 @@ interface DeadLettersSetup {
   /** Aborts when delivery stops. */
   readonly signal: AbortSignal;
   /** Hands a message up. */
-  receive(message: ArrivedMessage): Taken;
+  receive(message: ArrivedMessage): MessageVerdict;
   /** Sends a message that this node had given up, in the transaction of this turn. */
   resend(letter: Letter): void;
 }
@@ -264,7 +264,7 @@ export class DeadLetters {
   }
 
   /** Has a letter handled. It is gone with what its handler writes in its transaction, or else once that is done. */
-  async #handle(letter: Letter, from: NodeDescription): Promise<Taken> {
+  async #handle(letter: Letter, from: NodeDescription): Promise<MessageVerdict> {
     if (this.#handling.has(letter.id)) return "busy";
     this.#handling.add(letter.id);
     try {
@@ -274,7 +274,7 @@ export class DeadLetters {
     }
   }
 
-  async #handleOnce(letter: Letter, from: NodeDescription): Promise<Taken> {
+  async #handleOnce(letter: Letter, from: NodeDescription): Promise<MessageVerdict> {
     const { store, receive } = this.#setup;
     let over = false;
     let noted = false;

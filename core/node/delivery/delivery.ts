@@ -21,9 +21,9 @@ import {
   type DeliveredFields,
   type Delivery,
   maxGuaranteedBytes,
+  type MessageVerdict,
   type RetriedLetter,
   type SendOptions,
-  type Taken,
   type WaitingMessages,
 } from "../../contracts/messenger.ts";
 import {
@@ -43,7 +43,7 @@ import { TurnClock } from "../../kit/time.ts";
 import { abortedError } from "../../kit/within.ts";
 import { Counters, type DeliveryConfig } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
-import { IncomingMessages, laneIndex } from "./incoming.ts";
+import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
 import { OutgoingPeer } from "./outgoing.ts";
 import {
   DurableChannel,
@@ -94,7 +94,7 @@ export class NodeDelivery implements Delivery, Disposable {
   readonly #unheard: UnheardNodes;
   readonly #stop = new AbortController();
   readonly #registrations = new DisposableStack();
-  #receiver: ((message: ArrivedMessage) => Taken) | undefined;
+  #receiver: ((message: ArrivedMessage) => MessageVerdict) | undefined;
   #store: DeliveryStore | undefined;
   /** Why there is no database, while there should be one. */
   #storeError: MycnetError | undefined;
@@ -176,7 +176,7 @@ export class NodeDelivery implements Delivery, Disposable {
     });
   }
 
-  receive(receiver: (message: ArrivedMessage) => Taken): Disposable {
+  receive(receiver: (message: ArrivedMessage) => MessageVerdict): Disposable {
     if (this.#receiver !== undefined) {
       throw new MycnetError("duplicate_handler", "messages that are acknowledged have a receiver");
     }
@@ -345,7 +345,7 @@ export class NodeDelivery implements Delivery, Disposable {
     return this.#write(store, node, index, message);
   }
 
-  #receive(message: ArrivedMessage): Taken {
+  #receive(message: ArrivedMessage): MessageVerdict {
     const { policy, self } = this.#setup;
     const { from, type } = message;
     const what = messageClassOf(type) ?? "unknown";

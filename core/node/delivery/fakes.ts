@@ -3,7 +3,7 @@ import type { Senders } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { DatabaseSync } from "node:sqlite";
-import type { ArrivedMessage, Taken } from "../../contracts/messenger.ts";
+import type { ArrivedMessage, MessageVerdict } from "../../contracts/messenger.ts";
 import type { ErrorCode, MycnetError } from "../../kernel/errors.ts";
 import type { Sealer } from "../../contracts/store.ts";
 import { SimDatabases } from "../../simulation/store.ts";
@@ -51,7 +51,7 @@ export class DeliveryNode {
   /** What arrived, as text; `again:` before what was redelivered. */
   readonly arrived: string[] = [];
   /** What becomes of what arrives. */
-  answer: (message: ArrivedMessage) => Taken = () => "taken";
+  answer: (message: ArrivedMessage) => MessageVerdict = () => "taken";
 
   constructor(net: FakeNet, id: string, options: DeliveryNodeOptions = {}) {
     this.node = new FakeNode(net, id, options);

@@ -23,7 +23,7 @@
 import { ReceiveChannel } from "@mycnet/protocols/delivery";
 import { type MessageFields, messageTypeName } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import type { ArrivedMessage, DeadReason, Taken } from "../../contracts/messenger.ts";
+import type { ArrivedMessage, DeadReason, MessageVerdict } from "../../contracts/messenger.ts";
 import type { PeerLink } from "../../contracts/peers.ts";
 import type { SqlDatabase } from "../../contracts/store.ts";
 import { codeOf, MycnetError } from "../../kernel/errors.ts";
@@ -58,7 +58,7 @@ interface GuaranteedSetup {
   readonly first: number;
   /** How often that was handled in vain already. */
   readonly failures: number;
-  receive(message: ArrivedMessage): Taken;
+  receive(message: ArrivedMessage): MessageVerdict;
   /** Something is to be acknowledged on a link. */
   acknowledge(link: PeerLink): void;
   /** Others may have to give way, so that this sender can hold so many bytes more. */

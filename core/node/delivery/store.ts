@@ -22,7 +22,7 @@ import type {
 import { eventual } from "../../kernel/callback.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, Timer } from "../../kernel/host.ts";
-import { type Committed, GroupCommit } from "../../kit/group_commit.ts";
+import { type CommitCallback, GroupCommit } from "../../kit/group_commit.ts";
 import { Shares } from "../../kit/shares.ts";
 import type { OutboxConfig } from "./config.ts";
 import { contentColumns, type Contents, encryptContents, MessageColumns } from "./contents.ts";
@@ -184,7 +184,7 @@ export class DeliveryStore implements Disposable {
     node: string,
     lane: number,
     message: OutboxMessage,
-    committed: Committed,
+    committed: CommitCallback,
   ): number {
     this.commits.begin();
     const sequence = this.next(node, lane);
@@ -288,7 +288,7 @@ export class DeliveryStore implements Disposable {
   }
 
   /** Sees to a commit of this turn's work: `before` runs within the transaction, at its end, once however often it is asked for. */
-  beforeCommit(before: () => void, committed: Committed): void {
+  beforeCommit(before: () => void, committed: CommitCallback): void {
     this.commits.tell(committed);
     this.#before.add(before);
   }

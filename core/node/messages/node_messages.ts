@@ -43,7 +43,7 @@ export abstract class NodeMessages {
   }
 
   readonly #program: Program;
-  readonly #streams = new MessageStreams();
+  readonly #readers = new MessageReaders();
 
   /** Made by createNode. */
   constructor(program: Program) {
@@ -100,7 +100,7 @@ export abstract class NodeMessages {
    * @throws `duplicate_handler` if the name has a handler already.
    */
   messages(name: string, options?: ReaderOptions): AsyncIterableIterator<ReceivedMessage> {
-    return this.#streams.receive((handler) => this.handle(name, handler), options);
+    return this.#readers.receive((handler) => this.handle(name, handler), options);
   }
 
   /** See {@linkcode Messenger.send}. */
@@ -198,7 +198,7 @@ export abstract class NodeMessages {
 
   /** Ends the streams of messages; what has come is still read. */
   protected endMessages(): void {
-    this.#streams[Symbol.dispose]();
+    this.#readers[Symbol.dispose]();
   }
 
   async #sendTyped(
@@ -316,7 +316,7 @@ function gone(): MycnetError {
 }
 
 /** The streams of one node. */
-class MessageStreams implements Disposable {
+class MessageReaders implements Disposable {
   readonly #open = new Set<BoundedQueue<ReceivedMessage>>();
 
   /**

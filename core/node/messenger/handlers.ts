@@ -24,8 +24,8 @@ import type {
   ArrivedMessage,
   Delivery,
   MessageContext,
+  MessageVerdict,
   NamedHandler,
-  Taken,
 } from "../../contracts/messenger.ts";
 import type { IncomingExchange, IncomingHandlers, PeerLink, Peers } from "../../contracts/peers.ts";
 import type { SqlDatabase } from "../../contracts/store.ts";
@@ -68,14 +68,14 @@ const nothing = new Uint8Array(0);
 /** What a caller is told whose request this node does not answer any more. */
 const stopping = "the serving node is stopping or reloading";
 
-interface Registered {
+interface HandlerEntry {
   readonly name: string;
   readonly handler: NamedHandler;
 }
 
 /** The handlers of one frame type by route; "" is that of messages without one. */
 interface TypeHandlers {
-  readonly byRoute: Map<string, Registered>;
+  readonly byRoute: Map<string, HandlerEntry>;
   readonly registration: Disposable;
 }
 
@@ -180,7 +180,7 @@ export class Handlers implements Disposable {
   }
 
   #register(type: number): TypeHandlers {
-    const byRoute = new Map<string, Registered>();
+    const byRoute = new Map<string, HandlerEntry>();
     const registration = this.#peers.handle(type, {
       message: (link, fields, body) =>
         this.#message(byRoute.get(fields.route ?? ""), link, fields, body),
@@ -201,7 +201,7 @@ export class Handlers implements Disposable {
   }
 
   #message(
-    known: Registered | undefined,
+    known: HandlerEntry | undefined,
     link: PeerLink,
     fields: MessageFields,
     body: Uint8Array,
@@ -228,7 +228,7 @@ export class Handlers implements Disposable {
   }
 
   /** A message that is acknowledged. */
-  #acknowledged(message: ArrivedMessage): Taken {
+  #acknowledged(message: ArrivedMessage): MessageVerdict {
     const { type, fields, from, level, body } = message;
     if (this.#begins === "nothing") return "busy";
     if (this.#begins === "unkept" && level === "guaranteed") return "busy";
@@ -252,7 +252,7 @@ export class Handlers implements Disposable {
   }
 
   #request(
-    { name, handler }: Registered,
+    { name, handler }: HandlerEntry,
     exchange: IncomingExchange,
     fields: MessageFields,
     body: Uint8Array,

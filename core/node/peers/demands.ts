@@ -50,7 +50,7 @@ export class Demands {
     untilMs: number,
     signal: AbortSignal | undefined,
   ): Promise<void> {
-    return this.#within(this.#shared(target, address), target, untilMs, signal);
+    return this.#until(this.#shared(target, address), target, untilMs, signal);
   }
 
   /** Sees to a usable link to the target, shared by all who ask. */
@@ -97,7 +97,7 @@ export class Demands {
   }
 
   /** Waits for a shared dial as long as this caller will. */
-  #within(
+  #until(
     work: Promise<void>,
     target: string,
     untilMs: number,

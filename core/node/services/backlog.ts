@@ -12,7 +12,7 @@
  * loop was late. Whatever a handler awaits has to wait for the same loop again, and so its lateness
  * counts once more.
  */
-import { type Waiting, WorkQueue } from "@mycnet/protocols/balancing";
+import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Host, Timer } from "../../kernel/host.ts";
 import { rest } from "../../kit/input_budget.ts";
@@ -150,7 +150,7 @@ export class Backlog implements Disposable {
     return call.priority === "critical" ? timeMs : timeMs / 2 - this.#lateMs;
   }
 
-  #refuse(place: Waiting<WaitingCall>): void {
+  #refuse(place: WorkItem<WaitingCall>): void {
     this.#queue.expire(place);
     place.work.call.refuse();
   }
@@ -174,7 +174,7 @@ export class Backlog implements Disposable {
     this.#spentMs = 0;
   }
 
-  #begin(place: Waiting<WaitingCall>, nowMs: number): void {
+  #begin(place: WorkItem<WaitingCall>, nowMs: number): void {
     const { work } = place;
     if (nowMs >= work.untilMs) return this.#refuse(place);
     work[Symbol.dispose]();

@@ -70,14 +70,14 @@ export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
   }
 
   readonly #source: Source<T>;
-  readonly #within: Passage<unknown> | undefined;
+  readonly #inner: Passage<unknown> | undefined;
   readonly #waiting = new Set<(result: Result<T>) => void>();
   #closed: Promise<void> | undefined;
 
-  /** @param within what the source is made from, to be closed with it. */
-  constructor(source: Source<T>, within?: Passage<unknown>) {
+  /** @param inner what the source is made from, to be closed with it. */
+  constructor(source: Source<T>, inner?: Passage<unknown>) {
     this.#source = source;
-    this.#within = within;
+    this.#inner = inner;
   }
 
   next(): Promise<Result<T>> {
@@ -86,7 +86,7 @@ export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
       this.#waiting.add(resolve);
       this.#source.next().then(({ done, value }) => {
         this.#waiting.delete(resolve);
-        if (done) this.#closed ??= this.#within?.close() ?? Promise.resolve();
+        if (done) this.#closed ??= this.#inner?.close() ?? Promise.resolve();
         resolve(done ? ended : { done: false, value: value as T });
       }, (error) => {
         this.#waiting.delete(resolve);
@@ -104,8 +104,8 @@ export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
   close(): Promise<void> {
     if (this.#closed !== undefined) return this.#closed;
     // What is within first: a generator around it that waits for an item sees the end, and can close.
-    const within = this.#within?.close();
-    this.#closed = Promise.all([within, this.#source.close()]).then(() => {});
+    const inner = this.#inner?.close();
+    this.#closed = Promise.all([inner, this.#source.close()]).then(() => {});
     for (const resolve of this.#waiting) resolve(ended);
     this.#waiting.clear();
     return this.#closed;

@@ -57,7 +57,7 @@ import {
   unreached,
   wireDeadline,
 } from "./attempts.ts";
-import type { Nested } from "../../kit/call_context.ts";
+import type { NestedCall } from "../../kit/call_context.ts";
 import { ItemQueue, UploadSender } from "./items.ts";
 import type { ServerNode } from "./server_node.ts";
 import { decodeBody } from "./wire.ts";
@@ -65,7 +65,7 @@ import { decodeBody } from "./wire.ts";
 const callType = messageTypes["service.call"];
 
 /** See the head of this file. */
-abstract class OutgoingCall implements ExchangeHandlers, Nested, ParkedCall {
+abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
   protected readonly parts: CallParts;
   protected readonly plan: CallPlan;
   protected readonly args: CallArguments;

@@ -42,7 +42,7 @@ import { freeMethods } from "../../kit/free_methods.ts";
 import { parseValue, sentenceOf } from "../../kit/parsing.ts";
 import { copyOf } from "../../kit/slab.ts";
 import type { Deadline, Deadlines, TurnClock } from "../../kit/time.ts";
-import { type Ambient, type Nested, serveWithin } from "../../kit/call_context.ts";
+import { type Ambient, type NestedCall, serveWithin } from "../../kit/call_context.ts";
 import { inputError } from "../../kit/define_service.ts";
 import { ItemQueue, ParsedUpload, type Source, sourceOf } from "./items.ts";
 import type { MiddlewareChain } from "./middleware.ts";
@@ -140,7 +140,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   #aborted: CallError | undefined;
   #controller: AbortController | undefined;
   #deadline: Deadline | undefined;
-  #nested: Set<Nested> | undefined;
+  #nested: Set<NestedCall> | undefined;
   #uploaded: ItemQueue<unknown> | undefined;
   #upload: ParsedUpload | undefined;
   /** What the handler answers with, until it has ended. */
@@ -309,12 +309,12 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     return Math.max(0, this.#deadlineAt - this.#owner.host.now());
   }
 
-  adopt(nested: Nested): void {
+  adopt(nested: NestedCall): void {
     if (this.#aborted !== undefined) nested.cancel();
     else (this.#nested ??= new Set()).add(nested);
   }
 
-  release(nested: Nested): void {
+  release(nested: NestedCall): void {
     this.#nested?.delete(nested);
   }
 

@@ -14,7 +14,7 @@ import { balancer, services } from "../../contracts/services.ts";
 import type { NodeAction } from "../../contracts/views.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
-import { live, type Resolved } from "../../kernel/plugin.ts";
+import { live, type Providers } from "../../kernel/plugin.ts";
 import { isKeyNamed } from "../../kit/sealing.ts";
 import { within } from "../../kit/within.ts";
 import { type Recorder, recorders } from "./recorder.ts";
@@ -40,7 +40,7 @@ export const needs = {
 };
 
 /** What it works with. */
-export interface Parts extends Resolved<typeof needs> {
+export interface Parts extends Providers<typeof needs> {
   readonly host: Host;
   readonly signal: AbortSignal;
   readonly recorder: Recorder;

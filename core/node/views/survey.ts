@@ -14,7 +14,7 @@ import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
 import type { ClusterEvent, ClusterView, Views } from "../../contracts/views.ts";
 import { codeOf } from "../../kernel/errors.ts";
-import { type Host, within } from "../../kernel/host.ts";
+import { atMost, type Host } from "../../kernel/host.ts";
 import { History } from "./history.ts";
 import { type NodeAnswers, type NodeFacts, picture } from "./picture.ts";
 import type { OwnEvent } from "./recorder.ts";
@@ -120,7 +120,7 @@ export class Survey {
     // Whoever was silent last time is not waited for.
     const awaited = [...this.#asked.values()].filter((it) => it.silence === undefined);
     const answers = Promise.all(awaited.map((it) => it.pending));
-    await within<unknown>(host, patienceMs, answers, () => {});
+    await atMost<unknown>(host, patienceMs, answers, () => {});
 
     for (const event of this.#arrived.splice(0).sort((a, b) => a.at - b.at)) {
       this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);

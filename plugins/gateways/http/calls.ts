@@ -262,7 +262,7 @@ export class HttpCalls implements AsyncDisposable {
     if ("answer" in turn) {
       call.follow(client);
       const late = `${asked.subject}: the first request with this idempotency key still runs`;
-      return await call.within(waitMs, late, turn.answer);
+      return await call.atMost(waitMs, late, turn.answer);
     }
     const failed = (error: unknown) => problemResponse(this.#problem(call.reasonOf(error)));
     return await turn.note(
@@ -290,7 +290,7 @@ export class HttpCalls implements AsyncDisposable {
         const message = `${subject} answers with a stream; accept ${eventStreamType}`;
         throw new MycnetError("not_acceptable", message);
       }
-      const { input, upload } = await call.within(
+      const { input, upload } = await call.atMost(
         Math.min(left(), inputMs),
         `${subject}: its input did not arrive in time`,
         readInput(request, method, this.#maxBodyBytes, call.signal),

@@ -79,7 +79,7 @@ export class CallUnderWay {
   }
 
   /** Waits for a part of the call; if that takes too long, the call ends with `late`. */
-  async within<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
+  async atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     part.then(resolve, reject);
     if (this.signal.aborted) {

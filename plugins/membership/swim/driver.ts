@@ -46,7 +46,7 @@ export class GossipDriver implements Disposable {
   readonly #host: Host;
   readonly #port: Port;
   readonly #lagEveryMs: number;
-  readonly #streams: StreamDriver;
+  readonly #streamDriver: StreamDriver;
   readonly #undo = new DisposableStack();
   #layer: Layer | undefined;
   readonly #timer: LazyTimer;
@@ -58,7 +58,7 @@ export class GossipDriver implements Disposable {
     this.#port = port;
     this.#lagEveryMs = lagEveryMs;
     this.#timer = this.#undo.use(new LazyTimer(host, this.#fire));
-    this.#streams = this.#undo.use(
+    this.#streamDriver = this.#undo.use(
       new StreamDriver({ host, port, enter: (run) => this.enter(run) }),
     );
   }
@@ -76,7 +76,7 @@ export class GossipDriver implements Disposable {
       this.enter((nowMs) => {
         const stream = swim.accept(connection.remoteAddress, nowMs);
         if (stream === undefined) connection.destroy();
-        else this.#streams.accepted(stream, connection);
+        else this.#streamDriver.accepted(stream, connection);
       });
     }));
     this.#meterLag();
@@ -93,7 +93,7 @@ export class GossipDriver implements Disposable {
   }
 
   /** For the layer's handler: opens a stream. */
-  readonly open: StreamDriver["open"] = (stream) => this.#streams.open(stream);
+  readonly open: StreamDriver["open"] = (stream) => this.#streamDriver.open(stream);
 
   /**
    * Runs something that calls the machines, and arms the timer anew. What it throws

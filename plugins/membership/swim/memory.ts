@@ -27,7 +27,7 @@ const writeAfterMs = 1000;
 /** When a write that failed is tried again. */
 const retryAfterMs = 30_000;
 
-interface Written {
+interface MemoryRecord {
   readonly version: 1;
   readonly incarnation: number;
   readonly clocks: SerfClocks;
@@ -40,8 +40,8 @@ interface Written {
 const noClocks: SerfClocks = { member: 0, event: 0, query: 0 };
 
 /** Reads what was written; undefined if it makes no sense. */
-function parse(text: string): Written | undefined {
-  const value: Partial<Written> = jsonFields(text);
+function parse(text: string): MemoryRecord | undefined {
+  const value: Partial<MemoryRecord> = jsonFields(text);
   if (!isCount(value.incarnation)) return undefined;
   const { member, event, query }: Partial<SerfClocks> = value.clocks ?? {};
   const clocks = isCount(member) && isCount(event) && isCount(query)
@@ -75,7 +75,7 @@ export class GossipMemory implements AsyncDisposable {
   #ended = false;
   #readClocks: () => SerfClocks = () => this.#clocks;
 
-  private constructor(store: Store, host: Host, written: Written | undefined) {
+  private constructor(store: Store, host: Host, written: MemoryRecord | undefined) {
     this.#store = store;
     this.#host = host;
     this.#incarnation = (written?.incarnation ?? 0) + 1;
@@ -216,7 +216,7 @@ export class GossipMemory implements AsyncDisposable {
   async #write(): Promise<void> {
     this.#dirty = false;
     this.#clocks = this.#readClocks();
-    const written: Written = {
+    const written: MemoryRecord = {
       version: 1,
       incarnation: this.#incarnation,
       clocks: this.#clocks,

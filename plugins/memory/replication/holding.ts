@@ -10,7 +10,7 @@ import { takenOver } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Logger, within } from "../../../core/kernel/host.ts";
+import { atMost, errorFields, type Logger } from "../../../core/kernel/host.ts";
 import { channelId, Leadership, type LeadershipSetup, type Parts } from "./leadership.ts";
 import type { Prospect } from "./questions.ts";
 import type { MemoryRecord } from "./records.ts";
@@ -205,7 +205,7 @@ export class Holding {
       this.#moving ??= leadership.moveBackup(node)
         .then(() => replica.idle ? leadership.handOver() : undefined)
         .finally(() => this.#moving = undefined);
-      await within(host, answerMs, this.#moving, () => {});
+      await atMost(host, answerMs, this.#moving, () => {});
       return "coming";
     }
     const isDue = host.now() - this.#standbyMs > waitsMs && !leadership.isRecruiting;

@@ -2,11 +2,11 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { topic, within } from "../../../core/kernel/host.ts";
+import { atMost, topic } from "../../../core/kernel/host.ts";
 import { Holding, type Remains } from "./holding.ts";
 import type { Leadership, Parts } from "./leadership.ts";
 import { type Question, statusSchema } from "./questions.ts";
-import { checkSpec, type Found, type MemoryRecord } from "./records.ts";
+import { checkSpec, type MemoryRecord, type StoredRecord } from "./records.ts";
 
 /** Replicas on one node. */
 const maxReplicas = 256;
@@ -107,7 +107,7 @@ export class Memories implements AsyncDisposable {
   }
 
   /** True if the nodes of a record, which still stands, both say that they do not have their replicas. */
-  async isLost({ record, revision }: Found): Promise<boolean> {
+  async isLost({ record, revision }: StoredRecord): Promise<boolean> {
     if (record === undefined) return false;
     const { ask, records } = this.#parts;
     const { signal } = this.#stop;
@@ -185,7 +185,7 @@ export class Memories implements AsyncDisposable {
     });
     await Promise.all([...this.#holdings.values()].map(async (holding) => {
       if (this.#closing.aborted) {
-        await within(host, partingMs, Promise.race([holding.secured(), last.promise]), () => {});
+        await atMost(host, partingMs, Promise.race([holding.secured(), last.promise]), () => {});
       } else if (holding.remains !== undefined) this.#remains.push(holding.remains);
       await holding.end(reason);
     }));

@@ -64,7 +64,7 @@ export function checkSpec(spec: MemorySpec): MemorySpec {
 }
 
 /** A record as it was read. */
-export interface Found {
+export interface StoredRecord {
   readonly record: MemoryRecord | undefined;
   /** Of its last write; 0 if there is none. */
   readonly revision: number;
@@ -101,7 +101,7 @@ export class Records {
   }
 
   /** @throws `no_quorum`. */
-  async read(name: string, signal: AbortSignal): Promise<Found> {
+  async read(name: string, signal: AbortSignal): Promise<StoredRecord> {
     const [{ entries: [entry], revision }, { entries: [mark] }] = await Promise.all([
       this.#engine.read(table, { key: name, signal }),
       this.#engine.read(recoveryMark.table, { key: recoveryMark.key, signal }),
@@ -132,7 +132,7 @@ export class Records {
    * Writes the first record of a memory, however long it takes to know what came of that: a write
    * that held unnoticed would name a replica that nobody has. False: another was first.
    */
-  async create(record: MemoryRecord, found: Found, signal: AbortSignal): Promise<boolean> {
+  async create(record: MemoryRecord, found: StoredRecord, signal: AbortSignal): Promise<boolean> {
     const { name, primary } = record;
     for (let failures = 0;; failures++) {
       try {
@@ -148,7 +148,7 @@ export class Records {
 
   /** Writes a record. False: the store is not as it was found any more. @throws `no_quorum`. */
   async #write(
-    { revision, recovery }: Pick<Found, "revision" | "recovery">,
+    { revision, recovery }: Pick<StoredRecord, "revision" | "recovery">,
     record: MemoryRecord,
     signal: AbortSignal,
   ): Promise<boolean> {

@@ -3,7 +3,7 @@ import { type SignedSpore, sporeLimits } from "@mycnet/protocols/spore";
 import { dirname } from "node:path";
 import { z } from "zod";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, within as atMost } from "../../../core/kernel/host.ts";
+import { atMost, type Host } from "../../../core/kernel/host.ts";
 import { Turns } from "../../../core/kernel/turns.ts";
 import { type HttpClient, maxAnswerBytes } from "../../../core/kit/http_client.ts";
 import { publicMode, writeWhole } from "../../../core/kit/state_files.ts";

@@ -29,7 +29,7 @@ import {
 } from "../control.ts";
 
 /** What a frame says: its type and version, and what its type has. Bytes stand as `hex:...`. */
-export type Said = { readonly type: string; readonly version: number } & {
+export type FrameContents = { readonly type: string; readonly version: number } & {
   readonly [key: string]: unknown;
 };
 
@@ -40,16 +40,20 @@ export interface Vector {
   /** The whole frame, in hexadecimal. */
   readonly bytes: string;
   /** What it says. */
-  readonly says: Said;
+  readonly says: FrameContents;
 }
 
 /** What one frame says. */
-export function read(bytes: Uint8Array): Said {
+export function read(bytes: Uint8Array): FrameContents {
   const { type, version, size } = readHeader(bytes);
   const end = headerBytes + size;
   if (end !== bytes.length) throw new Error(`${bytes.length} bytes for a frame of ${end}`);
   const payload = bytes.subarray(headerBytes);
-  return asText({ type: messageTypeName(type), version, ...contents(type, payload) }) as Said;
+  return asText({
+    type: messageTypeName(type),
+    version,
+    ...contents(type, payload),
+  }) as FrameContents;
 }
 
 function contents(type: number, payload: Uint8Array): Record<string, unknown> {
@@ -112,8 +116,8 @@ function fragmentContents(payload: Uint8Array): Record<string, unknown> {
 }
 
 /** The frame that says so. */
-export function write(said: Said): Uint8Array {
-  const { type: name, version, ...given } = asBytes(said) as Record<string, never> & Said;
+export function write(said: FrameContents): Uint8Array {
+  const { type: name, version, ...given } = asBytes(said) as Record<string, never> & FrameContents;
   const type = messageTypes[name as MessageTypeName];
   const writer = new FrameWriter();
   const lane = writer.lanes[0]!;

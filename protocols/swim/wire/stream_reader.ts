@@ -23,7 +23,7 @@ export type StreamMessage =
     readonly bytes: Uint8Array;
     readonly start: number;
     readonly end: number;
-    /** Where the states begin that are not {@linkcode Known}. */
+    /** Where the states begin that are not {@linkcode KnownMembers}. */
     readonly news: readonly number[];
     /** All of the news announce the versions that the first one does. */
     readonly uniform: boolean;
@@ -35,7 +35,7 @@ export type StreamMessage =
   | { readonly type: "error"; readonly message: string };
 
 /** What a view knows already: most of a push/pull says what both sides know. */
-export interface Known {
+export interface KnownMembers {
   /** How long the state is that begins at `at`, if it says what is known, byte by byte; else 0. */
   pass(bytes: Uint8Array, at: number): number;
   /** A state was read because it is not known. */
@@ -72,7 +72,7 @@ export class StreamReader {
   #join = false;
   #tail = 0;
   readonly #state = new AliveFields();
-  readonly #known: Known | undefined;
+  readonly #known: KnownMembers | undefined;
   readonly #news: number[] = [];
   /** The versions that the first of the news announces. */
   #versions: Uint8Array | undefined;
@@ -83,7 +83,7 @@ export class StreamReader {
     keyring: GossipKeyring | undefined,
     acceptPlaintext: boolean,
     maxBytes: number,
-    known?: Known,
+    known?: KnownMembers,
   ) {
     this.#known = known;
     this.#keyring = keyring?.primary === undefined ? undefined : keyring;

@@ -18,7 +18,7 @@ export interface Progress {
 }
 
 /** What a copy works with. */
-export interface Copying {
+export interface CopySetup {
   readonly client: AdminClient;
   readonly host: Host;
   readonly progress: Progress;
@@ -30,7 +30,7 @@ export interface Copying {
 }
 
 /** What became of it. */
-export interface Copied {
+export interface CopyResult {
   /** Of the whole file. */
   readonly bytes: number;
   /** Of the whole file, as both ends have it; hexadecimal. */
@@ -44,7 +44,7 @@ export interface Copied {
 }
 
 /** What was passed over, by the reason. */
-export interface Skipped {
+export interface Omissions {
   /** Symbolic links: they are not followed. */
   readonly links: number;
   /** What is neither file nor folder. */
@@ -71,7 +71,7 @@ export interface CopiedTree {
   readonly resumed: number;
   /** Files that were in place already with the same bytes. */
   readonly unchanged: number;
-  readonly skipped: Skipped;
+  readonly skipped: Omissions;
   /** How much could not be copied: files, and folders with all that is in them. */
   readonly failed: number;
   /** The first of them. */
@@ -111,7 +111,7 @@ export function passes(error: unknown): boolean {
  * @throws what cannot pass by itself, and the last failure when the bound is reached.
  */
 export async function retrying<T>(
-  { host, signal, retries, progress }: Omit<Copying, "client">,
+  { host, signal, retries, progress }: Omit<CopySetup, "client">,
   attempt: () => Promise<T>,
 ): Promise<{ readonly value: T; readonly attempts: number }> {
   let idle = 0;
@@ -132,7 +132,7 @@ export async function retrying<T>(
 }
 
 /** Asks something small until it is answered. @throws as {@linkcode retrying}. */
-export async function patiently<T>(copying: Copying, ask: () => Promise<T>): Promise<T> {
+export async function patiently<T>(copying: CopySetup, ask: () => Promise<T>): Promise<T> {
   // What other files move meanwhile is no progress of this question.
   const progress = { bytes: 0, total: 0, note: (text: string) => copying.progress.note(text) };
   return (await retrying({ ...copying, progress }, ask)).value;

@@ -11,9 +11,9 @@ import { basename, join } from "node:path";
 import { MycnetError } from "../../../kernel/errors.ts";
 import { unlessMissing } from "../../../kit/state_files.ts";
 import {
-  type Copied,
   type CopiedTree,
-  type Copying,
+  type CopyResult,
+  type CopySetup,
   partOf,
   patiently,
   retrying,
@@ -32,16 +32,20 @@ export interface Stat {
 }
 
 /** Copies a file to a place, or into a folder. */
-export async function download(copying: Copying, from: RemotePlace, to: string): Promise<Copied> {
+export async function download(
+  copying: CopySetup,
+  from: RemotePlace,
+  to: string,
+): Promise<CopyResult> {
   return await downloadTo(copying, from, await placeOf(from, to));
 }
 
 /** Copies a file to a place; what stands there is replaced. */
 export async function downloadTo(
-  copying: Copying,
+  copying: CopySetup,
   from: RemotePlace,
   place: string,
-): Promise<Copied> {
+): Promise<CopyResult> {
   const { client, progress } = copying;
   let resumedAt: number | undefined;
   const { value, attempts } = await retrying(copying, async () => {
@@ -77,7 +81,7 @@ export async function downloadTo(
 
 /** The SHA-256 that the node's file has. */
 async function digestOf(
-  { client }: Copying,
+  { client }: CopySetup,
   from: RemotePlace,
   { version }: Stat,
 ): Promise<string> {
@@ -87,7 +91,7 @@ async function digestOf(
 
 /** The SHA-256 of the file that is in place, if it is the same as the node's. */
 async function equalDigest(
-  copying: Copying,
+  copying: CopySetup,
   from: RemotePlace,
   stat: Stat,
   place: string,
@@ -103,7 +107,7 @@ async function equalDigest(
 
 /** Reads the rest of the file into the part. */
 async function receive(
-  { client, progress, signal }: Copying,
+  { client, progress, signal }: CopySetup,
   from: RemotePlace,
   { size, version }: Stat,
   part: Deno.FsFile,
@@ -171,7 +175,7 @@ interface RemotePage extends Page {
 }
 
 /** What a node says is at a place. */
-export function statOf(copying: Copying, from: RemotePlace): Promise<Stat> {
+export function statOf(copying: CopySetup, from: RemotePlace): Promise<Stat> {
   return patiently(copying, () => copying.client.get<Stat>(routeOf(from, { op: "stat" })));
 }
 
@@ -181,7 +185,7 @@ export function statOf(copying: Copying, from: RemotePlace): Promise<Stat> {
  * @param mode the folder's permission bits.
  */
 export async function downloadTree(
-  copying: Copying & { readonly progress: TreeProgress },
+  copying: CopySetup & { readonly progress: TreeProgress },
   from: RemotePlace,
   to: string,
   keep: string | undefined,
@@ -246,7 +250,7 @@ async function makeFolder(at: string, mode: number): Promise<void> {
 
 /** What is in a folder of a node, by name. */
 export async function* remotePages(
-  copying: Copying,
+  copying: CopySetup,
   from: RemotePlace,
 ): AsyncGenerator<Page> {
   let after: string | undefined;

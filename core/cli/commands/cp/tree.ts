@@ -10,9 +10,9 @@
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../../kernel/errors.ts";
 import {
-  type Copied,
   type CopiedTree,
-  type Copying,
+  type CopyResult,
+  type CopySetup,
   type Failure,
   passes,
   type Progress,
@@ -50,7 +50,7 @@ export interface Tree {
   /** Makes a folder where it goes, unless it is there. */
   make(folder: string, mode: number): Promise<void>;
   /** Copies a file. */
-  copy(copying: Copying, file: string): Promise<Copied>;
+  copy(copying: CopySetup, file: string): Promise<CopyResult>;
   /** Asks the node something small, once. */
   probe(): Promise<unknown>;
 }
@@ -71,7 +71,7 @@ interface Level {
 
 /** Copies what is in a folder; the folder itself is there. @throws only if the command is ended. */
 export async function copyTree(
-  copying: Copying & { readonly progress: TreeProgress },
+  copying: CopySetup & { readonly progress: TreeProgress },
   tree: Tree,
 ): Promise<CopiedTree> {
   const walk = new Walk(copying, tree);
@@ -95,7 +95,7 @@ function unfitName(name: string): MycnetError {
 }
 
 class Walk {
-  readonly #copying: Copying;
+  readonly #copying: CopySetup;
   readonly #progress: TreeProgress;
   readonly #tree: Tree;
   /** Ends the files that are under way when one has lost the node. */
@@ -113,7 +113,7 @@ class Walk {
   #failed = 0;
   #ended: Error | undefined;
 
-  constructor(copying: Copying & { readonly progress: TreeProgress }, tree: Tree) {
+  constructor(copying: CopySetup & { readonly progress: TreeProgress }, tree: Tree) {
     const signal = AbortSignal.any([copying.signal, this.#stop.signal]);
     this.#copying = { ...copying, signal, skipEqual: true };
     this.#progress = copying.progress;

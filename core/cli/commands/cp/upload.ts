@@ -17,9 +17,9 @@ import { codeOf, MycnetError } from "../../../kernel/errors.ts";
 import { look } from "../../../kit/state_files.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import {
-  type Copied,
   type CopiedTree,
-  type Copying,
+  type CopyResult,
+  type CopySetup,
   partSuffix,
   patiently,
   retrying,
@@ -51,7 +51,11 @@ interface Source {
 }
 
 /** Copies a file. */
-export async function uploadFile(copying: Copying, from: string, to: RemotePlace): Promise<Copied> {
+export async function uploadFile(
+  copying: CopySetup,
+  from: string,
+  to: RemotePlace,
+): Promise<CopyResult> {
   using file = await openLocal(from);
   const before = await file.stat();
   const hash = new RunningHash();
@@ -82,10 +86,10 @@ export async function uploadFile(copying: Copying, from: string, to: RemotePlace
 
 /** Copies a stream that can be read once. */
 export async function uploadStream(
-  copying: Copying,
+  copying: CopySetup,
   from: ReadableStream<Uint8Array>,
   to: RemotePlace,
-): Promise<Copied> {
+): Promise<CopyResult> {
   const reader = from.getReader();
   const hash = new RunningHash();
   const buffer = new Uint8Array(pieceBytes);
@@ -129,12 +133,12 @@ export async function uploadStream(
 
 /** Sends what is missing, as often as it takes, and has it put in its place. */
 async function send(
-  copying: Copying,
+  copying: CopySetup,
   source: Source,
   transfer: string,
   to: RemotePlace,
   finished: () => Promise<number | undefined>,
-): Promise<Copied> {
+): Promise<CopyResult> {
   const { client, progress, signal } = copying;
   const { piece, total, hash } = source;
   let resumedAt: number | undefined;
@@ -256,7 +260,7 @@ const pageNames = 512;
  * @param keep the name that it has in a folder that is there; undefined: what is in it goes there.
  */
 export async function uploadTree(
-  copying: Copying & { readonly progress: TreeProgress },
+  copying: CopySetup & { readonly progress: TreeProgress },
   from: string,
   to: RemotePlace,
   keep: string | undefined,

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { pattern, readAll } from "./fakes.ts";
-import { chunkBytes, Inflow } from "./incoming.ts";
+import { chunkBytes, Inflow } from "./incoming_transfer.ts";
 
 /** An inflow whose turns are taken when told, and what it said. */
 class Bench {

@@ -34,7 +34,7 @@ import {
 const widenedBytes = 1280 * 1024;
 
 /** What a transfer is received with. */
-interface IncomingSetup {
+interface IncomingTransferSetup {
   readonly log: Logger;
   readonly exchange: IncomingExchange;
   readonly name: string;
@@ -54,7 +54,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   }
 
   readonly from: Principal;
-  readonly #setup: IncomingSetup;
+  readonly #setup: IncomingTransferSetup;
   readonly #abort = new AbortController();
   readonly #digest: Digest;
   #inflow: Inflow | undefined;
@@ -70,7 +70,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   #over = false;
 
   /** Nothing happens before {@linkcode run}. */
-  constructor(setup: IncomingSetup) {
+  constructor(setup: IncomingTransferSetup) {
     this.#setup = setup;
     this.from = setup.exchange.link.peer;
     this.#digest = new Digest(setup.head.sha256);

@@ -11,7 +11,7 @@
  * `maxSenders`, the oldest first. Bodies are held for guaranteed messages alone, within
  * the bounds that guaranteed_channel.ts names.
  */
-import type { ArrivedMessage, Taken } from "../../contracts/messenger.ts";
+import type { ArrivedMessage, MessageVerdict } from "../../contracts/messenger.ts";
 import type { PeerLink, Peers } from "../../contracts/peers.ts";
 import type { Host } from "../../kernel/host.ts";
 import {
@@ -42,7 +42,7 @@ export function laneIndex(priority: Priority | undefined): number {
 const maxHeldBytes = 64 * 1024 * 1024;
 
 /** What it is made with. */
-interface IncomingSetup {
+interface IncomingMessagesSetup {
   readonly host: Host;
   readonly peers: Peers;
   readonly config: DeliveryConfig;
@@ -54,7 +54,7 @@ interface IncomingSetup {
   /** Where messages go that are given up; there when the database is. */
   dead(): DeadLetters;
   /** Hands a message up. */
-  receive(message: ArrivedMessage): Taken;
+  receive(message: ArrivedMessage): MessageVerdict;
 }
 
 /** What a link announced, and what is to be said on it. */
@@ -70,7 +70,7 @@ class IncomingLink {
 
 /** The receiving side of one node. */
 export class IncomingMessages implements Disposable {
-  readonly #setup: IncomingSetup;
+  readonly #setup: IncomingMessagesSetup;
   readonly #senders: Senders;
   readonly #links = new Map<PeerLink, IncomingLink>();
   /** By sender, four each; those with neither link nor messages are forgotten. */
@@ -79,7 +79,7 @@ export class IncomingMessages implements Disposable {
   #closed = false;
 
   /** Knows of nobody. */
-  constructor(setup: IncomingSetup) {
+  constructor(setup: IncomingMessagesSetup) {
     this.#setup = setup;
     const { senders } = setup;
     senders.max = () => setup.config.maxSenders;

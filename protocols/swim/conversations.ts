@@ -11,7 +11,7 @@
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress, isIp } from "./address.ts";
 import type { Context, SwimStream } from "./context.ts";
-import type { Membership } from "./membership.ts";
+import type { Judge } from "./rumours.ts";
 import { stateNames, stateOf, type SwimMember } from "./table.ts";
 import { compress, sealStream } from "./wire/envelope.ts";
 import {
@@ -28,7 +28,7 @@ import {
 } from "./wire/messages.ts";
 import { empty, MsgpackReader, MsgpackWriter, WireError } from "./wire/msgpack.ts";
 import {
-  type Known,
+  type KnownMembers,
   type StreamMessage,
   StreamReader,
   UndecryptableError,
@@ -56,18 +56,18 @@ type Each = (
 const maxHeldStates = 4;
 
 /** The streams of one machine. */
-export class Streams {
+export class Conversations {
   readonly #c: Context;
-  readonly #membership: Membership;
+  readonly #judge: Judge;
   /** To be called after whatever a stream changed. */
   readonly #settle: () => void;
   #inbound = 0;
   #held = 0;
 
   /** On the shared context. */
-  constructor(context: Context, membership: Membership, settle: () => void) {
+  constructor(context: Context, judge: Judge, settle: () => void) {
     this.#c = context;
-    this.#membership = membership;
+    this.#judge = judge;
     this.#settle = settle;
   }
 
@@ -118,7 +118,7 @@ export class Streams {
 
   /** The other side of a stream says something. */
   heard(): void {
-    this.#membership.heard();
+    this.#judge.heard();
   }
 
   /** Every way out. */
@@ -155,7 +155,7 @@ export class Streams {
       counters.refused++;
       return refusal;
     }
-    this.#eachNews(message, (fields, bytes) => this.#membership.hearState(fields, bytes));
+    this.#eachNews(message, (fields, bytes) => this.#judge.hearState(fields, bytes));
     if (message.userState.length > 0) {
       delegate.mergeRemoteState?.(message.userState, message.join, nowMs);
     }
@@ -213,7 +213,7 @@ class Stream implements SwimStream {
   readonly deadlineMs: number;
   done = false;
   readonly #c: Context;
-  readonly #streams: Streams;
+  readonly #conversations: Conversations;
   readonly #purpose: Purpose | undefined;
   readonly #reader: StreamReader;
   #output: Uint8Array | undefined;
@@ -222,14 +222,14 @@ class Stream implements SwimStream {
 
   constructor(
     context: Context,
-    streams: Streams,
+    conversations: Conversations,
     to: string,
     purpose: Purpose | undefined,
     deadlineMs: number,
   ) {
     const { keyring, config } = context;
     this.#c = context;
-    this.#streams = streams;
+    this.#conversations = conversations;
     this.to = to;
     this.#purpose = purpose;
     this.deadlineMs = deadlineMs;
@@ -248,11 +248,11 @@ class Stream implements SwimStream {
   handleConnected(nowMs: number): void {
     const purpose = this.#purpose;
     if (this.done || purpose === undefined) return;
-    this.#streams.enter(nowMs);
+    this.#conversations.enter(nowMs);
     const writer = new MsgpackWriter();
     switch (purpose.kind) {
       case "push_pull":
-        this.#send(this.#streams.localState(purpose.join));
+        this.#send(this.#conversations.localState(purpose.join));
         break;
       case "ping":
         writePing(writer, purpose.sequence, purpose.name, purpose.source);
@@ -263,19 +263,19 @@ class Stream implements SwimStream {
         this.#send(writer.put(purpose.message).view());
         this.#finish(undefined);
     }
-    this.#streams.settle();
+    this.#conversations.settle();
   }
 
   handleBytes(bytes: Uint8Array, nowMs: number): void {
     if (this.done) return;
-    this.#streams.enter(nowMs);
+    this.#conversations.enter(nowMs);
     if (this.#purpose === undefined) {
-      if (!this.#streams.hold(this.#held, bytes.length)) {
+      if (!this.#conversations.hold(this.#held, bytes.length)) {
         return this.#finish("too much is under way");
       }
       this.#held += bytes.length;
     }
-    this.#streams.heard();
+    this.#conversations.heard();
     try {
       const message = this.#reader.push(bytes);
       if (message !== undefined) {
@@ -293,14 +293,14 @@ class Stream implements SwimStream {
       }
       this.#finish(error.message);
     }
-    this.#streams.settle();
+    this.#conversations.settle();
   }
 
   handleClosed(error: string | undefined, nowMs: number): void {
     if (this.done) return;
-    this.#streams.enter(nowMs);
+    this.#conversations.enter(nowMs);
     this.#finish(error ?? "the connection ended early");
-    this.#streams.settle();
+    this.#conversations.settle();
   }
 
   takeOutput(): Uint8Array | undefined {
@@ -316,8 +316,8 @@ class Stream implements SwimStream {
     switch (message.type) {
       case "push_pull": {
         // What we knew before: the other side knows its own.
-        this.#send(this.#streams.localState(message.join));
-        const reason = this.#streams.merge(message);
+        this.#send(this.#conversations.localState(message.join));
+        const reason = this.#conversations.merge(message);
         if (reason !== undefined) this.#c.emit({ type: "refused", address: this.to, reason });
         break;
       }
@@ -345,7 +345,7 @@ class Stream implements SwimStream {
   #hear(message: StreamMessage, purpose: Purpose): void {
     if (message.type === "error") return this.#finish(`the other side: ${message.message}`);
     if (purpose.kind === "push_pull" && message.type === "push_pull") {
-      return this.#finish(this.#streams.merge(message));
+      return this.#finish(this.#conversations.merge(message));
     }
     if (purpose.kind === "ping" && message.type === "ack") {
       if (message.sequence === purpose.sequence) purpose.answered();
@@ -366,7 +366,7 @@ class Stream implements SwimStream {
     if (this.done) return;
     this.done = true;
     const purpose = this.#purpose;
-    if (purpose === undefined) return this.#streams.freed(this.#held);
+    if (purpose === undefined) return this.#conversations.freed(this.#held);
     const address = this.to;
     const failed = error === undefined ? {} : { error };
     if (purpose.kind === "push_pull") {
@@ -413,7 +413,7 @@ function memberOf(
  *
  * One for each push/pull.
  */
-export class KnownStates implements Known {
+export class KnownStates implements KnownMembers {
   readonly #c: Context;
   /** Whose state comes next, if the other side tells in our order. */
   #next = 0;

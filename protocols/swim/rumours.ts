@@ -36,7 +36,7 @@ import {
 } from "./wire/messages.ts";
 
 /** The rumours that one machine hears. */
-export class Membership {
+export class Judge {
   readonly #c: Context;
   readonly #rumours: Rumours;
   readonly #own: OwnWord;

@@ -20,7 +20,7 @@ import { decodeOffset, decodeTrailer, Digest, encodeTrailer } from "./wire.ts";
 
 /**
  * The largest item, in bytes: a slice of the link's writer. Many fit the window of a transfer
- * (incoming.ts), so that sender and receiver do not take turns.
+ * (incoming_transfer.ts), so that sender and receiver do not take turns.
  */
 const sliceBytes = 64 * 1024;
 /** How often progress is told at most, in ms. */
