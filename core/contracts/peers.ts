@@ -212,6 +212,8 @@ export interface PeerLink {
   readonly usable: boolean;
   /** True while there is no room: whoever can wait awaits `writable` before queuing more. */
   readonly full: boolean;
+  /** True while little that is critical waits: more of that may be queued though it is full. */
+  readonly takesCritical?: boolean;
   /** True while it carries as many streams as this side may open on it: one more is refused. */
   readonly crowded: boolean;
   /**

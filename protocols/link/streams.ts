@@ -153,6 +153,12 @@ export class Streams<Owner = undefined> {
     return this.#writer.bytes >= this.#limits.outputHighWaterBytes;
   }
 
+  /** True while what is critical takes a small part of that room, however full the other lanes are. */
+  get takesCritical(): boolean {
+    const { position, taken } = this.#writer.lanes[0]!;
+    return position - taken < this.#limits.outputHighWaterBytes / 16;
+  }
+
   /** @internal How many bytes of unfinished messages are kept. */
   get heldBytes(): number {
     return this.#fragments.heldBytes;

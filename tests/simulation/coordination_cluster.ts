@@ -41,7 +41,7 @@ export async function watched(sim: Simulation, node: SimNode<Node>, table: strin
   const seen: [string, number][] = [];
   const news = node.value.get(coordination).watch(table, new AbortController().signal);
   void Array.fromAsync(news, ({ kind, revision }) => seen.push([kind, revision]));
-  await sim.run(100);
+  while (seen.length === 0) await sim.run(100);
   seen.shift();
   return seen;
 }

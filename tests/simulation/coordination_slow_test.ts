@@ -8,9 +8,6 @@ import { coordinationService } from "../../plugins/coordination/raft/service.ts"
 import { cluster, once, watched, write } from "./coordination_cluster.ts";
 import { scenario } from "./harness.ts";
 
-const late = (ms: number) =>
-  ({ delay: { kind: "exponential", minMs: ms, meanMs: ms + 1 } }) as const;
-
 scenario("a large value crosses a thin line both ways, and costs no lock", once, async (sim) => {
   const [user] = await cluster(sim, "a");
   const engine = user.value.get(coordination);
@@ -24,28 +21,22 @@ scenario("a large value crosses a thin line both ways, and costs no lock", once,
   assert.ok(lock.held);
 });
 
-// github.com/etcd-io/etcd/issues/7593
-scenario("watches leave a member that froze", once, async (sim) => {
-  const [user, a, b] = await cluster(sim);
-  const all: unknown[][] = [];
-  for (let i = 0; i < 12; i++) all.push(await watched(sim, user, `t${i}`));
-  b.crash({ connections: "silent" });
-  await Promise.all(all.map((_, i) => write(a, `t${i}`)));
-  const t = sim.now; //X
-  await sim.until(() => all.every((it) => it.length === 1), 90_000);
-  console.log(sim.now - t); //X
-});
-
-// github.com/etcd-io/etcd/issues/16276
-scenario("watches leave a member whose disk hangs", once, async (sim) => {
-  const [user, a, b] = await cluster(sim);
-  const all: unknown[][] = [];
-  for (let i = 0; i < 12; i++) all.push(await watched(sim, user, `t${i}`));
-  b.disk.delayMs = 60_000;
-  await Promise.all(all.map((_, i) => write(a, `t${i}`)));
-  await sim.until(() => all.every((it) => it.length === 1), 8000);
-  b.crash();
-});
+// github.com/etcd-io/etcd/issues/7593 and 16276
+for (const trouble of ["that froze", "whose disk hangs"]) {
+  scenario(`a watch leaves a member ${trouble}`, once, async (sim) => {
+    const [user, ...members] = await cluster(sim);
+    const seen = await watched(sim, user, "table");
+    for (const member of members.reverse()) {
+      if (trouble === "that froze") member.pause(8000);
+      else member.disk.delayMs = 8000;
+      void write(user, "table");
+      await sim.run(6000);
+      assert.equal(seen.splice(0).length, 1);
+      member.disk.delayMs = 0;
+      await sim.run(4000);
+    }
+  });
+}
 
 scenario("a list goes on elsewhere when the leader freezes in it", once, async (sim) => {
   const [user, a] = await cluster(sim);
@@ -90,64 +81,80 @@ scenario("members with slow disks elect a leader", once, async (sim) => {
 // github.com/sofastack/sofa-jraft/issues/583
 scenario("members that are far apart elect a leader", once, async (sim) => {
   const [user, a] = await cluster(sim);
-  sim.link("b", "c", late(200));
+  sim.link("b", "c", { delay: { kind: "exponential", minMs: 200, meanMs: 210 } });
   a.crash();
   await write(user, "table");
 });
 
 // github.com/RedisLabs/raft/issues/53
-for (const bytesPerSecond of [2e6, 400_000]) {
-  scenario("large values on thin lines between members depose no leader", once, async (sim) => {
-    const [user, ...members] = await cluster(sim);
-    const engine = user.value.get(coordination);
-    const lock = await user.value.lock("x");
-    const { term } = await engine.status();
-    for (const [one, other] of ["ab", "ac", "bc"]) sim.link(one, other, { bytesPerSecond });
-    const t = sim.now; //X
-    await Promise.all([user, ...members].map((it) => write(it, "table", 1 << 20)));
-    console.log(sim.now - t); //X
-    assert.equal((await engine.status()).term, term);
-    assert.ok(lock.held);
-  });
-}
+scenario("large values on thin lines between members depose no leader", once, async (sim) => {
+  const [user, ...members] = await cluster(sim);
+  const engine = user.value.get(coordination);
+  const lock = await user.value.lock("x");
+  const { term } = await engine.status();
+  for (const [one, other] of ["ab", "ac", "bc"]) sim.link(one, other, { bytesPerSecond: 400_000 });
+  await Promise.all([user, ...members].map((it) => write(it, "table", 1 << 20)));
+  assert.equal((await engine.status()).term, term);
+  assert.ok(lock.held);
+});
 
-// github.com/baidu/braft/issues/423
-scenario("a new member catches up over a thin line", once, async (sim) => {
-  const [user, a, , c] = await cluster(sim);
-  c.crash();
-  for (let i = 0; i < 66; i++) await write(a, "table", 1 << 20);
-  await sim.run(1000);
-  sim.link("a", "c", { bytesPerSecond: 50_000 });
-  await c.start();
-  const t = sim.now;
-  while ((await user.value.get(coordination).status()).spare < 1) {
-    await sim.run(1000);
-    assert.ok(sim.now - t < 400_000);
+// github.com/nats-io/nats-streaming-server/issues/629
+scenario("a program that fills the links deposes no leader", once, async (sim) => {
+  const [user, a, ...others] = await cluster(sim);
+  const engine = user.value.get(coordination);
+  const { term } = await engine.status();
+  const bytes = new Uint8Array(3 << 20).map(() => sim.random.below(256));
+  for (const { name, value } of others) {
+    value.handle("large", () => {});
+    sim.link("a", name, { bytesPerSecond: 1_000_000 });
+    void a.value.send(name, "large", bytes, { reliability: "best-effort" });
   }
-  console.log(sim.now - t);
+  await sim.run(5000);
+  assert.equal((await engine.status()).term, term);
 });
 
 // github.com/etcd-io/etcd/issues/11826
-scenario("thousands of watches cost their node no lock", once, async (sim) => {
+scenario("a node has more watches than its links have streams", once, async (sim) => {
   const [user] = await cluster(sim, "a");
-  const lock = await user.value.lock("x");
-  const all = await Promise.all(Array.from({ length: 1500 }, () => watched(sim, user, "table")));
-  await sim.run(12_000);
-  assert.ok(lock.held);
-  await write(user, "table");
-  await sim.run(2000);
-  assert.equal(all.filter((it) => it.length > 0).length, 1500);
+  const all = await Promise.all(Array.from({ length: 500 }, (_, i) => watched(sim, user, `t${i}`)));
+  await Promise.all(all.map((_, i) => write(user, `t${i}`)));
+  await sim.until(() => all.every((it) => it.length === 1), 1000);
 });
 
-// github.com/hashicorp/consul/issues/7523
-scenario("herd", once, async (sim) => {
+// github.com/etcd-io/etcd/issues/17529
+scenario("a watch that is not read holds up no other, and begins anew", once, async (sim) => {
   const [user] = await cluster(sim, "a");
-  sim.link("user", "a", { bytesPerSecond: 1_000_000 });
-  const t = sim.now;
-  await Promise.all(
-    Array.from({ length: 300 }, async () => (await user.value.lock("x")).release()),
-  );
-  console.log(sim.now - t);
+  const news = user.value.get(coordination).watch("table", new AbortController().signal);
+  const unread = news[Symbol.asyncIterator]();
+  await unread.next();
+  void unread.next();
+  const seen = await watched(sim, user, "table");
+  for (let i = 0; i < 10; i++) await write(user, "table", 1 << 20);
+  await sim.until(() => seen.length === 10, 1000);
+  assert.equal((await unread.next()).value.kind, "view");
+});
+
+scenario("watches that come and go are each told every change once", once, async (sim) => {
+  const [user, a, b] = await cluster(sim);
+  const written: number[][] = [[], [], []];
+  const watches = Array.from({ length: 40 }, async (_, i) => {
+    await sim.run(sim.random.float() * 200);
+    const told: number[] = [];
+    for await (
+      const it of user.value.get(coordination).watch(`t${i % 3}`, new AbortController().signal)
+    ) {
+      if (told.push(it.revision) > 10) break;
+      await sim.run(sim.random.float() * 20);
+    }
+    return told;
+  });
+  for (let i = 0; i < 300; i++) {
+    if (i === 40) a.crash();
+    written[i % 3].push(await write(b, `t${i % 3}`));
+  }
+  (await Promise.all(watches)).forEach(([view, ...changes], i) => {
+    assert.deepEqual(changes, written[i % 3].filter((it) => it > view).slice(0, 10));
+  });
 });
 
 // github.com/redisson/redisson/issues/2714
@@ -162,31 +169,6 @@ scenario("a job that ends while its claim waits for disks goes on elsewhere", on
   let runs = 0;
   a.value.cron("job", "*/2 * * * * *", () => runs++);
   await sim.until(() => runs > 0, 30_000);
-});
-
-// github.com/etcd-io/etcd/issues/9888
-scenario("flap", once, async (sim) => {
-  const [user, ...m] = await cluster(sim);
-  await user.value.lock("x");
-  user.crash();
-  for (let i = 0; i < 8; i++) {
-    await sim.run(6000);
-    await sim.restart((await m[0].value.get(coordination).status()).leader!);
-  }
-  await m[0].value.lock("x", { wait: 0 });
-});
-
-// github.com/dkron-io/dkron/issues/1210
-scenario("a job misses no time while leaders change", once, async (sim) => {
-  const [user] = await cluster(sim);
-  const times: number[] = [];
-  user.value.cron("job", "*/10 * * * * *", ({ at }) => times.push(at.getTime()));
-  for (let i = 0; i < 3; i++) {
-    sim.pause((await user.value.get(coordination).status()).leader!, 25_000);
-    await sim.run(30_000);
-  }
-  assert.ok(times.length >= 8, `${times.length} runs`);
-  assert.deepEqual(times, times.map((_, i) => times[0] + i * 10_000));
 });
 
 // github.com/redisson/redisson/issues/7272

@@ -227,6 +227,10 @@ export class Link implements Carrier {
     return this.streams.full;
   }
 
+  get takesCritical(): boolean {
+    return this.streams.takesCritical;
+  }
+
   get crowded(): boolean {
     return this.streams.crowded;
   }

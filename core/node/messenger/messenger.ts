@@ -144,7 +144,10 @@ export class NodeMessenger implements Messenger, Disposable {
       this.#finder.check(options.signal);
       const link = this.#peers.link(node);
       const level = options.reliability ?? (link === undefined ? undefined : this.#levelOf(link));
-      if (level === undefined || level === "best-effort" && (link === undefined || link.full)) {
+      // Of those that wait for room none overtakes another.
+      const isFull = link?.full &&
+        !(options.priority === "critical" && options.wait === false && link.takesCritical);
+      if (level === undefined || level === "best-effort" && (link === undefined || isFull)) {
         return this.#sendLater(node, resolved, bytes, options);
       }
       if (level !== "best-effort") return this.#deliver(node, level, resolved, bytes, options);

@@ -52,6 +52,8 @@ const usualMs = 10_000;
 const attemptMs = 2000;
 /** The same for what may be slow, at a leader that is heard. */
 const slowMs = 60_000;
+/** For what must pass large writes, and still waits for what the socket holds. A lease outlasts one such try. */
+const urgently = { priority: "critical", timeout: 3500 } as const;
 /** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
 const usualBatchBytes = 56 * 1024;
 /** No more is sent while so many bytes are unanswered: reads queue behind them. */
@@ -142,7 +144,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #leader: string | undefined;
   #isFindingLeader = false;
   /** By leader, what aborts when it is lost. */
-  readonly #heard = new Map<string, AbortController>();
+  readonly #heard = new Map<string | undefined, AbortController>();
   readonly #feed: Feed;
   /** Followers hear of a change some milliseconds later, for which a lock would lie idle. */
   readonly #lockFeed: Feed;
@@ -219,8 +221,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   /** Nothing is heard of a full node any more. Its link ends much later, which nobody is to wait for. */
   lost(node: string): void {
-    this.#heard.get(node)?.abort();
-    this.#heard.delete(node);
+    this.#leave(node);
+    this.#leave(undefined);
     if (node === this.#leader) this.#believe(undefined);
     this.#feed.move();
     this.#lockFeed.move();
@@ -275,9 +277,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
       signal.throwIfAborted();
       const node = this.#leader;
       if (node === undefined) void this.#findLeader();
-      const heard = mayBeSlow && node !== undefined ? this.#whileHeard(node) : undefined;
+      const isHeard = node !== undefined && this.#setup.hears(node);
+      const heard = mayBeSlow ? this.#whileHeard(isHeard ? node : undefined) : undefined;
       try {
-        const timeout = heard === undefined ? attemptMs : slowMs;
+        const timeout = mayBeSlow && isHeard ? slowMs : attemptMs;
         const to = { signal: heard ?? signal, timeout, attempts: 1, ...node && { node } };
         // Renewals and batches are everybody's: they must not end with the handler that began them.
         return await outsideCalls(() => call(to));
@@ -311,21 +314,28 @@ export class GroupClient implements Coordination, AsyncDisposable {
     if (leader === this.#leader) return;
     this.#leader = leader;
     this.#lockFeed.move();
+    if (leader === undefined) return;
+    for (const it of this.#heard.keys()) if (it !== undefined && it !== leader) this.#leave(it);
+  }
+
+  /** Ends the waits for a node. */
+  #leave(node: string | undefined): void {
+    this.#heard.get(node)?.abort();
+    this.#heard.delete(node);
   }
 
   /** An answer does not say who gave it. */
   async #findLeader(): Promise<void> {
     if (this.#isFindingLeader) return;
     this.#isFindingLeader = true;
-    const to = { signal: this.#closing.signal, timeout: attemptMs, priority: "critical" } as const;
+    const to = { signal: this.#closing.signal, ...urgently };
     const status = await outsideCalls(() => this.#client.status({}, to)).catch(() => undefined);
     this.#believe(this.#leader ?? status?.leader);
     this.#isFindingLeader = false;
   }
 
-  /** What aborts when a node is lost, or this one stops; undefined: it is not heard now. */
-  #whileHeard(node: string): AbortSignal | undefined {
-    if (!this.#setup.hears(node)) return undefined;
+  /** What aborts when a node is lost, or this one stops. @param node undefined: any full one. */
+  #whileHeard(node: string | undefined): AbortSignal {
     if (!this.#heard.has(node)) this.#heard.set(node, new AbortController());
     return this.#heard.get(node)!.signal;
   }
@@ -443,8 +453,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
       : `"${this.#leader}" does not answer`;
     return new MycnetError("no_quorum", `nothing was decided within ${ms} ms: ${who}`, {
       remedy:
-        "See `mycnet status` for full nodes that are missing. A cluster that never agreed on " +
-        "anything has no group yet: set plugins.raft.found on one full node.",
+        "See `mycnet status` for full nodes that are missing; if most are lost for good, run " +
+        "`mycnet coordination recover`. Only where nothing was ever agreed, set " +
+        "plugins.raft.found on one full node.",
     });
   }
 }
@@ -464,7 +475,13 @@ class Session extends OwnLease {
   #gathered: Commit[] = [];
   /** Some of those may have been given up. */
   #hasGivenUp = false;
+  /**
+   * A commit below this number was given up, and may be on its way. Nothing more goes out until `answered`
+   * has the group refuse it: it must not be written after what takes it back.
+   */
+  #barrier = 0;
   readonly #gaveUp = () => {
+    this.#barrier = this.#next;
     this.#hasGivenUp = true;
     this.#sendSoon();
   };
@@ -502,7 +519,7 @@ class Session extends OwnLease {
         let sentMs = 0;
         const lives = await this.#group.ask((to) => {
           sentMs = this.host.now();
-          return this.#client.renew({ session: this.id }, { ...to, priority: "critical" });
+          return this.#client.renew({ session: this.id }, { ...to, ...urgently });
         }, this.signal);
         if (lives) this.renewed(sentMs);
         else this.end("the group has ended it");
@@ -535,7 +552,9 @@ class Session extends OwnLease {
   #send(): void {
     if (this.#hasGivenUp) this.#gathered = this.#gathered.filter(isAwaited);
     this.#hasGivenUp = false;
-    const room = this.#oldest + coordinationLimits.unanswered - this.#next;
+    const oldest = this.#oldest;
+    if (oldest < this.#barrier) return;
+    const room = oldest + coordinationLimits.unanswered - this.#next;
     let [commits, bytes]: [Commit[], number] = [[], 0];
     let taken = 0;
     for (const commit of this.#gathered) {

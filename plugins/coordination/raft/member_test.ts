@@ -63,6 +63,7 @@ Deno.test("a change that comes while a watcher is told how far it is follows at 
       .changes({ tables: ["quiet"], after: session }, { signal } as never) as AsyncGenerator<
         TableChange
       >;
+    await changes.next(); // It has caught up.
     await write(1, "other");
     assert.deepEqual((await changes.next()).value.entries, []);
     await write(2, "quiet");
