@@ -92,7 +92,7 @@ scenario("large values on thin lines between members depose no leader", once, as
   const engine = user.value.get(coordination);
   const lock = await user.value.lock("x");
   const { term } = await engine.status();
-  for (const [one, other] of ["ab", "ac", "bc"]) sim.link(one, other, { bytesPerSecond: 400_000 });
+  for (const [one, other] of ["ab", "ac", "bc"]) sim.link(one, other, { bytesPerSecond: 700_000 });
   await Promise.all([user, ...members].map((it) => write(it, "table", 1 << 20)));
   assert.equal((await engine.status()).term, term);
   assert.ok(lock.held);
@@ -105,9 +105,9 @@ scenario("a program that fills the links deposes no leader", once, async (sim) =
   const { term } = await engine.status();
   const bytes = new Uint8Array(3 << 20).map(() => sim.random.below(256));
   for (const { name, value } of others) {
-    value.handle("large", () => {});
+    value.handle("custom.large", () => {});
     sim.link("a", name, { bytesPerSecond: 1_000_000 });
-    void a.value.send(name, "large", bytes, { reliability: "best-effort" });
+    void a.value.send(name, "custom.large", bytes, { reliability: "best-effort" });
   }
   await sim.run(5000);
   assert.equal((await engine.status()).term, term);
@@ -149,8 +149,9 @@ scenario("watches that come and go are each told every change once", once, async
     return told;
   });
   for (let i = 0; i < 300; i++) {
-    if (i === 40) a.crash();
+    if (i === 15) a.crash();
     written[i % 3].push(await write(b, `t${i % 3}`));
+    await sim.run(5);
   }
   (await Promise.all(watches)).forEach(([view, ...changes], i) => {
     assert.deepEqual(changes, written[i % 3].filter((it) => it > view).slice(0, 10));

@@ -118,12 +118,12 @@ scenario(
           await sim.run(50);
           continue;
         }
+        unknown++; // A call on a node that crashes never ends.
         try {
           await counter(node.value).update("visits", (it) => (it ?? 0) + 1);
           told++;
-        } catch {
-          unknown++;
-        }
+          unknown--;
+        } catch { /* It may have been written. */ }
         await sim.run(sim.random.float() * 100);
       }
     };
