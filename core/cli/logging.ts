@@ -34,6 +34,7 @@ const tapeLevel = { debug: "debug", info: "info", warn: "warning", error: "error
 /** A value that reads well bare is left bare; everything else is JSON. */
 function fieldText(value: unknown): string {
   if (typeof value === "string" && /^[\w.:/@+-]+$/.test(value)) return value;
+  if (typeof value === "number" && Math.abs(value) >= 1) return `${Number(value.toFixed(3))}`;
   try {
     return JSON.stringify(value) ?? String(value);
   } catch {
@@ -44,7 +45,8 @@ function fieldText(value: unknown): string {
 /** `2025-01-31T12:00:00.000Z info  node-1 peer up peer=b`, with a stack on lines of its own. */
 export function textLine({ timestamp, level, message, properties }: LogRecord): string {
   const { stack, ...fields } = properties;
-  const parts = Object.entries(fields).map(([name, value]) => `${name}=${fieldText(value)}`);
+  const parts = Object.entries(fields).filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name}=${fieldText(value)}`);
   const head = [
     new Date(timestamp).toISOString(),
     (level === "warning" ? "warn" : level).padEnd(5),

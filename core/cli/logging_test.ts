@@ -36,3 +36,13 @@ Deno.test("a line for people shows fields as name=value, and no control characte
     '1970-01-01T00:00:00.000Z warn  A link was refused. node=b reason="it is\\u001b[2J gone"\n',
   );
 });
+
+Deno.test("a line for people has no absent fields, and no digits that say nothing", async () => {
+  const text = await line("text", {
+    reason: undefined,
+    ms: 287.6476729999995,
+    loss: 0.0000125,
+    epoch: 1798195345458314,
+  });
+  assert.match(text, /refused\. ms=287\.648 loss=0\.0000125 epoch=1798195345458314\n$/);
+});

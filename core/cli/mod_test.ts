@@ -40,6 +40,7 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     [["help", "nonsense"], /no command "nonsense"/],
     [["call"], /mycnet call <service>\/<method>/],
     [["call", "x/y", "{"], /the input is not JSON/],
+    [["call", "x/y", "Ada"], /'"text"'/],
     [["call", "x/y", "a:={"], /input "a:=\{" is not JSON/],
     [["call", "x/y", "1", "2"], /one JSON value, or key=value pairs/],
     [["call", "x/y", "--timeout", "soon"], /--timeout: "soon" is no duration/],

@@ -233,6 +233,8 @@ class Job implements CronJob {
   #known: JobState | undefined;
   #news = Promise.withResolvers<void>();
   #run: Promise<void> | undefined;
+  /** True while the handler runs; `#run` lasts until its end is recorded. */
+  #isAtWork = false;
   /** The revision at which the latest run here was claimed. */
   #begun = 0;
   /** A run may have been claimed here that was not begun. */
@@ -266,7 +268,7 @@ class Job implements CronJob {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#abort(this.#ended, new MycnetError("aborted", `the job "${this.name}" was disposed of`));
-    await untilEnd(this.#setup.host, this.#finish(), { job: this.name });
+    await untilEnd(this.#setup.host, this.#finish(), { job: this.name }, () => this.#isAtWork);
   }
 
   async #finish(): Promise<void> {
@@ -432,12 +434,14 @@ class Job implements CronJob {
     const over = new AbortController();
     const signal = AbortSignal.any([lease.signal, this.#ended.signal, over.signal]);
     let [state, error]: [CronRun["state"], string | undefined] = ["done", undefined];
+    this.#isAtWork = true;
     try {
       await this.#handler({ at: new Date(run.at), signal, attempt: run.attempt });
     } catch (thrown) {
       [state, error] = ["failed", textOf(thrown).slice(0, errorLength)];
       host.log.error("A job failed", { job: this.name, ...errorFields(thrown) });
     }
+    this.#isAtWork = false;
     // A signal made of several is kept until one of them aborts.
     this.#abort(over, new MycnetError("aborted", `the run of "${this.name}" has ended`));
     const ended = { ...run, state, error, tookMs: Math.round(host.now() - startMs) };

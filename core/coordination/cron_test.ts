@@ -275,3 +275,13 @@ Deno.test("the next time of a job lies ahead, however long its run takes", async
   await host.advance(2 * hourMs);
   assert.equal(job.next?.toISOString(), "2023-11-15T01:00:00.000Z");
 });
+
+Deno.test("a run that has ended is not blamed when the group does not answer", async () => {
+  const { host, join } = cluster();
+  const { engine, job } = join("a", {}, (): void => {
+    engine.commit = () => new Promise(() => {});
+  });
+  await host.advance(hourMs);
+  await Promise.all([job[Symbol.asyncDispose](), host.advance(6000)]);
+  assert.match(host.lines.at(-1)!.message, /group has not answered/);
+});

@@ -44,6 +44,7 @@ export function standForElection(
   const setup: LockSetup = { host, engine, owner, prefix: "election/" };
   let ending: Promise<void> | undefined;
   let won: Lock | undefined;
+  let isAtWork = false;
 
   /** One turn. @returns true if it went well. */
   const stand = async (): Promise<boolean> => {
@@ -60,7 +61,12 @@ export function standForElection(
           return lock.fence; // Throws if the name is too long for it.
         },
       };
-      await eventual(run(office));
+      isAtWork = true;
+      try {
+        await eventual(run(office));
+      } finally {
+        isAtWork = false;
+      }
       return true;
     } catch (error) {
       if (signal.aborted || codeOf(error) === "lease_lost") return true;
@@ -88,7 +94,7 @@ export function standForElection(
         const fields = { election: name, ...errorFields(error) };
         host.log.error("A listener to the signal of an office threw", fields);
       });
-      await (ending ??= untilEnd(host, work, { election: name }));
+      await (ending ??= untilEnd(host, work, { election: name }, () => isAtWork));
     },
   };
 }

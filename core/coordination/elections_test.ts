@@ -97,3 +97,12 @@ Deno.test("a listener that throws when its candidate withdraws is logged", async
   await candidate[Symbol.asyncDispose]();
   assert.ok(host.lines.some((it) => it.fields.error === "clumsy"));
 });
+
+Deno.test("work that has ended is not blamed when the group does not answer", async () => {
+  const { host, stand } = cluster();
+  const { engine, candidate } = stand("a");
+  await host.advance(1000);
+  engine.commit = () => new Promise(() => {});
+  await Promise.all([candidate[Symbol.asyncDispose](), host.advance(6000)]);
+  assert.match(host.lines.at(-1)!.message, /group has not answered/);
+});

@@ -20,6 +20,13 @@ import { type Recorder, recorders } from "./views/recorder.ts";
 
 const severity: readonly HealthStatus[] = ["healthy", "degraded", "unhealthy"];
 
+/** Without the mistake itself, which may quote the file: more may read health than logs. */
+const refusedFile: HealthReport = {
+  status: "degraded",
+  reason:
+    "its configuration file was not taken over, and may fail the next start; the log says why",
+};
+
 /** The worse of two. */
 export function worse(a: HealthStatus, b: HealthStatus): HealthStatus {
   return severity.indexOf(a) >= severity.indexOf(b) ? a : b;
@@ -81,6 +88,8 @@ export type ControlFacts =
     readonly recorder?: Recorder;
     /** The file that declares the node, if one does. */
     readonly configPath?: string | undefined;
+    /** True while that file says something that the node could not take over. */
+    readonly isFileRefused?: () => boolean;
   };
 
 /** The plugin over those facts; always present. */
@@ -92,7 +101,13 @@ export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
     needs: { health: live(healthSources), metrics: live(metricsSources) },
     config: z.strictObject({}),
     setup: ({ needs, host, contribute }): NodeControl => {
-      if (facts.configPath !== undefined) contribute(privatePaths, facts.configPath);
+      if (facts.configPath !== undefined) {
+        contribute(privatePaths, facts.configPath);
+        contribute(
+          healthSources,
+          () => facts.isFileRefused?.() ? refusedFile : { status: "healthy" },
+        );
+      }
       if (facts.recorder !== undefined) contribute(recorders, facts.recorder);
       return {
         runtimeVersion: facts.runtimeVersion,

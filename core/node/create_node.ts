@@ -152,11 +152,13 @@ export async function createNodeWith(builtIns: BuiltIns, options: NodeOptions = 
   const program = new Program(kernel);
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
+  let isFileRefused = false;
   const facts: ControlFacts = {
     runtimeVersion,
     startedAt: host.wallTime(),
     recorder,
     configPath: file?.path,
+    isFileRefused: () => isFileRefused,
     isReloading: () => program.reloading,
     node: () => running,
     plugins: () => kernel.running(),
@@ -230,6 +232,7 @@ export async function createNodeWith(builtIns: BuiltIns, options: NodeOptions = 
         error: error.message,
         ...(code === undefined ? {} : { code, remedy }),
       });
+      isFileRefused = true;
       tell(error);
     };
     const changed = (next: ConfigFile) =>
@@ -242,6 +245,7 @@ export async function createNodeWith(builtIns: BuiltIns, options: NodeOptions = 
           stopped: stopped.map(({ id }) => id),
           reconfigured,
         });
+        isFileRefused = false;
         tell(report);
       }, failed);
     const expected = resolve(cwd, "deno.json");

@@ -186,10 +186,12 @@ clusterTest(
         /^mycnet\.plugins\.turns\.use: .* did you mean "round_robin"\?$/,
       );
       assert.ok(node.plugins().some(({ id }) => id === "turns"));
+      assert.match(node.health().reasons.join(), /configuration file was not taken over/);
 
       await write(declared({ static: { seeds: [] }, turns: { use: "round_robin" } }));
       const kept = await reloads.next() as BootReport;
       assert.deepEqual(kept.started, [], "the same as the default");
+      assert.deepEqual(node.health().reasons, []);
 
       await write(declared({}));
       const removed = await reloads.next() as BootReport;
@@ -201,6 +203,30 @@ clusterTest(
     });
   },
 );
+
+clusterTest("a file that cannot be read degrades its node, until it is as it was", async () => {
+  await inFolder(async (folder) => {
+    const config = join(folder, "deno.json");
+    const plugins = {
+      identity: { insecure: true },
+      tls: false,
+      admin: false,
+      "http-gateway": false,
+    };
+    const text = JSON.stringify({
+      mycnet: { node: { id: "a", cluster: "c", type: "sclerotia" }, plugins },
+    });
+    await Deno.writeTextFile(config, text);
+    const reloads = new Reloads();
+    const host = hastyHost(new TestNodes().options("a").log);
+    await using node = await createNodeWith(builtIns, { config, host, onReload: reloads.heard });
+    for (const [next, status] of [[text.slice(0, -1), "degraded"], [text, "healthy"]]) {
+      await Deno.writeTextFile(config, next);
+      await reloads.next();
+      assert.equal(node.health().status, status);
+    }
+  });
+});
 
 clusterTest("a swapped symlink is taken over like any other change", async () => {
   await inFolder(async (folder) => {

@@ -103,7 +103,9 @@ function checkJson(text: string, what: string): string {
   try {
     return JSON.stringify(readExact(text));
   } catch (error) {
-    throw new MycnetError("usage", `${what} is not JSON: ${textOf(error)}`);
+    throw new MycnetError("usage", `${what} is not JSON: ${textOf(error)}`, {
+      remedy: `In a shell, a string needs two pairs of quotes: '"text"'. See \`mycnet help call\`.`,
+    });
   }
 }
 

@@ -5,6 +5,7 @@ import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { resolve } from "node:path";
 import { MycnetError } from "../../kernel/errors.ts";
+import { didYouMean } from "../../kernel/nearest.ts";
 import { privateMode, writeWhole } from "../../kit/state_files.ts";
 import { type Cell, exitCodes, type Output } from "../output.ts";
 import { tellLoss } from "./spores.ts";
@@ -30,6 +31,11 @@ async function show(client: AdminClient, out: Output): Promise<number> {
         ? out.style("red", "Nothing can be decided: a majority of the voters is missing.")
         : `Term ${term}. ${spare} more of the voters may be lost.`,
     );
+    const missing = (voters.length - 1 >> 1) - spare;
+    if (spare >= 0 && missing > 0) {
+      const text = `Missing or behind: ${missing} of ${voters.length}. See \`mycnet status\`.`;
+      out.line(out.style("yellow", text));
+    }
   }
   return spare < 0 ? exitCodes.failed : exitCodes.ok;
 }
@@ -72,6 +78,9 @@ export const coordination: Command = defineCommand({
     if (needsFile && named === undefined) {
       throw new MycnetError("usage", `coordination ${operation}: name the file`);
     }
+    if (!needsFile && named !== undefined) {
+      throw new MycnetError("usage", "coordination recover takes no file; restore reads a backup");
+    }
     const client = await AdminClient.open(context);
     if (operation === undefined) return await show(client, out);
     if (operation === "backup") return await backup(client, out, named!);
@@ -85,8 +94,10 @@ export const coordination: Command = defineCommand({
     const body = operation === "recover" ? undefined : (await Deno.open(named!)).readable;
     const answer = await client.ask(at, { method: "POST", body, limitMs: stateMs });
     out.note("This node goes on alone, and others join it. `mycnet coordination` shows them.");
+    out.note("Locks and elections wait some 15 s, until former holders must have let go.");
     const restored = await answer.json();
     if (operation === "restore") tellLoss(out, await client.get("/api/v1/spores"), restored);
+    else if (out.json) out.value(restored);
     return exitCodes.ok;
   },
 });
@@ -110,23 +121,31 @@ export const cron: Command = defineCommand({
     const client = await AdminClient.open(context);
     const { jobs } = await client.get<{ jobs: CronRecord[] }>("/api/v1/coordination/jobs");
     const shown = jobs.filter((it) => name === undefined || it.name === name);
+    if (name !== undefined && shown.length === 0) {
+      const hint = didYouMean(name, jobs.map((it) => it.name));
+      throw new MycnetError("not_found", `there is no job ${JSON.stringify(name)}${hint}`, {
+        remedy: "`mycnet cron` lists the jobs.",
+      });
+    }
     if (out.json) {
       out.value({ jobs: shown });
       return exitCodes.ok;
     }
     if (shown.length === 0) {
-      out.line(name === undefined ? "No node has a job yet." : `There is no job "${name}".`);
-      return name === undefined ? exitCodes.ok : exitCodes.failed;
+      out.line("No node has a job yet.");
+      return exitCodes.ok;
     }
     const time = (ms: number) => new Date(ms).toISOString().slice(0, 19).replace("T", " ");
-    const took = ({ startedAt, tookMs }: CronRun) =>
-      spanText(tookMs ?? runtime.host.wallTime() - startedAt);
+    const took = ({ startedAt, tookMs }: CronRun) => {
+      const ms = tookMs ?? Math.max(0, runtime.host.wallTime() - startedAt);
+      return ms < 1000 ? `${ms}ms` : spanText(ms);
+    };
     const cells = (run: CronRun | undefined): Cell[] =>
       run === undefined ? ["", "", "", ""] : [time(run.at), run.node, took(run), stateOf(run)];
     const rows = name === undefined
       ? shown.map((it) => [it.name, it.pattern, it.timeZone, ...cells(it.runs[0])])
       : shown[0]!.runs.map((it) => cells(it));
-    const columns = ["LAST (UTC)", "NODE", "TOOK", "RESULT"];
+    const columns = [name === undefined ? "LAST (UTC)" : "DUE (UTC)", "NODE", "TOOK", "RESULT"];
     out.table(name === undefined ? ["JOB", "AT", "ZONE", ...columns] : columns, rows);
     return exitCodes.ok;
   },

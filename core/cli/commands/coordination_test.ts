@@ -3,12 +3,15 @@ import { join } from "node:path";
 import { cli, inFolder } from "../fakes.ts";
 import { exitCodes } from "../mod.ts";
 
-/** Takes a backup from a node that answers so. */
-async function backup(file: string, answer: () => Response) {
+/** Runs a command against a node that answers so. */
+async function ask(args: string[], answer: () => Response) {
   await using node = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, answer);
   const admin = `http://127.0.0.1:${node.addr.port}`;
-  return await cli(["coordination", "backup", file, "--admin", admin, "--token", "t"]);
+  return await cli([...args, "--admin", admin, "--token", "t"]);
 }
+
+const backup = (file: string, answer: () => Response) =>
+  ask(["coordination", "backup", file], answer);
 
 Deno.test("a backup is readable by its owner alone, also where it replaces another", async () => {
   await inFolder(async (folder) => {
@@ -27,4 +30,51 @@ Deno.test("a backup that fails leaves nothing behind", async () => {
     assert.equal((await backup(file, () => new Response("new"))).code, exitCodes.failed);
     assert.deepEqual(await Array.fromAsync(Deno.readDir(folder), (it) => it.name), ["backup"]);
   });
+});
+
+Deno.test("a backup that cannot be written is told by the name that was given", async () => {
+  await inFolder(async (folder) => {
+    const { err } = await backup(join(folder, "absent", "backup"), () => new Response("new"));
+    assert.match(err, /absent.backup'/);
+  });
+});
+
+Deno.test("recover refuses a file, which it would not read", async () => {
+  const { code, err } = await ask(
+    ["coordination", "recover", "backup", "--yes"],
+    () => Response.json({}),
+  );
+  assert.equal(code, exitCodes.usage);
+  assert.match(err, /restore/);
+});
+
+Deno.test("recover answers programs with JSON, and tells people that locks wait", async () => {
+  const recover = (...more: string[]) =>
+    ask(["coordination", "recover", "--yes", ...more], () => Response.json({ revision: 7 }));
+  assert.deepEqual(JSON.parse((await recover("--json")).out), { revision: 7 });
+  const { out, err } = await recover();
+  assert.match(out + err, /Locks and elections wait/);
+});
+
+Deno.test("a group that lacks a voter says so", async () => {
+  const shown = async (spare: number) => {
+    const status = { leader: "a", voters: ["a", "b", "c"], learners: [], spare, term: 2 };
+    return (await ask(["coordination"], () => Response.json(status))).out;
+  };
+  assert.match(await shown(0), /Missing or behind: 1 of 3/);
+  assert.doesNotMatch(await shown(1), /Missing/);
+});
+
+const jobs = () => {
+  const runs = [{ at: 0, node: "a", startedAt: 0, tookMs: 12, state: "done" }];
+  return Response.json({ jobs: [{ name: "report", pattern: "* * * * *", timeZone: "UTC", runs }] });
+};
+
+Deno.test("a short run is shown in milliseconds", async () => {
+  assert.match((await ask(["cron"], jobs)).out, / 12ms /);
+});
+
+Deno.test("a mistyped job fails with the nearest name, for programs too", async () => {
+  assert.match((await ask(["cron", "reprot"], jobs)).err, /did you mean "report"/);
+  assert.equal((await ask(["cron", "reprot", "--json"], jobs)).code, exitCodes.failed);
 });

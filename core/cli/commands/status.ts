@@ -84,7 +84,10 @@ export const status: Command = defineCommand({
       ],
       ["members", `${healthy} healthy, ${degraded} degraded, ${unhealthy} unhealthy`],
       ["links", `${links.up} up${trip === null ? "" : `, ${trip.toFixed(2)} ms round trip`}`],
-      ["messages", `${links.messagesSent} sent, ${links.messagesReceived} received`],
+      [
+        "messages",
+        `${links.messagesSent} sent, ${links.messagesReceived} received over these links`,
+      ],
     ];
     for (const [name, value] of rows) out.line(`${out.style("dim", name.padEnd(9))}  ${value}`);
     for (const reason of health.reasons) out.line(`  - ${printable(reason)}`);
@@ -124,8 +127,9 @@ export const peers: Command = defineCommand({
     }
     const found = await client.get<{ peers: readonly PeerInfo[] }>("/api/v1/network/peers");
     if (out.json) out.value(found);
-    else if (found.peers.length === 0) out.note("No peers are known; add some with `static`.");
-    else {
+    else if (found.peers.length === 0) {
+      out.note("No peers are known; `mycnet invite` adds a machine.");
+    } else {
       out.table(
         ["NODE", "TYPE", "STATE", "HEALTH", "LINKS", "RTT", "PROFILE", "ENCRYPTION", "ADDRESS"],
         found.peers.map((it) => row(it)),
@@ -169,6 +173,7 @@ export const services: Command = defineCommand({
           service.methods.map(methodText).join(", "),
         ]),
       );
+      out.note("! is not idempotent: a call that may have run is not made again.");
     }
     return exitCodes.ok;
   },

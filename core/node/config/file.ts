@@ -160,9 +160,10 @@ export function watchConfig(
       const now = await find();
       // A file that is gone does not hand over to one further up: this says what is wrong with it.
       if (last !== undefined && now?.path !== last.path) await readConfig(last.path);
+      const isMended = lastFailure !== ""; // News, even if it says what it said before.
       lastFailure = suspected = "";
       if (ended || now === undefined) return;
-      if (now.path === last?.path && now.text === last.text) return;
+      if (!isMended && now.path === last?.path && now.text === last.text) return;
       last = now;
       changed(now);
     } catch (error) {
