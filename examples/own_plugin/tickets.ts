@@ -1,27 +1,21 @@
 /**
- * A verb of one's own: `node.get(tickets).next()` gives a number that no other node gets.
- *
- * One node keeps count; which one, the configuration says. Calling it is the same everywhere,
- * on that node too.
+ * A verb of one's own: `node.get(tickets).next()` gives a number that no other node gets. The node
+ * that the configuration names keeps count, in memory. All call it alike, that node too.
  */
-import { type Capability, capability, definePlugin } from "@mycnet/runtime/plugin";
-import { defineService, type Plugin, services } from "@mycnet/runtime/plugin";
+import { capability, definePlugin, defineService, services } from "@mycnet/runtime/plugin";
 import { z } from "zod";
 
 /** What a node can do with it. */
-export interface Tickets {
-  next(): Promise<number>;
-}
-export const tickets: Capability<Tickets> = capability("tickets");
+export const tickets = capability<{ next(): Promise<number> }>("tickets");
 
 const counter = defineService("tickets", {
   version: 1,
   methods: { next: { input: z.void(), output: z.int() } },
 });
 
-const plugin: Plugin<Tickets> = definePlugin({
+export default definePlugin({
   name: "tickets",
-  summary: "Numbers that no two nodes get.",
+  summary: "Numbers that one node hands out to all.",
   provides: tickets,
   needs: { services },
   config: z.strictObject({ node: z.string().describe("The id of the node that keeps count.") }),
@@ -32,4 +26,3 @@ const plugin: Plugin<Tickets> = definePlugin({
     return { next: () => client.next(undefined, { node: config.node }) };
   },
 });
-export default plugin;
