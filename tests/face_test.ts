@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, messages, type NodeEvent } from "../mod.ts";
+import { createNode, defineService, messages, type NodeEvent } from "../mod.ts";
 import { cliRuntime } from "../core/cli/main.ts";
 import { dialToJoin } from "../command_line.ts";
 import { builtIns } from "../plugins/mod.ts";
@@ -171,5 +171,26 @@ Deno.test("the documents name no key of the configuration that does not exist", 
     let node: Json | undefined = schema;
     for (const name of key.split(".")) node = node && field(schema, node, name);
     assert.ok(node, key);
+  }
+});
+
+clusterTest("slips that only the type checker would see are refused, not ignored", async () => {
+  await using node = await createNode({ config: false });
+  const work = () => {};
+  const slips: [verb: keyof typeof node, args: unknown[], message: RegExp][] = [
+    ["cron", ["j", "* * * * *", work, { timeZone: "UTC" }], /cron: the handler .* last/],
+    ["cron", ["j", "* * * * *", { timezone: "UTC" }, work], /did you mean "timeZone"/],
+    ["lock", ["l", work], /lock: options expected/],
+    ["lock", ["l", { timeout: "1s" }], /"timeout"; known are "wait"/],
+    ["elect", ["e"], /elect: the work must be a function/],
+    ["store", ["s"], /store: .* schema/],
+    ["store", ["s", z.int(), { teir: "latent" }], /"tier"/],
+    ["serve", [greeter, { hello: work, tail: work }, { alow: [] }], /did you mean "allow"/],
+    ["get", ["services"], /token/],
+    ["with", ["services", work], /token/],
+  ];
+  for (const [verb, args, message] of slips) {
+    const slip = async () => await Reflect.apply(node[verb] as typeof work, node, args);
+    await assert.rejects(slip, { code: "invalid_argument", message });
   }
 });

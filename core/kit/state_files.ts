@@ -32,6 +32,7 @@ export async function writeWhole(
     await Deno.rename(temporary, path);
   } catch (error) {
     await Deno.remove(temporary).catch(() => {});
+    if (typeof content !== "string") await content.cancel().catch(() => {});
     // Whoever reads the error has never heard of the temporary file.
     if (error instanceof Error && error.message.endsWith(`'${temporary}'`)) {
       error.message = error.message.replace(temporary, () => path);

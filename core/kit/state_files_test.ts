@@ -11,7 +11,7 @@ Deno.test("a disk that is full is told of with the file, and leaves the old one 
   try {
     Deno.FsFile.prototype.write = () => Promise.reject(new Error("No space left on device"));
     const writing = writeWhole(path, "new", 0o600, "2");
-    await assert.rejects(writing, { message: `No space left on device: write '${path}.2.tmp'` });
+    await assert.rejects(writing, { message: `No space left on device: write '${path}'` });
   } finally {
     Deno.FsFile.prototype.write = write;
   }

@@ -52,6 +52,7 @@ import type { Schema } from "../kernel/schema.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { CallError } from "../kit/failure.ts";
 import { lastingMethods } from "../kit/free_methods.ts";
+import { checkOptions, checkToken, demand } from "./arguments.ts";
 import type { MycnetConfig } from "./config/declaration.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
@@ -284,6 +285,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * `plugin_ambiguous` if several plugins do.
    */
   get<T>(capability: Capability<T>): T {
+    checkToken("get", capability);
     try {
       return this.#kernel.get(capability);
     } catch (error) {
@@ -301,6 +303,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * the node does not run.
    */
   with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
+    checkToken("with", capability);
     return this.#program.with(capability, attach);
   }
 
@@ -315,6 +318,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options: NodeServeOptions = {},
   ): AsyncDisposable {
+    checkOptions("serve", options, {
+      drainTimeoutMs: true,
+      allow: true,
+      rate: true,
+      check: true,
+      requires: true,
+    });
     const { requires, ...rest } = options;
     if (requires !== undefined && requires !== "quorum") {
       const message = `requires: "quorum" expected, not ${textOf(requires)}`;
@@ -412,7 +422,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `lock_held`, naming who has it, when the time to wait is over; `no_quorum` when nothing can
    * be decided; `plugin_missing` on a node without coordination; the reason of the signal.
    */
-  lock(name: string, options?: LockOptions): Promise<Lock> {
+  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    checkOptions("lock", options, { wait: true, signal: true });
     this.#host.emit(tableUsed, `lock/${name}`);
     return takeLock(this.#coordinating(this.get(coordination)), name, options);
   }
@@ -424,6 +435,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `invalid_argument`, `plugin_missing`.
    */
   elect(name: string, run: (office: Office) => unknown): Candidacy {
+    demand(typeof run === "function", "elect", "the work must be a function");
     void this.get(coordination); // Throws where there is none.
     this.#host.emit(tableUsed, `election/${name}`);
     let candidate: Candidacy | undefined;
@@ -468,6 +480,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
       | [options: CronOptions, handler: (context: CronContext) => unknown]
   ): CronJob {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] as const : rest;
+    demand(typeof handler === "function", "cron", "the handler is a function, and stands last");
+    checkOptions<CronOptions>("cron", options, { timeZone: true, idempotent: true, missed: true });
     void this.get(coordination); // Throws where there is none.
     let job: CronJob | undefined;
     const running = this.#program.with(
@@ -503,6 +517,15 @@ export class Node extends NodeMessages implements AsyncDisposable {
     schema: S,
     options: StoreOptions = {},
   ): SharedStore<S> {
+    demand(
+      schema?.["~standard"] !== undefined,
+      "store",
+      "the second argument is the schema of its values",
+    );
+    checkOptions<{ tier?: unknown; bound?: unknown }>("store", options, {
+      tier: true,
+      bound: true,
+    });
     if (options.tier === "latent") {
       const engine = () => new LatentTables(this.#host, this.get(spores), options.bound === true);
       return new SharedStore(this.#host, engine, name, schema);

@@ -140,7 +140,10 @@ interface WatchedConfig {
   find(): Promise<ConfigFile | undefined>;
 }
 
-/** Watches until disposed; `changed` gets each new text once, `failed` each unreadable state once. */
+/**
+ * Watches until disposed. `failed` gets each unreadable state once; `changed` each new text once,
+ * and the first after such a state.
+ */
 export function watchConfig(
   host: Host,
   { file, expected, find }: WatchedConfig,

@@ -222,6 +222,8 @@ Deno.test("each text and each trouble is told once, and a file that comes back i
     beat();
     assert.match(await told.next(), /does not exist/);
     await write(declaring("whole"));
+    assert.equal(await told.next(), "whole", "the end of a trouble is news");
+    await write(declaring("whole"));
     await write(declaring("another"));
     assert.equal(await told.next(), "another", "the same text again is no change");
     assert.deepEqual(told.left, []);
