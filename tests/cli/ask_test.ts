@@ -68,7 +68,7 @@ Deno.test("status finds the running node by its state folder and tells how it is
       "on disk    not encrypted; its owner alone may read it",
       "members    2 healthy, 0 degraded, 1 unhealthy",
       "links      1 up, 2.00 ms round trip",
-      "messages   1 sent, 2 received",
+      "messages   1 sent, 2 received over these links",
       "  - c: dead",
       "",
     ]);
