@@ -22,6 +22,7 @@ import {
   HttpClient,
   httpPermissions,
   maxAnswerBytes,
+  neverConnected,
   readSecret,
   serverField,
   tlsFields,
@@ -82,6 +83,8 @@ export async function connectEtcd(
 
 /** How long one answer may take, in ms. */
 const timeoutMs = 5000;
+/** A member that has not told how it does after so long counts as missing, in ms. */
+const probeMs = 2000;
 /** A silent watch may be a dead connection, so it is begun anew after so long, in ms. */
 const renewMs = 60_000;
 /** What taking a lease back may take, in ms: it ends by itself. */
@@ -131,6 +134,8 @@ type Answer = any;
 /** See the head of this file. */
 export class EtcdClient {
   readonly #setup: EtcdSetup;
+  /** They end when their member is left: one that stands still would only look quiet. */
+  readonly #watches = new Set<AbortController>();
   #at: number;
   #token: string | undefined;
 
@@ -148,16 +153,44 @@ export class EtcdClient {
 
   /**
    * Calls a method, e.g. `"kv/txn"`, with its request as the gateway has it: bytes in
-   * base64, large numbers as text.
+   * base64, large numbers as text. Where a member fails the others are asked, but for a write only
+   * if it cannot have arrived.
+   * @param ms how long one member may take.
    * @throws {EtcdError} what etcd refuses; `unavailable` or `timeout` when nobody answers.
    */
-  async call(method: string, body: object, signal: AbortSignal): Promise<Answer> {
-    try {
-      return await this.#call(method, body, signal);
-    } catch (error) {
-      if (!this.#loggedOut(error)) throw error;
-      return await this.#call(method, body, signal);
+  async call(
+    method: string,
+    body: object,
+    signal: AbortSignal,
+    ms: number = timeoutMs,
+  ): Promise<Answer> {
+    const isWrite = method.startsWith("kv/") && method !== "kv/range";
+    for (let others = this.#setup.endpoints.length - 1;; others--) {
+      try {
+        return await this.#call(method, body, signal, ms).catch((error) => {
+          if (!this.#loggedOut(error)) throw error;
+          return this.#call(method, body, signal, ms);
+        });
+      } catch (error) {
+        const goesOn = isWrite ? neverConnected(error) : isOfMember(error);
+        if (others === 0 || signal.aborted || !goesOn) throw error;
+      }
     }
+  }
+
+  /** For each endpoint, the id of the member that answers there; undefined where none does. */
+  async answering(signal: AbortSignal): Promise<(string | undefined)[]> {
+    const { http, endpoints } = this.#setup;
+    const headers = await this.#headers(signal);
+    const question = { method: "POST", headers, body: {}, timeoutMs: probeMs, signal } as const;
+    const ids = await Promise.all(
+      endpoints.map((it) =>
+        http.ask({ ...question, url: `${it}/v3/maintenance/status` })
+          .then(({ body }) => Object(body).header?.member_id, () => undefined)
+      ),
+    );
+    signal.throwIfAborted();
+    return ids;
   }
 
   /** Follows the changes of keys, as `watch` of the API: what it says, line by line, for a minute. */
@@ -167,6 +200,7 @@ export class EtcdClient {
     using _timer = host.after(renewMs * (1 - host.random() / 4), () => over.abort());
     const ended = AbortSignal.any([signal, over.signal]);
     const { endpoint } = this;
+    this.#watches.add(over);
     try {
       const lines = http.lines({
         url: `${endpoint}/v3/watch`,
@@ -180,8 +214,9 @@ export class EtcdClient {
       for await (const line of lines) yield this.#checked(endpoint, line).result;
     } catch (error) {
       if (over.signal.aborted && !signal.aborted) return;
-      this.#failed(error, signal);
+      this.#failed(endpoint, error, signal);
     } finally {
+      this.#watches.delete(over);
       over.abort(); // A signal made of several is kept until one of them aborts.
     }
     throw new MycnetError("link_lost", `etcd at ${endpoint} ended the watch`);
@@ -200,7 +235,9 @@ export class EtcdClient {
     signal: AbortSignal,
     renewed: (askedMs: number) => void = () => {},
   ): Promise<void> {
-    const { host } = this.#setup;
+    const { host, endpoints } = this.#setup;
+    // So that there is time left to ask another member.
+    const patienceMs = endpoints.length > 1 ? Math.min(timeoutMs, ttlMs / 4) : timeoutMs;
     let renewedMs = host.now();
     const { ID: lease } = await this.call("lease/grant", { TTL: Math.ceil(ttlMs / 1000) }, signal);
     try {
@@ -209,7 +246,7 @@ export class EtcdClient {
         await host.sleep(ttlMs / 3 * (1 - host.random() / 4), signal);
         const askedMs = host.now();
         try {
-          const { result } = await this.call("lease/keepalive", { ID: lease }, signal);
+          const { result } = await this.call("lease/keepalive", { ID: lease }, signal, patienceMs);
           if (!(Number(result?.TTL) > 0)) throw lost(this.endpoint);
           renewed(renewedMs = askedMs);
         } catch (error) {
@@ -228,7 +265,7 @@ export class EtcdClient {
     }
   }
 
-  async #call(method: string, body: object, signal: AbortSignal): Promise<Answer> {
+  async #call(method: string, body: object, signal: AbortSignal, ms = timeoutMs): Promise<Answer> {
     const { endpoint } = this;
     try {
       const { body: answer } = await this.#setup.http.ask({
@@ -236,12 +273,12 @@ export class EtcdClient {
         method: "POST",
         headers: method === "auth/authenticate" ? {} : await this.#headers(signal),
         body,
-        timeoutMs,
+        timeoutMs: ms,
         signal,
       });
       return this.#checked(endpoint, answer);
     } catch (error) {
-      return this.#failed(error, signal);
+      return this.#failed(endpoint, error, signal);
     }
   }
 
@@ -269,8 +306,10 @@ export class EtcdClient {
   }
 
   /** The next member is asked next, where it was this one that failed. */
-  #failed(error: unknown, signal: AbortSignal): never {
-    if (!signal.aborted && !(error instanceof EtcdError && error.status !== 14)) this.#at++;
+  #failed(endpoint: string, error: unknown, signal: AbortSignal): never {
+    if (signal.aborted || !isOfMember(error) || endpoint !== this.endpoint) throw error;
+    this.#at++;
+    if (endpoint !== this.endpoint) { for (const watch of this.#watches) watch.abort(); }
     throw error;
   }
 
@@ -281,6 +320,9 @@ export class EtcdClient {
     return out;
   }
 }
+
+/** True unless every member would have said the same. */
+const isOfMember = (error: unknown) => !(error instanceof EtcdError) || error.status === 14;
 
 const lost = (endpoint: string) =>
   new MycnetError("link_lost", `etcd at ${endpoint} has ended the lease`);

@@ -2,12 +2,14 @@ import assert from "node:assert/strict";
 import { serverTest } from "../../tests/conformance/discovery.ts";
 import { etcdMissing, EtcdServer } from "../../tests/harness/etcd.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
+import { freePorts } from "../../tests/harness/ports.ts";
 import { createHost } from "../kernel/real_host.ts";
 import { EtcdClient, EtcdMirror, toEtcd } from "./etcd.ts";
 import { HttpClient } from "./http_client.ts";
 
 const subject = { name: "etcd's client:", missing: etcdMissing() };
-const host = createHost({ log: () => {} });
+// Without chance, a client begins with its first endpoint.
+const host = Object.assign(createHost({ log: () => {} }), { random: () => 0 });
 
 /** A client, and a mirror of what begins with `/a/`. */
 async function open(...endpoints: readonly string[]) {
@@ -62,18 +64,54 @@ serverTest(subject, "a mirror notices a store that began anew and has come as fa
   await until(it.mirror, "/a/2=4");
 });
 
-serverTest(subject, "a member that is down is followed by the next", async () => {
+serverTest(subject, "a member that is down fails no call, however many meet it", async () => {
   await using server = await EtcdServer.start();
-  using it = await open("http://127.0.0.1:1", server.endpoint);
+  using it = await open(`http://127.0.0.1:${freePorts(1)[0]}`, server.endpoint);
   const { signal } = new AbortController();
-  const answers = [];
-  for (let i = 0; i < 3; i++) {
-    answers.push(
-      await it.client.call("kv/range", { key: toEtcd("/") }, signal).catch(() => "down"),
+  await Promise.all([
+    it.client.call("kv/range", { key: toEtcd("/") }, signal),
+    it.client.call("kv/txn", {}, signal),
+  ]);
+  assert.equal(it.client.endpoint, server.endpoint);
+});
+
+serverTest(
+  subject,
+  "a write that may have arrived goes to no second member, a read does",
+  async () => {
+    await using server = await EtcdServer.start();
+    await using unsure = Deno.serve(
+      { port: 0, hostname: "127.0.0.1", onListen() {} },
+      () => Response.json({ error: "etcdserver: request timed out", code: 14 }),
     );
-  }
-  assert.notEqual(answers[1], "down");
-  assert.notEqual(answers[2], "down");
+    const call = async (method: string) => {
+      using it = await open(`http://127.0.0.1:${unsure.addr.port}`, server.endpoint);
+      return await it.client.call(method, { key: toEtcd("/") }, new AbortController().signal);
+    };
+    await assert.rejects(call("kv/put"), /timed out/);
+    assert.equal((await call("kv/range")).count, undefined);
+  },
+);
+
+serverTest(subject, "a member that falls silent costs no lease, and keeps no watch", async () => {
+  await using server = await EtcdServer.start();
+  await using silent = Deno.serve({ port: 0, hostname: "127.0.0.1", onListen() {} }, async (it) => {
+    const body = await it.json();
+    if (it.url.endsWith("/grant")) return Response.json(await server.call("lease/grant", body));
+    return new Response(new ReadableStream({ start: (it) => it.enqueue(Uint8Array.of(10)) }));
+  });
+  using it = await open(`http://127.0.0.1:${silent.addr.port}`, server.endpoint);
+  const [holding, watching] = [new AbortController(), new AbortController()];
+  const watch = Array.fromAsync(it.client.watch({}, watching.signal)).catch(() => "stayed");
+  const end = await it.client.hold(
+    7000,
+    async () => {},
+    holding.signal,
+    () => holding.abort("renewed"),
+  )
+    .catch((reason) => reason);
+  watching.abort();
+  assert.deepEqual([end, await watch], ["renewed", []]);
 });
 
 serverTest(subject, "a lease that somebody took away ends who holds it", async () => {

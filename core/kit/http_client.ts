@@ -144,6 +144,11 @@ function connect([ca, cert, key]: TlsTexts, files: TlsFiles): Deno.HttpClient {
   }
 }
 
+/** True if a question failed before any of it was sent. Deno tells that by its words alone. */
+export function neverConnected(error: unknown): boolean {
+  return textOf(error).includes("cannot be asked: client error (Connect)");
+}
+
 /** Asks servers. Dispose of it to close its connections. */
 export class HttpClient implements Disposable {
   readonly #host: Host;
@@ -253,7 +258,7 @@ export class HttpClient implements Disposable {
 }
 
 /** The end of what the platform says, which begins with the whole URL. */
-const reasonOf = (error: unknown) => textOf(error).replace(/^.*?\): /s, "");
+const reasonOf = (error: unknown) => textOf(Object(error).cause ?? error).replace(/^.*?\): /s, "");
 
 async function* textParts({ body }: Response): AsyncGenerator<string> {
   const decoder = new TextDecoder();

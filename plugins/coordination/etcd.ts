@@ -193,11 +193,17 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
       type Row = { ID: string; name: string; isLearner?: boolean };
       const named = (rows: Row[]) => rows.map((it) => it.name);
       const voters = members.filter((it: Row) => !it.isLearner);
+      const ids = await client.answering(signal);
+      // Members that are no endpoint cannot be asked, and a silent endpoint may be no voter.
+      const alive = Math.max(
+        voters.filter((it: Row) => ids.includes(it.ID)).length,
+        voters.length - ids.filter((it) => it === undefined).length,
+      );
       return {
         leader: members.find((it: Row) => it.ID === leader)?.name,
         voters: named(voters),
         learners: named(members.filter((it: Row) => it.isLearner)),
-        spare: voters.length - (voters.length >> 1) - 1,
+        spare: alive - (voters.length >> 1) - 1,
         term: Number(raftTerm),
       };
     });

@@ -65,6 +65,20 @@ Deno.test("a watch that breaks as soon as it is confirmed misses nothing", {
   assert.equal(begins[1], begins[0]);
 });
 
+Deno.test("a member of etcd that is gone leaves one loss fewer to survive", {
+  ignore: Boolean(etcdMissing()),
+}, async () => {
+  await using stack = new AsyncDisposableStack();
+  const members = await EtcdServer.startThree(stack);
+  await using engine = await startPlugin<Coordination>(plugin, {
+    config: { endpoints: members.map((it) => it.endpoint) },
+    needs: { settings: testSettings() },
+  });
+  assert.equal((await engine.value.status()).spare, 1);
+  await members[0].child[Symbol.asyncDispose]();
+  assert.equal((await engine.value.status()).spare, 0);
+});
+
 Deno.test("the role of the guide keeps a node from the runtime's tables, and from no other", {
   ignore: Boolean(etcdMissing()),
 }, async () => {

@@ -51,7 +51,10 @@ serverTest(subject, "writes its key again when somebody deleted it", async () =>
   const range = { key: btoa("/mycnet/"), range_end: btoa("/mycnet0") };
   const { deleted } = await server.call("kv/deleterange", range);
   assert.equal(deleted, "1");
-  await untilListed(a.value, "");
+  // Asked of etcd: the key may be back before any list shows that it was gone.
+  for (const endMs = Date.now() + 30_000; (await server.call("kv/range", range)).count !== "1";) {
+    assert.ok(Date.now() < endMs, "it stays deleted");
+  }
   await untilListed(a.value, "127.0.0.2:7000");
 });
 

@@ -1,4 +1,4 @@
-/** A real etcd of one member for tests, on loopback. */
+/** A real etcd for tests, on loopback. */
 import type { DiscoveryServer } from "../conformance/discovery.ts";
 import { freePorts } from "./ports.ts";
 import { Child, type TempFolder, tempFolder } from "./processes.ts";
@@ -23,7 +23,7 @@ export interface EtcdTls {
   readonly caCertPath: string;
 }
 
-/** A member that is its whole cluster. */
+/** A member, mostly its whole cluster. */
 export class EtcdServer implements DiscoveryServer {
   readonly config: Readonly<Record<string, unknown>>;
   child!: Child;
@@ -34,6 +34,7 @@ export class EtcdServer implements DiscoveryServer {
   #entered: readonly string[] = [];
 
   readonly #tls: readonly string[];
+  #members: readonly EtcdServer[] = [this];
 
   private constructor(folder: TempFolder, tls: EtcdTls | undefined) {
     this.#folder = folder;
@@ -56,6 +57,15 @@ export class EtcdServer implements DiscoveryServer {
     return server;
   }
 
+  /** Starts three that are one cluster. */
+  static async startThree(stack: AsyncDisposableStack): Promise<EtcdServer[]> {
+    const members: EtcdServer[] = [];
+    while (members.length < 3) members.push(new EtcdServer(await tempFolder(), undefined));
+    for (const it of members) it.#members = members;
+    await Promise.all(members.map((it) => stack.use(it).restart()));
+    return members;
+  }
+
   async restart({ empty = false }: { readonly empty?: boolean } = {}): Promise<void> {
     await this.child?.[Symbol.asyncDispose]();
     const data = `${this.#folder.path}/data`;
@@ -70,7 +80,8 @@ export class EtcdServer implements DiscoveryServer {
       `--advertise-client-urls=${this.endpoint}`,
       `--listen-peer-urls=${this.#peers}`,
       `--initial-advertise-peer-urls=${this.#peers}`,
-      `--initial-cluster=default=${this.#peers}`,
+      `--name=m${this.#members.indexOf(this)}`,
+      `--initial-cluster=${this.#members.map((it, i) => `m${i}=${it.#peers}`).join(",")}`,
       "--heartbeat-interval=50",
       "--election-timeout=500",
       "--unsafe-no-fsync",
