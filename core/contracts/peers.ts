@@ -144,7 +144,7 @@ export interface ExchangeHandlers {
    */
   silent?(): void;
   /** True if the answer comes in items: then the exchange counts as a stream of its link from the beginning. */
-  readonly streams?: boolean;
+  readonly streaming?: boolean;
   /** The answer to a request. The exchange is over. */
   response(fields: MessageFields, body: Uint8Array): void;
   /** The other side's refusal or failure, encoded by whoever handles the type. The exchange is over. */

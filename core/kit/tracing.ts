@@ -32,7 +32,7 @@ export class Tracing {
     return this.#tracer !== undefined;
   }
 
-  /** True where handling what came with this context needs nothing of {@linkcode Tracing.within}. */
+  /** True where handling what came with this context needs nothing of {@linkcode Tracing.run}. */
   idle(trace: TraceContext | undefined): boolean {
     return this.#tracer === undefined && trace === undefined && !carries();
   }
@@ -49,7 +49,7 @@ export class Tracing {
   }
 
   /** Runs what handles something that arrived: within its span, else within the trace that came with it. */
-  within(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
+  run(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
     if (span !== undefined) return span.run(work);
     const carry = () => carryTrace(sound(trace), work);
     if (this.#tracer === undefined) carry();

@@ -119,7 +119,7 @@ export class ExchangeTable<Owner = undefined> {
   }
 
   /** It has items from now on. */
-  streams(exchange: Exchange<Owner>): void {
+  markStreaming(exchange: Exchange<Owner>): void {
     exchange.streaming = true;
     if (exchange.incoming) this.incomingStreams++;
     else this.outgoingStreams++;

@@ -174,7 +174,7 @@ export class Streams<Owner = undefined> {
   /**
    * Queues a request and returns its stream. With `upload`, items follow until `end`.
    * @param owner comes back with each event of the exchange.
-   * @param streams true if items are expected, from either side: then it counts as a stream from now on.
+   * @param streaming true if items are expected, from either side: then it counts as a stream from now on.
    * @throws {LinkError} `closed`, `overloaded`, `too_large`, `invalid`.
    */
   open(
@@ -184,7 +184,7 @@ export class Streams<Owner = undefined> {
     upload: boolean,
     nowMs: number,
     owner?: Owner,
-    streams: boolean = upload,
+    streaming: boolean = upload,
   ): number {
     this.mustBeUp();
     this.#check(type, body);
@@ -192,7 +192,7 @@ export class Streams<Owner = undefined> {
     if (table.outgoing >= this.#maxOutgoing) {
       throw new LinkError("overloaded", `${this.#maxOutgoing} exchanges are under way already`);
     }
-    if (streams && this.crowded) {
+    if (streaming && this.crowded) {
       throw new LinkError("overloaded", this.#tooManyStreams());
     }
     const lane = laneFor(fields);
@@ -200,7 +200,7 @@ export class Streams<Owner = undefined> {
     const { stream } = exchange;
     exchange.owner = owner;
     exchange.queuedAt = this.#lanes[lane]!.position;
-    if (streams) table.streams(exchange);
+    if (streaming) table.markStreaming(exchange);
     try {
       this.#write(kind.request, type, lane, stream, upload, fields, body);
     } catch (error) {
@@ -237,7 +237,7 @@ export class Streams<Owner = undefined> {
     this.#check(exchange.type, body);
     this.#write(kind.item, exchange.type, exchange.lane, stream, false, undefined, body);
     this.#live!.sent = true;
-    if (!exchange.streaming) this.#table.streams(exchange);
+    if (!exchange.streaming) this.#table.markStreaming(exchange);
     exchange.credit -= itemCost(body.length);
     if (exchange.credit <= 0) exchange.waiting = "credit";
     else if (this.full) this.#waitForRoom(exchange);
@@ -463,7 +463,7 @@ export class Streams<Owner = undefined> {
       this.#windowBytes,
       body.length,
     );
-    if (upload) table.streams(exchange);
+    if (upload) table.markStreaming(exchange);
     const owner = this.#handler.request(stream, type, fields, body, upload);
     // It may be over by now, and the object another exchange's.
     if (owner !== undefined && exchange.stream === stream) exchange.owner = owner;
@@ -502,7 +502,7 @@ export class Streams<Owner = undefined> {
       if (this.crowded) {
         return this.#giveUp(exchange, "overloaded", this.#tooManyStreams());
       }
-      this.#table.streams(exchange);
+      this.#table.markStreaming(exchange);
     }
     exchange.unpaid += itemCost(body.length);
     this.#handler.item(stream, body, exchange.owner as Owner);

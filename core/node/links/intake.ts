@@ -26,7 +26,7 @@ interface IntakeSetup {
 /** The input of one link. */
 export class Intake implements InputReader {
   readonly #setup: IntakeSetup;
-  readonly #staging: Staging;
+  readonly #stage: Stage;
   readonly #input: PeerInput;
   #waiting: Uint8Array[] = [];
   #closed: { readonly error: Error | undefined } | undefined;
@@ -34,7 +34,7 @@ export class Intake implements InputReader {
   /** Reads nothing yet. */
   constructor(setup: IntakeSetup) {
     this.#setup = setup;
-    this.#staging = new Staging(setup.counters);
+    this.#stage = new Stage(setup.counters);
     this.#input = setup.budget.join(peerOf(setup.connection));
   }
 
@@ -88,7 +88,7 @@ export class Intake implements InputReader {
   #data(bytes: Uint8Array): void {
     const nowMs = this.#setup.now();
     if (this.waits || !this.#input.begin(nowMs)) return this.#keep(bytes);
-    const placed = this.#staging.place(bytes);
+    const placed = this.#stage.place(bytes);
     const count = this.#setup.read(placed, nowMs);
     this.#input.end();
     if (count < placed.length) this.#keep(placed.subarray(count));
@@ -126,7 +126,7 @@ function peerOf({ authentication, remoteAddress }: Connection): string {
 const tellsOf = 16;
 
 /** Stages the chunks of one link. */
-export class Staging {
+export class Stage {
   readonly #counters: { readonly messagesReceived: number };
   #messages = 0;
   // Nothing came yet: the first chunk is read where it is.

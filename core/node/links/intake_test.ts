@@ -3,7 +3,7 @@ import { noFields } from "@mycnet/protocols/frame";
 import { bytes, text } from "../fakes.ts";
 import { linked, type } from "./fakes.ts";
 import { copyOf, ownOf, stagedOf } from "../../kit/slab.ts";
-import { Staging } from "./intake.ts";
+import { Stage } from "./intake.ts";
 
 Deno.test("messages that take long leave others their turn, and none is lost or overtaken", async () => {
   const clock = { now: 1000 };
@@ -45,10 +45,10 @@ Deno.test("what a peer said before it left is handled, however long that takes",
 
 Deno.test("a chunk is staged after one of small messages, and read where it is after one of large ones", () => {
   const counters = { messagesReceived: 0 };
-  const staging = new Staging(counters);
+  const stage = new Stage(counters);
   const chunk = new Uint8Array(2048).fill(7);
   const reads = (messages: number) => {
-    const placed = staging.place(chunk);
+    const placed = stage.place(chunk);
     counters.messagesReceived += messages;
     return placed === chunk ? "there" : "staged";
   };
@@ -61,12 +61,12 @@ Deno.test("a chunk is staged after one of small messages, and read where it is a
 
 Deno.test("the end of a large message does not have the next one staged", () => {
   const counters = { messagesReceived: 0 };
-  const staging = new Staging(counters);
+  const stage = new Stage(counters);
   const large = new Uint8Array(64 * 1024);
   const end = large.subarray(0, 100);
   for (let i = 0; i < 5; i++) {
-    assert.equal(staging.place(large), large);
-    assert.equal(staging.place(end), end);
+    assert.equal(stage.place(large), large);
+    assert.equal(stage.place(end), end);
     counters.messagesReceived++;
   }
 });

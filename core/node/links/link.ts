@@ -285,7 +285,7 @@ export class Link implements Carrier {
     handlers: ExchangeHandlers,
   ): LinkExchange {
     const { streams } = this;
-    const hasItems = upload || handlers.streams === true;
+    const hasItems = upload || handlers.streaming === true;
     const nowMs = this.#clock.now();
     const exchange = new LinkExchange(this, handlers, type, hasItems ? -1 : nowMs);
     try {

@@ -406,7 +406,7 @@ class Invocation implements MessageContext, IncomingHandlers, Member {
       const work = { service: "messenger", method: this.name, peer: this.from.id };
       this.#span = tracing.begin({ kind, ...work }, trace);
     }
-    tracing.within(this.#span, trace, () => this.#handle(handler, bytes));
+    tracing.run(this.#span, trace, () => this.#handle(handler, bytes));
   }
 
   #handle(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {

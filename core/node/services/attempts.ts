@@ -38,12 +38,12 @@ export interface ParkedCall {
 }
 
 /** What ends calls that no link would end when the node stops. */
-export class Parking {
+export class ParkingLot {
   /** True: no call can be made any more. */
   closed = false;
   readonly #parked = new Set<ParkedCall>();
 
-  /** Until {@linkcode Parking.leave}. */
+  /** Until {@linkcode ParkingLot.leave}. */
   enter(call: ParkedCall): void {
     this.#parked.add(call);
   }
@@ -68,7 +68,7 @@ export interface CallParts {
   readonly deadlines: Deadlines;
   readonly routing: Routing;
   readonly counts: CallCounts;
-  readonly parking: Parking;
+  readonly parking: ParkingLot;
   /** Where calls with an idempotency key went, by method and key. */
   readonly places: Recent<KeyedPlace>;
   readonly allowance: RetryAllowance;
@@ -86,7 +86,7 @@ export interface MethodTarget {
   readonly route: string;
   readonly kind: MethodDescription["kind"];
   readonly idempotent: boolean;
-  readonly streams: boolean;
+  readonly streaming: boolean;
   readonly uploads: boolean;
   readonly timeoutMs: number | undefined;
   /** Of calls without options, once there was one. */

@@ -69,7 +69,7 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout);
     const kind = kindOf(method);
     const target = methodTarget(service, version, name, kind, idempotent, timeoutMs);
-    const call = target.streams
+    const call = target.streaming
       ? (args: CallArguments) => caller.stream(target, defaults, args)
       : (args: CallArguments) => caller.unary(target, defaults, args);
     client[name] = target.uploads
@@ -95,7 +95,7 @@ function methodTarget(
     route: `${service}/${method}`,
     kind,
     idempotent,
-    streams: kind === "stream" || kind === "duplex",
+    streaming: kind === "stream" || kind === "duplex",
     uploads: kind === "upload" || kind === "duplex",
     timeoutMs,
     usual: undefined,
@@ -322,7 +322,7 @@ export class Caller {
     return {
       target,
       timeoutMs: ambient === undefined ? ownMs : Math.min(ownMs, ambient.deadline()),
-      patient: givenMs === undefined && target.streams,
+      patient: givenMs === undefined && target.streaming,
       signal: options.signal,
       priority,
       affinity,
@@ -512,14 +512,14 @@ export class CallsByName {
     method: string,
     input: unknown,
     { upload, ...options }: NamedOptions,
-    streams: boolean,
+    streaming: boolean,
   ): Promise<{ target: MethodTarget; args: CallArguments }> {
     makingCalls();
     const target = this.#find(service, method, options.node) ??
       await this.#awaitService(service, method, options);
     const { route, kind, uploads } = target;
-    if (target.streams !== streams) {
-      const hint = streams ? "one answer; use call" : "a stream; use stream";
+    if (target.streaming !== streaming) {
+      const hint = streaming ? "one answer; use call" : "a stream; use stream";
       throw failure("invalid_argument", `${route} answers with ${hint}`, service, method);
     }
     if (uploads !== (upload !== undefined)) {

@@ -38,11 +38,11 @@ export class MiddlewareChain {
   /** Sends a call through what is registered now, and into `last`. */
   async run(call: MiddlewareCall, last: () => unknown): Promise<unknown> {
     const all = this.#all;
-    const streams = call.kind === "stream" || call.kind === "duplex";
+    const streaming = call.kind === "stream" || call.kind === "duplex";
     /** What the innermost steps that are done have come to. */
     let given: Passage<unknown> | undefined;
     const pass = (answer: unknown) => {
-      if (!streams || answer === given) return answer;
+      if (!streaming || answer === given) return answer;
       return given = new Passage(sourceFromHere(answer as AsyncIterable<unknown>), given);
     };
     const step = async (index: number): Promise<unknown> => {

@@ -211,8 +211,8 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
     this.#upload?.writable();
   }
 
-  get streams(): boolean {
-    return this.plan.target.streams;
+  get streaming(): boolean {
+    return this.plan.target.streaming;
   }
 
   accepted(): void {
@@ -225,7 +225,7 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
 
   silent(): void {
     const { target } = this.plan;
-    if (this.over || !target.idempotent || target.streams || !this.#replayable) return;
+    if (this.over || !target.idempotent || target.streaming || !this.#replayable) return;
     this.#pause?.cancel();
     const leftMs = this.plan.timeoutMs - this.spentMs;
     this.#pause = this.parts.deadlines.add(leftMs / 2, () => this.#leaveSilent());
@@ -235,8 +235,8 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
     if (this.over) return;
     if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
     const now = this.parts.clock.now();
-    const { streams, uploads } = this.plan.target;
-    const tookMs = streams || uploads ? undefined : now - this.#askedAt;
+    const { streaming, uploads } = this.plan.target;
+    const tookMs = streaming || uploads ? undefined : now - this.#askedAt;
     this.#node!.answered(tookMs, now, fields.loadHint);
     this.#finish();
     this.parts.allowance.answered(this.plan.target.service);
@@ -295,7 +295,7 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
 
   #open(node: ServerNode, given: PeerLink): void {
     if (this.over) return;
-    const items = this.plan.target.streams || this.plan.target.uploads;
+    const items = this.plan.target.streaming || this.plan.target.uploads;
     // It has as much queued as it should: whoever calls faster than it carries waits here.
     const link = given.full || (items && given.crowded)
       ? this.parts.routing.roomy(node, given, items)
@@ -312,7 +312,7 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
     const { target, ambient } = plan;
     const fields: MessageFields = {
       route: target.route,
-      deadlineMs: target.streams ? wireDeadline(ambient?.deadline() ?? Infinity) : this.#leftMs(),
+      deadlineMs: target.streaming ? wireDeadline(ambient?.deadline() ?? Infinity) : this.#leftMs(),
       retryBudget: this.#retries.send(),
       priority: plan.priority,
       affinityKey: plan.affinity,

@@ -74,7 +74,7 @@ import { defaultResultLimits, KeyedRequests } from "../../kit/keyed.ts";
 import { Recent } from "../../kit/recent.ts";
 import { Deadlines, TurnClock } from "../../kit/time.ts";
 import { Tracing } from "../../kit/tracing.ts";
-import { type CallCounts, type KeyedPlace, Parking } from "./attempts.ts";
+import { type CallCounts, type KeyedPlace, ParkingLot } from "./attempts.ts";
 import {
   type AppearanceOptions,
   appears,
@@ -309,7 +309,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #caller: Caller;
   readonly #byName: CallsByName;
   readonly #calls: CallCounts = { made: 0, failed: 0, retried: 0, hedged: 0 };
-  readonly #parking = new Parking();
+  readonly #parking = new ParkingLot();
   readonly #descriptions = new Map<string, ServiceDescription>();
   /** Of services that say how they do. */
   readonly #checks = new Map<string, ServiceCheck>();

@@ -455,14 +455,14 @@ export class Routing {
   /**
    * In place of a link without room: another of several that has some, or this one once it has.
    * Where no link takes one more stream, another is dialled.
-   * @param streams true for room for a stream. Rejects with `overloaded` if there is no way to it
+   * @param streaming true for room for a stream. Rejects with `overloaded` if there is no way to it
    * now.
    */
-  roomy(node: ServerNode, lacking: PeerLink, streams: boolean): PeerLink | Promise<PeerLink> {
-    const use = streams ? "stream" : "spread";
+  roomy(node: ServerNode, lacking: PeerLink, streaming: boolean): PeerLink | Promise<PeerLink> {
+    const use = streaming ? "stream" : "spread";
     const link = this.#peers.link(node.id, use);
-    if (link !== undefined && !link.full && !(streams && link.crowded)) return node.link = link;
-    if (!streams || !lacking.crowded) return lacking.writable().then(() => lacking);
+    if (link !== undefined && !link.full && !(streaming && link.crowded)) return node.link = link;
+    if (!streaming || !lacking.crowded) return lacking.writable().then(() => lacking);
     return outsideCalls(() => this.#peers.connect(node.id, { use })).then((another) => {
       if (!another.crowded) return another;
       const message = "every link to it carries as many streams as it may";

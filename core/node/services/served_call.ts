@@ -81,7 +81,7 @@ export interface ServedMethod {
   readonly service: ServiceDefinition;
   readonly name: string;
   readonly definition: MethodDefinition;
-  readonly streams: boolean;
+  readonly streaming: boolean;
   readonly uploads: boolean;
   readonly kind: MiddlewareCall["kind"];
   /** True once a call of it may go on after its handler has returned (core/kit/call_context.ts). */
@@ -260,7 +260,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
 
   /** The service leaves: a stream goes on for as long as it moves, and ends when it waits. */
   leave(): void {
-    if (this.over || !this.method.streams) return;
+    if (this.over || !this.method.streaming) return;
     const items = this.#items;
     this.#owner.deadlines.add(quietMs, () => {
       if (this.#items === items && this.#room === undefined) this.shutDown();
@@ -364,8 +364,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   }
 
   #returned(result: unknown): void {
-    const { definition, streams } = this.method;
-    if (streams) return void this.#pump(result as AsyncIterable<unknown>, definition.stream!);
+    const { definition, streaming } = this.method;
+    if (streaming) return void this.#pump(result as AsyncIterable<unknown>, definition.stream!);
     if (this.over) return this.#release();
     const parsed = parseValue(definition.output!, result);
     if (parsed instanceof Promise) parsed.then((late) => this.#answer(late));

@@ -269,7 +269,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         service: definition,
         name: method,
         definition: declared,
-        streams: declared.stream !== undefined,
+        streaming: declared.stream !== undefined,
         uploads: declared.upload !== undefined,
         kind: kindOf(declared),
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
@@ -395,7 +395,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     if (tracing.idle(trace)) return serveWithin(call, (it) => it.run(body), lasting);
     const work = { service: method.service.name, method: method.name, peer: caller.id };
     call.span = tracing.begin({ kind: "server", ...work }, trace);
-    tracing.within(call.span, trace, () => serveWithin(call, (it) => it.run(body), lasting));
+    tracing.run(call.span, trace, () => serveWithin(call, (it) => it.run(body), lasting));
   }
 
   released(call: ServedCall, code: string | undefined): void {
@@ -547,7 +547,7 @@ function enterKeyed<M extends ServedMethod>(
   body: Uint8Array,
 ): KeyedCall<M> | Refusal {
   const subject = `${method.service.name}/${method.name}`;
-  if (method.streams || method.uploads) {
+  if (method.streaming || method.uploads) {
     const message = `${subject} has items, whose answer is not kept; give it no idempotencyKey`;
     return { code: "invalid_argument", message, mayHaveRun: false };
   }

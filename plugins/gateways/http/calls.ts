@@ -285,8 +285,8 @@ export class HttpCalls implements AsyncDisposable {
       const method = this.#remembered(subject, arrivedMs) ??
         await this.#find(service, name, timeout ?? longestWaitMs, call.signal);
       if (method === undefined) throw this.#missing(caller, service, name);
-      const streams = method.kind === "stream" || method.kind === "duplex";
-      if (streams && !acceptsEvents(request)) {
+      const streaming = method.kind === "stream" || method.kind === "duplex";
+      if (streaming && !acceptsEvents(request)) {
         const message = `${subject} answers with a stream; accept ${eventStreamType}`;
         throw new MycnetError("not_acceptable", message);
       }
@@ -303,7 +303,7 @@ export class HttpCalls implements AsyncDisposable {
       if (method.kind !== "unary") {
         call.keepWhile(async () => this.#mustSee(caller = await caller.renewed(), service, name));
       }
-      if (streams) return await this.#stream(service, name, input, all, call);
+      if (streaming) return await this.#stream(service, name, input, all, call);
       if (key === undefined || upload !== undefined) {
         const value = toJsonValue(await this.#services.call(service, name, input, all));
         return call.deliver(`${JSON.stringify(value)}\n`, { headers: jsonHeaders });
