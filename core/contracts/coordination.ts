@@ -26,7 +26,7 @@ export interface Lease {
 }
 
 /** What came of a transaction. */
-export interface Committed {
+export interface CommitResult {
   /** True if all comparisons held, so that `then` was written. */
   readonly held: boolean;
   /** The revision of what was written. */
@@ -83,7 +83,7 @@ export interface Coordination {
    * no room; `permission_denied` for what is another node's or the runtime's; `lock_held` for the table
    * of a lock just after a recovery; `aborted`.
    */
-  commit(transaction: Transaction, options?: CoordinationOptions): Promise<Committed>;
+  commit(transaction: Transaction, options?: CoordinationOptions): Promise<CommitResult>;
   /** What this node holds with the group; it begins with this if need be. @throws `no_quorum`, `aborted`. */
   lease(options?: CoordinationOptions): Promise<Lease>;
   /** Reads a table, or one key of it. @throws `no_quorum`, `aborted`. */

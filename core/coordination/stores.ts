@@ -8,7 +8,7 @@
 import { CodecError, decode, encodeShared } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type {
-  Committed,
+  CommitResult,
   Coordination,
   CoordinationOptions,
   TableComparison,
@@ -63,7 +63,7 @@ export type StoreOptions =
 /** What keeps the tables of stores. */
 export interface StoreEngine extends Pick<Coordination, "read" | "watch"> {
   /** See {@linkcode Coordination.commit}. */
-  commit(...args: Parameters<Coordination["commit"]>): Promise<Omit<Committed, "lease">>;
+  commit(...args: Parameters<Coordination["commit"]>): Promise<Omit<CommitResult, "lease">>;
 }
 
 /** How often {@linkcode SharedStore.update} tries at once. */

@@ -17,7 +17,7 @@ import {
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import {
-  type Committed,
+  type CommitResult,
   type Coordination,
   coordination,
   type CoordinationOptions,
@@ -102,7 +102,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     this.#setup = setup;
   }
 
-  async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<Committed> {
+  async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<CommitResult> {
     const fault = transactionFault(transaction);
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
     const { if: compared = [], then, else: other = [] } = transaction;

@@ -113,7 +113,7 @@ export class RaftMachine {
   #timerMs: number;
 
   /** To be sent with the next output. */
-  #outbox: RaftMessage[] = [];
+  #messages: RaftMessage[] = [];
   /** To be sent when the write `after` has ended. */
   #held: { readonly after: number; readonly message: RaftMessage }[] = [];
   #lostReads: ReadOutcome[] = [];
@@ -347,11 +347,11 @@ export class RaftMachine {
     const reads = this.#lostReads;
     for (const ticket of this.#leadership?.takeReads() ?? []) reads.push({ ticket, granted: true });
     const pieces = this.#leadership?.takePieces() ?? [];
-    const messages = this.#outbox;
+    const messages = this.#messages;
     const isEmpty = write === undefined && snapshot === undefined &&
       committed.length + reads.length + pieces.length + messages.length === 0;
     if (isEmpty) return undefined;
-    this.#outbox = [];
+    this.#messages = [];
     this.#lostReads = [];
     return {
       messages,
@@ -509,7 +509,7 @@ export class RaftMachine {
       log: this.#log,
       config: this.#config,
       lastTicket: this.#lastTicket,
-      post: (message) => this.#outbox.push(message),
+      post: (message) => this.#messages.push(message),
     }, this.#nowMs);
     this.#append("empty", noBytes);
   }
@@ -644,7 +644,7 @@ export class RaftMachine {
 
   #post(message: RaftMessage): void {
     if (message.to === this.id) this.#handle(message);
-    else this.#outbox.push(message);
+    else this.#messages.push(message);
   }
 
   /** The write after which everything is on disk that is not there yet. */

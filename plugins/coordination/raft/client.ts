@@ -23,7 +23,7 @@ import {
 } from "@mycnet/protocols/coordination";
 import { textOf } from "@mycnet/protocols/text";
 import type {
-  Committed,
+  CommitResult,
   Coordination,
   CoordinationOptions,
   CoordinationStatus,
@@ -74,7 +74,7 @@ export interface ClientSetup {
 
 interface Commit {
   readonly transaction: Transaction;
-  readonly wait: Wait<Committed>;
+  readonly wait: Wait<CommitResult>;
 }
 
 /** Commits that go out together, numbered from `first` on. */
@@ -165,10 +165,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
     });
   }
 
-  async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<Committed> {
+  async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<CommitResult> {
     const fault = transactionFault(transaction);
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
-    const wait = this.#wait<Committed>(options);
+    const wait = this.#wait<CommitResult>(options);
     this.submit({ transaction, wait });
     return await wait.promise;
   }

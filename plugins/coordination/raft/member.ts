@@ -93,7 +93,7 @@ interface Proposal {
 }
 
 /** How a wait for the change of a table ended. */
-interface Waited {
+interface WaitResult {
   /** Its time is over. */
   readonly isQuiet: boolean;
   /** Up to this revision the table stayed as it was when the wait began; 0: that is not known. */
@@ -102,7 +102,7 @@ interface Waited {
 
 interface Watcher extends Disposable {
   /** Waits for the next change of its tables, for so many ms at most or until its signal aborts. */
-  changed(ms: number): Promise<Waited>;
+  changed(ms: number): Promise<WaitResult>;
 }
 
 const stopping = () => new CallError("unavailable", "this member of the group is stopping");
@@ -294,7 +294,7 @@ export class Member implements AsyncDisposable {
 
   /** Minds tables until disposed. */
   watch(tables: ReadonlySet<string>, signal: AbortSignal): Watcher {
-    let wake: ((waited: Waited) => void) | undefined;
+    let wake: ((waited: WaitResult) => void) | undefined;
     const tell = (unchanged: number, isQuiet = false) => {
       wake?.({ isQuiet, unchanged });
       wake = undefined;
@@ -306,7 +306,7 @@ export class Member implements AsyncDisposable {
         this.#watchedMs = this.#parts.host.now();
         this.#wake();
         using _timer = this.#parts.host.after(ms, () => tell(this.state.revision, true));
-        return await new Promise<Waited>((resolve) => wake = resolve);
+        return await new Promise<WaitResult>((resolve) => wake = resolve);
       },
       [Symbol.dispose]: () => {
         listening[Symbol.dispose]();

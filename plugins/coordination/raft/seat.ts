@@ -73,7 +73,7 @@ export interface SeatSetup {
 }
 
 /** Changes what is on disk before a member starts. */
-type Beginning = (disk: RaftDisk, stored: RaftStored) => Promise<RaftStored>;
+type DiskChange = (disk: RaftDisk, stored: RaftStored) => Promise<RaftStored>;
 
 /** See the head of this file. */
 export class Seat implements AsyncDisposable {
@@ -89,7 +89,7 @@ export class Seat implements AsyncDisposable {
   /** Resolves when a member runs, or none will any more. */
   #ready = Promise.withResolvers<void>();
   /** What the next member is to begin with, in place of what is on disk. */
-  #beginning: { readonly change: Beginning } & PromiseWithResolvers<void> | undefined;
+  #beginning: { readonly change: DiskChange } & PromiseWithResolvers<void> | undefined;
   /** Ends the member that runs, for another one. */
   #restart = (_error?: unknown): void => {};
   /** Members whose log is lost: their node has come with another one. */
@@ -258,7 +258,7 @@ export class Seat implements AsyncDisposable {
    * Has another member take the place of the one that runs. It is tried once: what has failed must not
    * happen at some later time, when the group may be well again.
    */
-  async #begin(change: Beginning): Promise<void> {
+  async #begin(change: DiskChange): Promise<void> {
     if (this.#member === undefined || this.#beginning !== undefined) {
       const why = this.#problem ?? "it is starting";
       throw new MycnetError("unavailable", `this node's member of the group does not run: ${why}`, {

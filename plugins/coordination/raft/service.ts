@@ -94,7 +94,7 @@ type ShortOutcome = CommandOutcome | number;
 const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
 
 /** A {@linkcode TableEntry} without what whoever asked for it knows. */
-type Found = readonly [valueBytes: number, created: number, revision: number, session: number];
+type ShortEntry = readonly [valueBytes: number, created: number, revision: number, session: number];
 
 /** How a group does, as one of its members sees it. */
 export interface GroupStatus extends CoordinationOrigin {
@@ -142,7 +142,7 @@ export const coordinationService = defineService("mycnet.coordination", {
     /** Keys, each with its table. It answers for the first of them, as many as fit a message; values in a row. */
     read: {
       input: pairs<string, string>(maxReads, (table, key) => isName(table) && isName(key)),
-      output: z.custom<{ revision: number; found: (Found | null)[]; values: Uint8Array }>(),
+      output: z.custom<{ revision: number; found: (ShortEntry | null)[]; values: Uint8Array }>(),
       idempotent: true,
     },
     /** A whole table, in pieces of one revision, since it may be larger than a message. */
@@ -329,7 +329,7 @@ function refusal(
 async function read(member: Member, keys: readonly [table: string, key: string][]) {
   await member.fresh();
   const { state } = member;
-  const found: (Found | null)[] = [];
+  const found: (ShortEntry | null)[] = [];
   const values: Uint8Array[] = [];
   let bytes = 0;
   for (const [table, key] of keys) {
