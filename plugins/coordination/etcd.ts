@@ -8,6 +8,10 @@
  * `%` before what a slash would break. Transactions, revisions and leases are etcd's own. One thing it
  * does not have: a transaction whose answer was lost is not sent again, since it might be done twice, so
  * it fails as one that may have been written.
+ *
+ * It may even be written later, and a lock's record that came after its deletion would stay as long as
+ * the lease. So what is bound is written only while the lease's *guard*, a key, is at the revision that
+ * its writer knew; and after a lost answer the guard is written anew before anything else is.
  */
 import {
   type TableEntry,
@@ -84,6 +88,12 @@ interface Setup {
 
 /** A lease of etcd. */
 class EtcdLease extends OwnLease {
+  /** Of its guard, as far as is known; 0: there is none yet. */
+  guardRevision = 0;
+  /** How many transactions under the guard got no answer, and how many of those it has shut out. */
+  unanswered = 0;
+  shutOut = 0;
+
   constructor(host: Host, ttlMs: number, sentMs: number, readonly id: string) {
     super(host, ttlMs, sentMs);
   }
@@ -115,7 +125,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
           const put = { key: name, value: value.toBase64(), ...bound && { lease: lease.id } };
           return { request_put: put };
         });
-      const { header, succeeded = false } = await this.#setup.client.call("kv/txn", {
+      const request = {
         compare: compared.map(({ table, key, revision }) =>
           key === undefined
             ? { ...etcdPrefix(this.#keyOf(table, "")), target: "CREATE", create_revision: "0" }
@@ -123,7 +133,11 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
         ),
         success: operations(then),
         failure: operations(other),
-      }, signal);
+      };
+      await this.#shutOut(lease, signal);
+      const { header, succeeded = false } = [...then, ...other].some((it) => it.bound)
+        ? await this.#guarded(request, lease, signal)
+        : await this.#setup.client.call("kv/txn", request, signal);
       return { held: succeeded, revision: Number(header.revision), lease };
     });
   }
@@ -214,6 +228,45 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     // Before etcd may give its locks to others.
     await this.#lease?.then((it) => it.end("this node is stopping"), () => {});
     await this.#holding;
+  }
+
+  /** Sees to it that no transaction under the guard whose answer was lost is written from now on. */
+  async #shutOut(lease: EtcdLease, signal: AbortSignal): Promise<void> {
+    const { id, unanswered } = lease;
+    if (lease.shutOut === unanswered) return;
+    await this.#setup.client.call("kv/put", { key: this.#guardOf(lease), lease: id }, signal);
+    lease.shutOut = Math.max(lease.shutOut, unanswered);
+  }
+
+  /** Makes a transaction under the guard of a lease. */
+  async #guarded(
+    request: { compare: object[]; success: object[] },
+    lease: EtcdLease,
+    signal: AbortSignal,
+  ) {
+    const key = this.#guardOf(lease);
+    // The first try is flat, since etcd 3.4 checks no roles within a nested transaction.
+    for (let isFlat = true;; isFlat = false) {
+      const guard = { key, target: "MOD", mod_revision: `${lease.guardRevision}` };
+      const { header, succeeded, responses: [response] = [] } = await this.#setup.client.call(
+        "kv/txn",
+        {
+          compare: isFlat ? [guard, ...request.compare] : [guard],
+          success: isFlat ? request.success : [{ request_txn: request }],
+          failure: [{ request_range: { key } }],
+        },
+        signal,
+      ).catch((error) => {
+        lease.unanswered++;
+        throw error;
+      });
+      if (succeeded) return { header, succeeded: isFlat || response.response_txn.succeeded };
+      lease.guardRevision = Number(response.response_range.kvs?.[0].mod_revision ?? 0);
+    }
+  }
+
+  #guardOf({ id }: EtcdLease): string {
+    return toEtcd(this.#keyOf("guards", id));
   }
 
   /** The lease that lives, or a new one. */

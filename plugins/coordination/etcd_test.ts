@@ -79,6 +79,31 @@ Deno.test("a member of etcd that is gone leaves one loss fewer to survive", {
   assert.equal((await engine.value.status()).spare, 0);
 });
 
+Deno.test("a request for a lock that reaches etcd after it was taken back leaves nothing", {
+  ignore: Boolean(etcdMissing()),
+}, async () => {
+  await using server = await EtcdServer.start();
+  let late: object | undefined;
+  await using proxy = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, async (it) => {
+    const [method, body] = [it.url.split("/v3/")[1], await it.json()];
+    if (method !== "kv/txn" || late) return Response.json(await server.call(method, body));
+    late = body;
+    return Response.json({ error: "etcdserver: request timed out", code: 14 });
+  });
+  await using started = await startPlugin<Coordination>(plugin, {
+    config: { endpoints: [`http://127.0.0.1:${proxy.addr.port}`] },
+    needs: { settings: testSettings() },
+  });
+  const [engine, table] = [started.value, "lock/a"];
+  const ask = (key: string) =>
+    engine.commit({ then: [{ table, key, value: Uint8Array.of(1), bound: true }] });
+  await assert.rejects(ask("first"), { code: "no_quorum" });
+  await engine.commit({ then: [{ table, key: "first" }] });
+  await server.call("kv/txn", late!);
+  assert.equal((await ask("second")).held, true);
+  assert.deepEqual((await engine.read(table)).entries.map((it) => it.key), ["second"]);
+});
+
 Deno.test("the role of the guide keeps a node from the runtime's tables, and from no other", {
   ignore: Boolean(etcdMissing()),
 }, async () => {
@@ -109,7 +134,8 @@ Deno.test("the role of the guide keeps a node from the runtime's tables, and fro
     config: { ...server.config, username: "others", passwordPath },
     needs: { settings: { ...testSettings(), cluster: "local" } },
   });
-  const write = (table: string) => engine.value.commit({ then: [{ table, key: "x" }] });
+  const write = (table: string) =>
+    engine.value.commit({ then: [{ table, key: "x", value: Uint8Array.of(1), bound: true }] });
   for (const table of ["cron", "election/a", "election/z", "lock/a", "store/a"]) await write(table);
   for (const table of ["spores", "election/spores.seed", "memory", "recovery"]) {
     await assert.rejects(write(table), { code: "permission_denied" });
