@@ -367,6 +367,30 @@ Deno.test("the server enforces the deadline on its own when it hears nothing", a
   assert.equal(signal!.reason.code, "deadline_exceeded");
 });
 
+Deno.test("what the server's deadline cut short is no success, though the caller still waits", async () => {
+  const { network, nodes, client, caller } = cluster(1);
+  await using _ = network;
+  const cut = (signal: AbortSignal) => new Promise((resolve) => signal.onabort = resolve);
+  nodes[0].layer.serve(work, {
+    safe: () => "",
+    once: (_, { signal }) => cut(signal).then(() => "half of it"),
+    async *items(_, { signal }) {
+      yield 1;
+      await cut(signal);
+    },
+    load: () => 0,
+  });
+  await network.settle();
+  const link = caller.peers.link("s1")!;
+  const open = link.open.bind(link);
+  link.open = (type, fields, ...rest) => open(type, { ...fields, deadlineMs: 100 }, ...rest);
+  const ends = [client.once("x"), Array.fromAsync(client.items(2))]
+    .map((it) => it.catch((error) => error.code));
+  await network.settle();
+  await network.clock.advance(200);
+  assert.deepEqual(await Promise.all(ends), ["deadline_exceeded", "deadline_exceeded"]);
+});
+
 Deno.test("the caller's signal ends the call on both sides", async () => {
   const { network, nodes, client } = cluster(1);
   await using _ = network;

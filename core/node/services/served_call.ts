@@ -388,6 +388,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   }
 
   #respond(body: Uint8Array): void {
+    // The deadline may pass here before it does for the caller, who would take half the work for all.
+    if (this.#aborted !== undefined && !this.#exchange.keeps) return this.#threw(this.#aborted);
     const { link } = this.#exchange;
     if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
       // Or a burst of large answers would be more than the link holds.
