@@ -20,8 +20,8 @@ import { runBenches } from "./lib/run.ts";
 
 const voters = ["voter-1", "voter-2", "voter-3"];
 const workers = ["worker-1", "worker-2", "worker-3"];
-/** The Raft group forms and V8's memory reducer runs within this time. */
-const settleMs = 30_000;
+/** The Raft group forms within this time, and V8 collects the garbage of the start twice. */
+const settleMs = 60_000;
 const packetsMs = 5000;
 
 /** What a thread has used since it started. */

@@ -66,9 +66,15 @@ export interface Host {
   randomBytes(length: number): Uint8Array<ArrayBuffer>;
   /** A fresh random identifier, 32 lower-case hexadecimal digits. */
   id(): string;
-  /** Runs `run` once, after at least `delayMs`. It should not throw; errors are logged. */
-  after(delayMs: number, run: () => void): Timer;
-  /** Runs `run` every `periodMs` until disposed. Missed ticks are skipped. */
+  /**
+   * Runs `run` once, after at least `delayMs`. It should not throw; errors are logged.
+   * @param slackMs how much later it may run, to share a wake-up with another timer. Default 0.
+   */
+  after(delayMs: number, run: () => void, slackMs?: number): Timer;
+  /**
+   * Runs `run` every `periodMs` until disposed. Missed ticks are skipped. With a period of 3 s or
+   * more, a tick may be up to 0.6 s late.
+   */
   every(periodMs: number, run: () => void): Timer;
   /** Resolves after `ms`; rejects with the signal's reason as soon as it aborts. */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
@@ -93,6 +99,14 @@ export type MinimalHost = Omit<Host, "processorTime"> & Partial<Pick<Host, "proc
 export function completeHost(host: MinimalHost): Host {
   if (host.processorTime !== undefined) return host as Host;
   return withMembers<Host>(host, { processorTime: () => 0 });
+}
+
+/** The slack of background timers, in ms. It spans the gap between two of gossip's timers. */
+export const backgroundSlackMs = 600;
+
+/** Returns the slack of periodic work, in ms: none if it would be more than a fifth of the period. */
+export function slackFor(periodMs: number): number {
+  return periodMs >= 5 * backgroundSlackMs ? backgroundSlackMs : 0;
 }
 
 /** Resolves after `ms` of the host's time; rejects with the signal's reason as soon as it aborts, and then leaves no timer. */

@@ -425,7 +425,7 @@ function hostFor(id: string, host: Host): Host {
     random: () => host.random(),
     randomBytes: (length) => host.randomBytes(length),
     id: () => host.id(),
-    after: (delayMs, run) => host.after(delayMs, run),
+    after: (delayMs, run, slackMs) => host.after(delayMs, run, slackMs),
     every: (periodMs, run) => host.every(periodMs, run),
     sleep: (ms, signal) => host.sleep(ms, signal),
     barrier: () => host.barrier(),

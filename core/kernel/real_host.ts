@@ -17,6 +17,7 @@ import {
   type Host,
   type Logger,
   type LogSink,
+  slackFor,
   sleepOn,
   type Timer,
   type Topic,
@@ -60,6 +61,7 @@ class RealHost implements Host {
   readonly log: Logger;
   readonly processorTime: () => number;
   readonly #events: EventHub;
+  readonly #timers = new RealTimers();
 
   constructor(log: Logger, processorTime: () => number) {
     this.log = log;
@@ -93,19 +95,8 @@ class RealHost implements Host {
     return this.randomBytes(16).toHex();
   }
 
-  after(delayMs: number, run: () => void): Timer {
-    const due = performance.now() + delayMs;
-    const arm = (leftMs: number): void => {
-      handle = setTimeout(fire, Math.min(Math.max(Math.ceil(leftMs), 0), longestDelayMs));
-    };
-    const fire = (): void => {
-      const leftMs = due - performance.now();
-      if (leftMs > 0) arm(leftMs);
-      else this.#run(run);
-    };
-    let handle: ReturnType<typeof setTimeout>;
-    arm(delayMs);
-    return { [Symbol.dispose]: () => clearTimeout(handle) };
+  after(delayMs: number, run: () => void, slackMs = 0): Timer {
+    return this.#timers.add(delayMs, () => this.#run(run), slackMs);
   }
 
   every(periodMs: number, run: () => void): Timer {
@@ -114,8 +105,18 @@ class RealHost implements Host {
         `The period must be above 0 and at most ${longestDelayMs} ms, not ${periodMs}`,
       );
     }
-    const handle = setInterval(() => this.#run(run), periodMs);
-    return { [Symbol.dispose]: () => clearInterval(handle) };
+    const slackMs = slackFor(periodMs);
+    if (slackMs === 0) {
+      const handle = setInterval(() => this.#run(run), periodMs);
+      return { [Symbol.dispose]: () => clearInterval(handle) };
+    }
+    const startMs = performance.now();
+    const tick = (): void => {
+      timer = this.after(periodMs - (performance.now() - startMs) % periodMs, tick, slackMs);
+      return run();
+    };
+    let timer = this.after(periodMs, tick, slackMs);
+    return { [Symbol.dispose]: () => timer[Symbol.dispose]() };
   }
 
   sleep(ms: number, signal?: AbortSignal): Promise<void> {
@@ -138,6 +139,91 @@ class RealHost implements Host {
     runCallback(run, (error) => this.log.error("A timer callback threw", errorFields(error)));
   }
 }
+
+interface PendingTimer {
+  readonly dueMs: number;
+  readonly slackMs: number;
+  readonly run: () => void;
+  handle?: ReturnType<typeof setTimeout>;
+}
+
+/**
+ * One-shot timers. Waking up costs an idle process more than the work that it then does, so a timer
+ * with slack runs together with an exact one where it can. It has no platform timer of its own,
+ * because in Deno 2.9 a cancelled one still wakes the process.
+ */
+class RealTimers {
+  readonly #exact = new Set<PendingTimer>();
+  readonly #flexible = new Set<PendingTimer>();
+  /** The exact timer after which due flexible ones run. It fires before any of them is overdue. */
+  #carrier: PendingTimer | undefined;
+  #isPlanning = false;
+
+  add(delayMs: number, run: () => void, slackMs: number): Timer {
+    const timer: PendingTimer = { dueMs: performance.now() + delayMs, slackMs, run };
+    if (slackMs > 0) {
+      this.#flexible.add(timer);
+      if (timer.dueMs + slackMs < (this.#carrier?.dueMs ?? Infinity)) this.#planSoon();
+    } else this.#arm(timer, delayMs);
+    return { [Symbol.dispose]: () => this.#cancel(timer) };
+  }
+
+  #arm(timer: PendingTimer, leftMs: number): void {
+    this.#exact.add(timer);
+    const delayMs = Math.min(Math.max(Math.ceil(leftMs), 0), longestDelayMs);
+    timer.handle = setTimeout(() => this.#fire(timer), delayMs);
+  }
+
+  #fire(timer: PendingTimer): void {
+    const nowMs = performance.now();
+    if (nowMs < timer.dueMs) return this.#arm(timer, timer.dueMs - nowMs);
+    const isCarrier = timer === this.#carrier;
+    this.#cancel(timer);
+    timer.run();
+    if (!isCarrier) return;
+    for (const it of this.#flexible) if (it.dueMs <= nowMs && this.#flexible.delete(it)) it.run();
+  }
+
+  #cancel(timer: PendingTimer): void {
+    clearTimeout(timer.handle);
+    this.#exact.delete(timer);
+    if (timer === this.#carrier) this.#planSoon();
+    else if (this.#flexible.delete(timer) && this.#flexible.size === 0) this.#dropCarrier();
+  }
+
+  #dropCarrier(): void {
+    const carrier = this.#carrier;
+    this.#carrier = undefined;
+    if (carrier?.run === nothing) this.#cancel(carrier);
+  }
+
+  /** Chooses the carrier once the current callback has set its own next timer. */
+  #planSoon(): void {
+    if (this.#isPlanning) return;
+    this.#isPlanning = true;
+    queueMicrotask(() => {
+      this.#isPlanning = false;
+      this.#dropCarrier();
+      if (this.#flexible.size > 0) this.#carrier = this.#findCarrier();
+    });
+  }
+
+  /** Returns the last exact timer that is early enough, or sets one. */
+  #findCarrier(): PendingTimer {
+    let limitMs = Infinity;
+    for (const { dueMs, slackMs } of this.#flexible) limitMs = Math.min(limitMs, dueMs + slackMs);
+    let best: PendingTimer | undefined;
+    for (const it of this.#exact) {
+      if (it.dueMs <= limitMs && it.dueMs > (best?.dueMs ?? -Infinity)) best = it;
+    }
+    if (best !== undefined) return best;
+    const own = { dueMs: limitMs, slackMs: 0, run: nothing };
+    this.#arm(own, limitMs - performance.now());
+    return own;
+  }
+}
+
+function nothing(): void {}
 
 /** The monotonic clock, for signal handlers that may run while a simulation traps the global one. */
 export const untrappedNow: () => number = performance.now.bind(performance);

@@ -184,3 +184,38 @@ Deno.test("unless told otherwise, warnings and errors go to standard error, one 
     "ERROR Broken circular=[object Object] big=1\nat x.ts:1",
   ]);
 });
+
+Deno.test("a timer with slack runs together with another, and not before its time", async () => {
+  const { host } = hostAndLines();
+  const trace: string[] = [];
+  const ran = Promise.withResolvers<void>();
+  host.after(1, () => trace.push("early"));
+  host.after(20, () => ran.resolve(void trace.push("flexible")), 3_600_000);
+  host.after(30, () => trace.push("exact"));
+  await ran.promise;
+  assert.deepEqual(trace, ["early", "exact", "flexible"]);
+});
+
+Deno.test("a timer with slack runs by itself if the other is cancelled or too late", async () => {
+  const { host } = hostAndLines();
+  using _late = host.after(3_600_000, () => {});
+  const ran = Promise.withResolvers<void>();
+  const other = host.after(20, () => assert.fail("cancelled"));
+  host.after(10, ran.resolve, 20);
+  await host.barrier();
+  other[Symbol.dispose]();
+  await ran.promise;
+});
+
+Deno.test("a disposed timer with slack does not run, and leaves no timer", async () => {
+  const { host } = hostAndLines();
+  let runs = 0;
+  const alone = host.after(3_600_000, () => runs++, 100);
+  await host.barrier();
+  alone[Symbol.dispose]();
+  const ran = Promise.withResolvers<void>();
+  host.after(1, () => ran.resolve(second[Symbol.dispose]()), 5);
+  const second = host.after(1, () => runs++, 5);
+  await ran.promise;
+  assert.equal(runs, 0);
+});

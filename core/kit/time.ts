@@ -3,7 +3,7 @@
  * timer that is seldom set, work at intervals, waits between tries, and deadlines by the thousand.
  */
 import { MycnetError } from "../kernel/errors.ts";
-import { errorFields, type Host, type Timer } from "../kernel/host.ts";
+import { errorFields, type Host, slackFor, type Timer } from "../kernel/host.ts";
 
 /** The timeout of a call or request that sets none, in ms. */
 export const defaultTimeoutMs = 5000;
@@ -51,6 +51,7 @@ export class LazyTimer implements Disposable {
   readonly #run: () => void;
   #timer: Timer | undefined;
   #armedMs = Infinity;
+  #slackMs = 0;
 
   /** Unarmed at first. */
   constructor(host: Pick<Host, "now" | "after">, fire: () => void) {
@@ -62,12 +63,17 @@ export class LazyTimer implements Disposable {
     };
   }
 
-  /** Sees to it that it fires at `atMs` (the host's monotonic time) or before; undefined asks for nothing. */
-  by(atMs: number | undefined): void {
-    if (atMs === undefined || atMs >= this.#armedMs) return;
+  /**
+   * Makes it fire at `atMs` (the host's monotonic time) or before. Undefined asks for nothing.
+   * @param slackMs see {@linkcode Host.after}.
+   */
+  by(atMs: number | undefined, slackMs = 0): void {
+    if (atMs === undefined || atMs >= this.#armedMs && slackMs >= this.#slackMs) return;
     this.#timer?.[Symbol.dispose]();
-    this.#armedMs = atMs;
-    this.#timer = this.#host.after(Math.max(0, atMs - this.#host.now()), this.#run);
+    this.#armedMs = Math.min(atMs, this.#armedMs);
+    this.#slackMs = slackMs;
+    const delayMs = Math.max(0, this.#armedMs - this.#host.now());
+    this.#timer = this.#host.after(delayMs, this.#run, slackMs);
   }
 
   /** Disarms it for good or until asked again. */
@@ -121,11 +127,12 @@ export function regularly(
   periodMs: () => number,
   run: () => void,
 ): Disposable {
+  const arm = (ms: number) => host.after(ms, beat, slackFor(ms));
   const beat = () => {
-    timer = host.after(periodMs(), beat);
+    timer = arm(periodMs());
     run();
   };
-  let timer = host.after(periodMs(), beat);
+  let timer = arm(periodMs());
   return { [Symbol.dispose]: () => timer[Symbol.dispose]() };
 }
 

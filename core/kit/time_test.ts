@@ -2,7 +2,7 @@ import fc from "fast-check";
 import assert from "node:assert/strict";
 import { codeOf } from "../kernel/errors.ts";
 import { FakeHost, fakeHost } from "../kernel/fakes.ts";
-import { backoffMs, type Deadline, Deadlines, regularly, TurnClock } from "./time.ts";
+import { backoffMs, type Deadline, Deadlines, LazyTimer, regularly, TurnClock } from "./time.ts";
 
 Deno.test("deadlines expire in order, never early, at most a bucket late", async () => {
   await fc.assert(
@@ -162,4 +162,18 @@ Deno.test("regular work takes up a new period, and ends from within itself", asy
   });
   await host.advance(1000);
   assert.deepEqual(at, [10, 20, 120]);
+});
+
+Deno.test("a lazy timer loses its slack when an exact time is asked for, and keeps its time", () => {
+  const armed: [number, number?][] = [];
+  const after = (delayMs: number, _run: () => void, slackMs?: number) => {
+    armed.push([delayMs, slackMs]);
+    return new DisposableStack();
+  };
+  const timer = new LazyTimer({ now: () => 0, after }, () => {});
+  timer.by(100, 600);
+  timer.by(200, 600);
+  timer.by(300);
+  timer.by(400, 600);
+  assert.deepEqual(armed, [[100, 600], [100, 0]]);
 });

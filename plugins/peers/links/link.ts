@@ -35,7 +35,13 @@ import {
 import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Logger, type Timer } from "../../../core/kernel/host.ts";
+import {
+  backgroundSlackMs,
+  errorFields,
+  type Host,
+  type Logger,
+  type Timer,
+} from "../../../core/kernel/host.ts";
 import { InputBudget } from "../../shared/input_budget.ts";
 import { LazyTimer, TurnClock } from "../../../core/kit/time.ts";
 import type { LatencyMeter } from "../../shared/latency.ts";
@@ -148,6 +154,7 @@ export class Link implements Carrier {
   #upAt = 0;
   #idleCount = 0;
   #idleSinceMs: number;
+  #lastUse: { readonly count: number; readonly atMs: number } | undefined;
   /** All that it tells the machine is that there is traffic. */
   readonly #clock: TurnClock;
 
@@ -396,6 +403,15 @@ export class Link implements Carrier {
     return now - this.#idleSinceMs;
   }
 
+  /** Like {@linkcode Link.idleMs}, but spore gossip does not count as a message. */
+  unusedMs(): number {
+    const { streams, counters: { messagesSent, messagesReceived } } = this.#machine;
+    const count = messagesSent + messagesReceived - this.gossipMessages;
+    const now = this.#host.now();
+    if (count !== this.#lastUse?.count || streams.size > 0) this.#lastUse = { count, atMs: now };
+    return now - this.#lastUse.atMs;
+  }
+
   // What arrives.
 
   /** Handles what arrived, or as much of it as there is time for; returns how many bytes that were. */
@@ -450,7 +466,8 @@ export class Link implements Carrier {
     if (this.ended === undefined) {
       if (this.#machine.outputBytes > 0) this.#writer.schedule();
       this.#isDormant = this.#machine.dormant;
-      this.#timer.by(this.#machine.nextTimerMs);
+      const isUnused = this.#isDormant && this.#machine.streams.size === 0;
+      this.#timer.by(this.#machine.nextTimerMs, isUnused ? backgroundSlackMs : 0);
     } else {
       this.#timer[Symbol.dispose]();
     }

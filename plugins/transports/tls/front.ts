@@ -10,7 +10,7 @@
  * of the process lacks file descriptors, the time between these checks doubles, up to `maxQuietMs`.
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, slackFor } from "../../../core/kernel/host.ts";
 import { type HostPort, isWildcard, listenAt } from "../../../core/kit/address.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
 import { isShort, type Reception, shortage } from "../../shared/listening.ts";
@@ -124,7 +124,7 @@ export class Front implements AsyncDisposable {
   }
 
   #checkIn(ms: number): void {
-    if (!this.#stopped) this.#beat.by(this.#options.host.now() + ms);
+    if (!this.#stopped) this.#beat.by(this.#options.host.now() + ms, slackFor(ms));
   }
 
   #listenToItself(): void {
