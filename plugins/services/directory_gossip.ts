@@ -20,6 +20,7 @@ import type { Peers } from "../../core/contracts/peers.ts";
 import type { LatentExchange } from "../../core/contracts/spores.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 import { type Directory, recordKey } from "./directory.ts";
+import { smallClusterNodes } from "../shared/cluster_size.ts";
 
 /** Fetches under way at a time. */
 const maxFetches = 4;
@@ -36,11 +37,6 @@ const answerMs = 1500;
 const dialMs = 5000;
 /** Attempts for one value of a tag. */
 const maxAttempts = 4;
-/**
- * From this many members on, a linked node is asked several times before the owner is dialled. Its
- * silence then mostly means overload, and a dial from every member to every newcomer would add to it.
- */
-const manyMembers = 16;
 /** The pause after a fetch from a node: the first, and the longest, in ms. */
 const firstPauseMs = 2000;
 const longestPauseMs = 300_000;
@@ -202,7 +198,9 @@ export class DirectoryGossip implements GossipTag, Disposable {
     const { tag } = told;
     this.fetches++;
     told.attempts++;
-    const mayDial = told.attempts === maxAttempts || this.#told.size < manyMembers ||
+    // In a large cluster a linked node's silence mostly means overload, and a dial from every
+    // member to every newcomer would add to it.
+    const mayDial = told.attempts === maxAttempts || this.#told.size < smallClusterNodes ||
       peers.links().length === 0;
     const spoke = await this.#askLinked(id) || mayDial && await this.#dialOwner(id);
     const came = directory.hash(id) === told.tag;

@@ -4,19 +4,23 @@
  * Seeds are linked to most nodes, so announcing each spore by itself would cost them a message per
  * spore and node. They batch instead, for up to 2 ms per link, and so send at most about 1,000 such
  * messages a second however fast spores change. The delay is random, so that a node with several
- * seeds has usually fetched a spore from one before the next announces it.
+ * seeds has usually fetched a spore from one before the next announces it. A node that is short of
+ * CPU waits longer, and so sends fewer, larger batches.
  *
  * Workers and clients wait longer still before they announce a spore to a sclerotia. Its own
  * announcement usually arrives first, which cancels theirs.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { Host, Timer } from "../../core/kernel/host.ts";
+import { smallClusterNodes } from "../shared/cluster_size.ts";
 
-/** Up to this many links or nodes, nothing is delayed. */
-const few = 16;
 const delayPerLinkMs = 2;
 const hubDelayPerNodeMs = 6;
+/** The delay grows by this many times the event loop lag. */
+const delayPerLag = 40;
 const maxDelayMs = 6000;
+/** A longer pause counts as this long, so that one pause does not delay many batches. */
+const maxLagMs = maxDelayMs / delayPerLag;
 
 interface TypedLink {
   readonly peer: { readonly type: NodeType };
@@ -24,7 +28,7 @@ interface TypedLink {
 
 /** The dependencies of {@linkcode Announcements}. */
 interface AnnouncementParts<Link> {
-  readonly host: Pick<Host, "after" | "random">;
+  readonly host: Pick<Host, "now" | "after" | "random">;
   /** This node's type. */
   readonly type: NodeType;
   /** The approximate size of the cluster. */
@@ -44,6 +48,8 @@ export class Announcements<Link extends TypedLink> implements Disposable {
   readonly #parts: AnnouncementParts<Link>;
   readonly #toHubs: Batch<Link> = { links: new Set() };
   readonly #toOthers: Batch<Link> = { links: new Set() };
+  /** The moving average of how late the timers fire, in ms. */
+  #lagMs = 0;
 
   constructor(parts: AnnouncementParts<Link>) {
     this.#parts = parts;
@@ -52,7 +58,7 @@ export class Announcements<Link extends TypedLink> implements Disposable {
   /** True if the peer probably gets every spore from its origin, and need not be sent it. */
   isHub({ peer }: Link): boolean {
     const { type, nodes } = this.#parts;
-    return peer.type === "sclerotia" && type !== "sclerotia" && nodes() > few;
+    return peer.type === "sclerotia" && type !== "sclerotia" && nodes() > smallClusterNodes;
   }
 
   /** Notes that a link has an announcement queued. */
@@ -74,10 +80,15 @@ export class Announcements<Link extends TypedLink> implements Disposable {
     const { host, nodes } = this.#parts;
     const { size } = batch.links;
     const isToHubs = batch === this.#toHubs;
-    if (size <= (isToHubs ? 0 : few)) return this.#flush(batch);
+    if (size <= (isToHubs ? 0 : smallClusterNodes)) return this.#flush(batch);
     const mostMs = isToHubs ? hubDelayPerNodeMs * nodes() : delayPerLinkMs * size;
-    const delayMs = Math.min(mostMs, maxDelayMs) * (1 + host.random()) / 2;
-    batch.timer = host.after(delayMs, () => this.#flush(batch));
+    const boundMs = Math.min(mostMs + delayPerLag * this.#lagMs, maxDelayMs);
+    const delayMs = boundMs * (1 + host.random()) / 2;
+    const dueMs = host.now() + delayMs;
+    batch.timer = host.after(delayMs, () => {
+      this.#lagMs += (Math.min(host.now() - dueMs, maxLagMs) - this.#lagMs) / 4;
+      this.#flush(batch);
+    });
   }
 
   #flush({ links }: Batch<Link>): void {

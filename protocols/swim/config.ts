@@ -133,7 +133,8 @@ export interface SwimConfig {
   readonly deafPeriods: number;
   /**
    * The most probe intervals by which a probe waits longer after several members have refuted
-   * suspicions, as in an overloaded cluster. 0 disables this. Default 7; 0 in memberlist's presets.
+   * suspicions, as in an overloaded cluster. Above `smallMembers`, suspicions last longer too, and
+   * a lagging member gossips less. 0 disables all of this. Default 7; 0 in memberlist's presets.
    */
   readonly falseAlarmPeriods?: number;
   /** Maximum known members, including this node; more are rejected. Default 65,536. */

@@ -244,6 +244,8 @@ export class Context {
   heardMs = 0;
   /** When somebody probed this node last. */
   probedMs = 0;
+  /** The moving average of how late the timer fires, in ms. */
+  lagMs = 0;
   /** Nobody was heard for a while, and now somebody is: it is time to ask what was missed. */
   missedNews = false;
   status: "active" | "leaving" | "left" | "stopped" = "active";
@@ -284,6 +286,12 @@ export class Context {
   /** The keys, if gossip is encrypted. */
   get keyring(): GossipKeyring | undefined {
     return this.#keyring?.primary === undefined ? undefined : this.#keyring;
+  }
+
+  /** True if gossip and suspicions slow down under overload, as they do in a large cluster. */
+  get backsOff(): boolean {
+    const { falseAlarmPeriods = 0, smallMembers } = this.config;
+    return falseAlarmPeriods > 0 && this.table.size > smallMembers;
   }
 
   /** Which version of encryption others expect of us. */

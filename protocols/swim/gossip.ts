@@ -145,6 +145,8 @@ export class PacketSender {
 
 /** After so many periods of standing still, others may have declared us dead. */
 const missedAfterProbes = 2;
+/** Rounds are this many times the event loop lag apart, and at most one probe interval. */
+const gapPerLag = 20;
 
 /**
  * Two rhythms: gossip while there is news, and push/pull now and then.
@@ -155,6 +157,8 @@ const missedAfterProbes = 2;
  * stays, so that members that hear of something at the same moment do not all
  * speak at the same moment. Push/pull compares everything with one member, which
  * heals whatever gossip lost, a partition among it.
+ *
+ * A member that is short of CPU skips rounds. Its broadcasts then share fewer, fuller packets.
  */
 export class Gossip {
   readonly #c: Context;
@@ -164,6 +168,7 @@ export class Gossip {
   readonly #phaseMs: number;
   /** When the next round is; Infinity without news. */
   #gossipMs = Infinity;
+  #lastRoundMs = -Infinity;
   #pushPullMs: number;
   #spread = false;
 
@@ -196,8 +201,10 @@ export class Gossip {
       if (this.#pushPullMs !== Infinity) this.#pushPullMs = this.#c.nowMs;
     }
     if (this.#gossipMs !== Infinity || !this.#sender.pending) return;
-    const { gossipIntervalMs } = this.#c.config;
-    const rounds = Math.floor((this.#c.nowMs - this.#phaseMs) / gossipIntervalMs) + 1;
+    const { config: { gossipIntervalMs, probeIntervalMs }, nowMs, lagMs, backsOff } = this.#c;
+    const gapMs = backsOff ? Math.min(gapPerLag * lagMs, probeIntervalMs) : 0;
+    const afterMs = Math.max(nowMs, this.#lastRoundMs + gapMs - gossipIntervalMs);
+    const rounds = Math.floor((afterMs - this.#phaseMs) / gossipIntervalMs) + 1;
     this.#gossipMs = this.#phaseMs + rounds * gossipIntervalMs;
   }
 
@@ -206,6 +213,7 @@ export class Gossip {
     const { nowMs } = this.#c;
     if (nowMs >= this.#gossipMs) {
       this.#gossipMs = Infinity;
+      this.#lastRoundMs = nowMs;
       this.#round();
     }
     if (nowMs >= this.#pushPullMs) this.#exchange();

@@ -171,6 +171,9 @@ export class SwimMachine {
   /** Runs due timers. Safe to call at any time. */
   handleTimer(nowMs: number): void {
     if (!this.#enter(nowMs)) return;
+    const c = this.#c;
+    const lateMs = Math.min(nowMs - this.#promisedMs, c.config.probeIntervalMs);
+    if (lateMs >= 0) c.lagMs += (lateMs - c.lagMs) / 4;
     this.#favours.timer();
     this.#prober.timer();
     this.#judge.expire();

@@ -313,11 +313,14 @@ export class Judge {
   }
 
   #beginSuspicion(id: number, source: number): void {
-    const { config, table, suspicions, nowMs } = this.#c;
+    const { config, table, suspicions, nowMs, falseAlarms, backsOff } = this.#c;
     const members = table.size;
     const wanted = this.#enoughOthers(members) ? config.suspicionConfirmations : 0;
-    const minMs = suspicionMinMs(config, members);
-    suspicions.begin(id, source, wanted, minMs, suspicionMaxMs(config, members), nowMs);
+    const maxMs = suspicionMaxMs(config, members);
+    // Under overload every member confirms the suspicion of a slow one, and refutations travel slowly.
+    const stretch = backsOff ? 1 + falseAlarms.extraPeriods(nowMs) / 2 : 1;
+    const minMs = Math.min(maxMs, stretch * suspicionMinMs(config, members));
+    suspicions.begin(id, source, wanted, minMs, maxMs, nowMs);
     if (wanted === 0) table.settle(id);
     else if (source >= 0) table.countAccuser(id, source);
   }

@@ -80,7 +80,8 @@ const tuning = {
   lag: span().describe("Event loop lag at or above which the local health score worsens."),
   falseAlarmPeriods: count(0, 100).describe(
     "Maximum probe intervals by which probes wait longer after several members have refuted " +
-      "suspicions. 0 disables this.",
+      "suspicions. Above smallMembers, suspicions last longer too, and a lagging node gossips " +
+      "less. 0 disables all of this.",
   ),
   deafPeriods: count(0, 10_000).describe(
     "Number of probe intervals without any message after which this node considers itself " +

@@ -24,6 +24,7 @@ import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { Layer } from "./layer.ts";
+import { smallClusterNodes } from "../../shared/cluster_size.ts";
 
 /** The first pause while alone, in ms; doubled up to the interval. */
 const firstRetryMs = 500;
@@ -32,8 +33,7 @@ const maxAtOnce = 16;
 /** In company: former members, and seeds, tried at a time. */
 const maxInCompany = 2;
 
-/** Above this many members, a newly linked node gets time to join by itself, in ms per member. */
-const fewMembers = 16;
+/** In a large cluster a newly linked node gets time to join by itself, in ms per member. */
 const graceMsPerMember = 100;
 const maxGraceMs = 10_000;
 
@@ -102,7 +102,7 @@ export class Joiner implements Disposable {
    */
   strangerLinked(): void {
     const { host, layer: { swim: { liveCount } } } = this.#parts;
-    if (liveCount <= fewMembers) return this.start();
+    if (liveCount <= smallClusterNodes) return this.start();
     if (this.#ended) return;
     this.#graceTimer ??= host.after(Math.min(maxGraceMs, graceMsPerMember * liveCount), () => {
       this.#graceTimer = undefined;
