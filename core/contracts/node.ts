@@ -90,6 +90,11 @@ export interface NodeControl {
    * Until then the node must not tell load balancers that it is ready.
    */
   readonly starting?: Promise<void> | undefined;
+  /**
+   * Like {@linkcode starting}, but resolves one turn of the event loop after the plugins have
+   * started. By then most applications have registered their services.
+   */
+  readonly booting?: Promise<void> | undefined;
   /** True while the node accepts no new work but its plugins are still running. */
   readonly draining: boolean;
   /** True while a configuration reload restarts plugins that programs use. */

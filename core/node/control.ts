@@ -85,6 +85,8 @@ export type ControlFacts =
     >;
     /** See {@linkcode NodeControl.starting}. */
     readonly starting?: () => Promise<void> | undefined;
+    /** See {@linkcode NodeControl.booting}. */
+    readonly booting?: () => Promise<void> | undefined;
     /** What it remembers of itself. */
     readonly recorder?: Recorder;
     /** The file that declares the node, if one does. */
@@ -118,6 +120,9 @@ export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
         },
         get starting() {
           return facts.starting?.();
+        },
+        get booting() {
+          return facts.booting?.();
         },
         get draining() {
           return facts.node().draining;

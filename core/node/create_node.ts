@@ -34,6 +34,7 @@ import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
 import { checkConfined } from "./config/confined.ts";
 import { type Override, Recorder } from "./recorder.ts";
+import { Startup } from "./startup.ts";
 
 /**
  * What a declaration resolves to, for whoever wants to know without running it.
@@ -129,14 +130,10 @@ export async function createNodeWith(
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
   let isFileRefused = false;
-  let starting: Promise<void> | undefined = options.readyAfter && new Promise((resolve) => {
-    Promise.resolve(options.readyAfter).then(
-      () => resolve(starting = undefined),
-      (error) => host.log.error("The application failed to start", errorFields(error)),
-    );
-  });
+  const startup = new Startup(host, options.readyAfter);
   const facts: ControlFacts = {
-    starting: () => starting,
+    starting: () => startup.starting,
+    booting: () => startup.booting,
     runtimeVersion,
     startedAt: host.wallTime(),
     recorder,
@@ -237,5 +234,6 @@ export async function createNodeWith(
     );
   }
   running.start();
+  startup.booted();
   return running;
 }

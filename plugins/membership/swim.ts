@@ -54,6 +54,7 @@ import { parseHostPort } from "../../core/kit/address.ts";
 import { catchUpAfterJoins } from "./swim/catch_up.ts";
 import { machineConfig, swimConfig, type SwimPluginConfig } from "./swim/config.ts";
 import { GossipDriver } from "./swim/driver.ts";
+import { BootGate } from "../shared/readiness.ts";
 import { FailoverPort } from "./swim/failover_port.ts";
 import { Gossip, topologyGauges } from "./swim/gossip.ts";
 import { type Candidates, candidatesNow, followSource, isStranger, Joiner } from "./swim/joiner.ts";
@@ -233,6 +234,7 @@ const plugin: Plugin<Membership> = definePlugin({
     // A removed node gossips under a key that is no longer the cluster's; a new one of its name has a link.
     const stays = (id: string) =>
       needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
+    const boot: BootGate = own(new BootGate(host, needs.control?.booting, () => joiner.start()));
     const joiner = own(
       new Joiner({
         host,
@@ -253,7 +255,7 @@ const plugin: Plugin<Membership> = definePlugin({
             ? []
             : memory.known.filter(([name]) => name !== needs.settings.id && stays(name)),
         intervalMs: config.reconnectInterval,
-        active: () => !gossip.leaving,
+        active: () => boot.isOpen && !gossip.leaving,
         enter: (run) => void driver.enter(run),
       }),
     );

@@ -8,6 +8,7 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import { SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import { type Identity, identity, selfChanged } from "../../core/contracts/identity.ts";
+import { type NodeControl, nodeControl } from "../../core/contracts/node.ts";
 import {
   addressesChanged,
   linkDown,
@@ -34,11 +35,12 @@ import { transport } from "../../core/contracts/transport.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { atMost, type Host } from "../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
 import { regularly } from "../../core/kit/time.ts";
 import { orAborted, within } from "../../core/kit/within.ts";
 import { isEnrolled } from "../shared/certificates/enrolled.ts";
+import { BootGate } from "../shared/readiness.ts";
 import { ownNames } from "../shared/removed_nodes.ts";
 import { Announcements } from "./announcements.ts";
 import type { NodeEntry } from "./kinds.ts";
@@ -54,7 +56,14 @@ const plugin: Plugin<LatentExchange> = definePlugin({
   name: "latent",
   summary: "Replicates spores (signed records) by gossip over links.",
   provides: latentExchange,
-  needs: { spores, peers, identity, transports: live(transport), states: live(memberStates) },
+  needs: {
+    spores,
+    peers,
+    identity,
+    control: maybe(nodeControl),
+    transports: live(transport),
+    states: live(memberStates),
+  },
   config: z.strictObject({
     interval: duration("10s", { minMs: 100 }).describe(
       "Time between anti-entropy comparisons with a random peer.",
@@ -71,8 +80,9 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     const isAlive = (node: string) => memberState(states, node) === "alive";
     const { id: self, type } = identity.self;
     const config = () => scope.config;
+    const booting = scope.needs.control?.booting;
     const exchange = own(
-      new LinkExchange({ id, self, type, host, spores, peers, isAlive, config }),
+      new LinkExchange({ id, self, type, host, spores, peers, isAlive, config, booting }),
     );
     scope.contribute(healthSources, () => exchange.oldPeers.health());
     scope.contribute(sporeExchange, exchange);
@@ -123,6 +133,8 @@ interface Parts {
   /** True for a node that membership vouches for: nobody has to be asked about it. */
   readonly isAlive: (node: string) => boolean;
   readonly config: () => { readonly interval: number; readonly fanout: number };
+  /** Nothing is sent until this resolves. */
+  readonly booting?: NodeControl["booting"];
 }
 
 /** Gives the machine its links and its time. */
@@ -148,7 +160,12 @@ export class LinkExchange implements LatentExchange, Disposable {
     const { id, self, type, host, spores, peers, isAlive, config } = this.#parts = parts;
     this.id = id;
     this.oldPeers = this.#stop.use(new OldDirectoryPeers(host));
-    const wake = (link: PeerLink) => void (this.#sending.has(link) || this.#send(link));
+    const boot = this.#stop.use(
+      new BootGate(host, parts.booting, () => peers.links().forEach(wake)),
+    );
+    const wake = (link: PeerLink): void => {
+      if (boot.isOpen && !this.#sending.has(link)) void this.#send(link);
+    };
     const announcements = this.#stop.use(
       new Announcements({ host, type, nodes: () => spores.table.origins, wake }),
     );

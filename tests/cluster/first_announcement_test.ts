@@ -1,0 +1,58 @@
+// What the other nodes hear of a node that starts with an application.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { createHost } from "../../core/kernel/real_host.ts";
+import { createNode, defineService, type Node, type NodeOptions } from "../../mod.ts";
+import { definePlugin } from "../../plugin.ts";
+import { capability } from "../../core/kernel/plugin.ts";
+import { membership } from "../../core/contracts/membership.ts";
+import { services } from "../../core/contracts/services.ts";
+import { initCluster } from "../../plugins/identity/authority.ts";
+import { clusterTest } from "../harness/leaks.ts";
+import { tempFolder } from "../harness/processes.ts";
+
+const names = defineService("names", {
+  version: 1,
+  methods: { own: { input: z.void(), output: z.string() } },
+});
+
+/** A plugin that takes long enough to start for links and gossip to come up meanwhile. */
+const slow = definePlugin({
+  name: "slow",
+  provides: capability<object>("tests.slow"),
+  needs: { membership, services },
+  config: z.strictObject({}),
+  setup: ({ host }) => host.sleep(500).then(() => ({})),
+});
+
+clusterTest("a node's first announcement already has its application's services", async () => {
+  await using folder = await tempFolder();
+  const stateDir = folder.path;
+  const nodes = [{ id: "a", type: "sclerotia" }, { id: "b", type: "rhizomorph" }] as const;
+  await initCluster({ stateDir, cluster: "once", nodes: [...nodes], host: createHost() });
+  const start = (id: string, { plugins, ...options }: NodeOptions = {}): Promise<Node> =>
+    createNode({
+      config: false,
+      node: { id, stateDir, bindAddress: "127.0.0.1:0" },
+      plugins: { admin: false, "http-gateway": false, ...plugins },
+      ...options,
+    });
+  await using a = await start("a");
+  const joined = Promise.withResolvers<Readonly<Record<string, string>>>();
+  using _members = a.membership!.onMember(({ type, member }) => {
+    if (type === "joined") joined.resolve(member.tags);
+  });
+  const { promise: readyAfter, resolve: started } = Promise.withResolvers<void>();
+  const join = [a.membership!.member("a")!.address];
+  await using b = await start("b", {
+    readyAfter,
+    plugins: { slow, swim: { join }, static: { seeds: [...a.addresses] } },
+  });
+  assert.deepEqual(a.get(services).records().map((it) => it.node), ["a"]);
+  b.serve(names, { own: () => "b" });
+  // The application has not finished starting, and can use the cluster all the same.
+  const tags = await joined.promise;
+  assert.deepEqual(tags, b.membership!.member("b")!.tags);
+  assert.equal(await a.client(names).own(), "b");
+  started();
+});
