@@ -14,6 +14,7 @@ import type { Link } from "./links/link.ts";
 import type { AddressBook, BookEntry } from "./book.ts";
 import type { PeersConfig } from "./config.ts";
 import { type Dialler, isPermanent, refusalOf } from "./dialler.ts";
+import { smallClusterNodes } from "../shared/cluster_size.ts";
 
 /** What demands work with. */
 interface DemandsSetup {
@@ -234,8 +235,7 @@ interface Seed {
 const askSelfMs = 10_000;
 /** Between two looks for others behind the name of a seed that is linked, in ms. */
 const exploreMs = 60_000;
-/** With more known nodes than this, a seed is not redialled while its link is still open. */
-const fewNodes = 16;
+/** In a large cluster a stalled seed is not redialled. Time between checks of its link, in ms. */
 const stalledCheckMs = 500;
 
 /**
@@ -301,12 +301,17 @@ export class Keeper {
     return false;
   }
 
-  /** True if some seed is unreachable and none is linked. Nodes from `except` do not count as seeds. */
-  hasLostSeeds(except: string): boolean {
+  /** True if some seed is linked. Nodes from the source `except` do not count as seeds. */
+  hasLinkedSeed(except: string): boolean {
     const { book, link } = this.#setup;
-    const seeds = [...this.#kept].filter(({ hint }) => hint.source !== except);
-    return seeds.some(({ trouble }) => trouble !== undefined) &&
-      seeds.every(({ hint }) => link(book.idOf(hint) ?? "") === undefined);
+    return this.#kept.values()
+      .some(({ hint }) => hint.source !== except && link(book.idOf(hint) ?? "") !== undefined);
+  }
+
+  /** True if some seed is unreachable and none is linked. */
+  hasLostSeeds(except: string): boolean {
+    return !this.hasLinkedSeed(except) &&
+      this.#kept.values().some((it) => it.hint.source !== except && it.trouble !== undefined);
   }
 
   /** What is wrong with seeds, one sentence each. */
@@ -343,7 +348,7 @@ export class Keeper {
       // Never at once: every node that had a link to it lost it at the same moment.
       await host.sleep(this.#nextWaitMs(kept), signal);
       // An overloaded seed must not get a handshake from every node. A dead link closes by itself.
-      while (book.size > fewNodes && this.#setup.isStalled(node)) {
+      while (book.size > smallClusterNodes && this.#setup.isStalled(node)) {
         await host.sleep(stalledCheckMs, signal);
       }
     }

@@ -49,6 +49,7 @@ import { freeSlot, LinkPool, type Peer, unseenPeer } from "./peer.ts";
 import { type SelfLink, selfLink } from "./self_link.ts";
 import { PeerTable } from "./table.ts";
 import { SeedFallback, uplinkSource } from "./uplinks.ts";
+import { smallClusterNodes } from "../shared/cluster_size.ts";
 import { Whereabouts } from "./whereabouts.ts";
 import { TransportChoice } from "./transport_choice.ts";
 
@@ -348,12 +349,11 @@ export class NodePeers implements Peers, AsyncDisposable {
   learn(hint: PeerHint): Disposable {
     const learned = this.#book.learn(hint);
     if (hint.id !== undefined) this.#waiting.known(hint.id);
-    const kept = hint.keep && hint.id !== this.#setup.self.id && !this.#stop.signal.aborted
-      ? this.#keeper.keep(learned.hint)
-      : undefined;
+    if (!hint.keep || hint.id === this.#setup.self.id || this.#stop.signal.aborted) return learned;
+    const kept = this.#keeper.keep(learned.hint);
     return {
       [Symbol.dispose]: () => {
-        kept?.[Symbol.dispose]();
+        kept[Symbol.dispose]();
         learned[Symbol.dispose]();
       },
     };
@@ -585,9 +585,13 @@ export class NodePeers implements Peers, AsyncDisposable {
     for (const peer of this.#table.peers) if (peer.links.length > 0) this.#pool.sweep(peer);
     for (const peer of this.#table.peers) this.#choice.check(peer);
     const { idleTimeout } = this.#setup.config;
+    // Spore gossip would keep every link open. It needs none but those to the seeds.
+    const ignoresGossip = this.#book.size > smallClusterNodes &&
+      this.#keeper.hasLinkedSeed(uplinkSource);
     for (const link of this.#connections.links) {
       if (link.direction !== "dialled" || link.state !== "up") continue;
-      if (link.idleMs() < idleTimeout || this.#keeper.keeps(link.peer.id)) continue;
+      const idleMs = Math.max(link.idleMs(), ignoresGossip ? link.unusedMs() : 0);
+      if (idleMs < idleTimeout || this.#keeper.keeps(link.peer.id)) continue;
       link.goodbye("idle", "the link was idle; it will be redialled on demand");
     }
   }

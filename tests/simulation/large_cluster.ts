@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { services } from "../../core/contracts/services.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { defineService, type Node } from "../../mod.ts";
+import { defineService, type Node, type NodeOptions } from "../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../simulation.ts";
 
 const names = defineService("names", {
@@ -22,9 +22,12 @@ export class LargeCluster {
   /** The host of each node's latest process, for its events. */
   readonly hosts = new Map<string, Host>();
   readonly #sim: Simulation;
+  readonly #plugins: NodeOptions["plugins"];
 
-  constructor(sim: Simulation) {
+  /** @param plugins further configuration of every node. */
+  constructor(sim: Simulation, plugins: NodeOptions["plugins"] = {}) {
     this.#sim = sim;
+    this.#plugins = plugins;
   }
 
   get running(): SimNode<Node>[] {
@@ -81,11 +84,14 @@ export class LargeCluster {
     // To a simulated node, a machine's name and its IP address would be two networks.
     const seeds = fullNodes.map((it) => `${this.#sim.network.machine(it).ip}:7000`);
     const start = simulatedNode({
-      node: { type: fullNodes.includes(name) ? "sclerotia" : "rhizomorph" },
+      node: fullNodes.includes(name)
+        ? { type: "sclerotia", maxConnections: 2000 }
+        : { type: "rhizomorph" },
       plugins: {
         static: { seeds },
         swim: { insecure: true },
         raft: true,
+        ...this.#plugins,
       },
     });
     return this.#sim.node(name, async (host, context) => {

@@ -118,3 +118,18 @@ scenario("a spore arrives at once if only one of three seeds hears requests", on
   await sim.run(500);
   for (const reader of readers) assert.equal(await reader.get("on"), true);
 });
+
+scenario("workers drop their links to each other when a seed returns", once, async (sim) => {
+  const cluster = new LargeCluster(sim, { peers: { idleTimeout: "60s" } });
+  await cluster.coldStart(20);
+  const amongWorkers = () =>
+    cluster.workers.flatMap(({ value }) => value.get(peers).links())
+      .filter(({ peer }) => peer.type === "rhizomorph").length;
+  for (const seed of cluster.sclerotia) seed.crash();
+  await sim.run(30_000);
+  assert.ok(amongWorkers() > 0);
+  for (const seed of cluster.sclerotia) await seed.start();
+  await sim.run(120_000);
+  assert.equal(amongWorkers(), 0, "spore gossip does not keep them open");
+  await cluster.check();
+});
