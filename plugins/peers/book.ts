@@ -29,8 +29,10 @@ export class AddressBook {
   readonly #maxHints: () => number;
   readonly #sources: Shares;
   readonly #hints = new Set<BookEntry>();
-  readonly #hintsById = new Map<string, Set<BookEntry>>();
-  readonly #hintsByAddress = new Map<string, Set<BookEntry>>();
+  /** Arrays, because a node has one or two hints and an empty set takes 200 bytes. */
+  readonly #hintsById = new Map<string, readonly BookEntry[]>();
+  /** The number of hints that name each address. */
+  readonly #hintedAddresses = new Map<string, number>();
   readonly #answers = new Map<string, string>();
   readonly #answeredById = new Map<string, Set<string>>();
 
@@ -66,17 +68,28 @@ export class AddressBook {
     }
     const held: BookEntry = { ...hint, addresses };
     this.#hints.add(held);
-    if (held.id !== undefined) index(this.#hintsById, held.id, held);
-    for (const address of addresses) index(this.#hintsByAddress, address, held);
-    return {
-      hint: held,
-      [Symbol.dispose]: () => {
-        if (!this.#hints.delete(held)) return;
-        this.#sources.give(hint.source);
-        if (held.id !== undefined) unindex(this.#hintsById, held.id, held);
-        for (const address of addresses) unindex(this.#hintsByAddress, address, held);
-      },
-    };
+    this.#count(held, 1);
+    return { hint: held, [Symbol.dispose]: () => this.#withdraw(held) };
+  }
+
+  #withdraw(held: BookEntry): void {
+    if (!this.#hints.delete(held)) return;
+    this.#sources.give(held.source);
+    this.#count(held, -1);
+  }
+
+  /** Adds a hint to the indexes, or removes it. */
+  #count(held: BookEntry, change: 1 | -1): void {
+    for (const address of held.addresses) {
+      const count = (this.#hintedAddresses.get(address) ?? 0) + change;
+      if (count === 0) this.#hintedAddresses.delete(address);
+      else this.#hintedAddresses.set(address, count);
+    }
+    if (held.id === undefined) return;
+    const before = this.#hintsById.get(held.id) ?? [];
+    const hints = change === 1 ? before.concat(held) : before.filter((it) => it !== held);
+    if (hints.length === 0) this.#hintsById.delete(held.id);
+    else this.#hintsById.set(held.id, hints);
   }
 
   /** A handshake over this address ended at this node. */
@@ -114,7 +127,7 @@ export class AddressBook {
   hinted(id: string): boolean {
     if (this.#hintsById.has(id)) return true;
     for (const address of this.#answeredById.get(id) ?? []) {
-      if (this.#hintsByAddress.has(address)) return true;
+      if (this.#hintedAddresses.has(address)) return true;
     }
     return false;
   }

@@ -307,7 +307,7 @@ export class Directory implements Offers {
     const details = nodeDetails(spore);
     const dialable = after.addresses.length > 0;
     for (const { name, version, methods: described } of after.services) {
-      const methods = new Set(described.map((it) => it.name));
+      const methods = methodNames(described);
       let nodes = this.#serving.get(name);
       if (nodes === undefined) this.#serving.set(name, nodes = new Map());
       const leaving = node === this.#own.node && this.#leaving.has(name);
@@ -331,6 +331,20 @@ export class Directory implements Offers {
     this.revision++;
     this.#changed(record, gone);
   }
+}
+
+const namesByMethods = new WeakMap<ServiceDescription["methods"], ReadonlySet<string>>();
+
+/** Returns the names of methods. Replicas of a service share one set. */
+function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string> {
+  let names = namesByMethods.get(methods);
+  if (names === undefined) {
+    namesByMethods.set(
+      methods,
+      names = new Set(methods.map((it) => it.name)),
+    );
+  }
+  return names;
 }
 
 /** A service with methods by name, kind and idempotence alone, for when its schemas do not fit. */

@@ -1,10 +1,12 @@
 /** What a node serves, as the body of its spore of the kind `services`. */
-import { decode } from "@mycnet/protocols/codec";
+import { decode, encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
+import { hash } from "node:crypto";
 import { z } from "zod";
 import type { ServiceRecord } from "../../core/contracts/services.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
+import { Recent } from "./recent.ts";
 
 /** The longest reason of a failed health check in a record, in characters. */
 export const maxReason = 200;
@@ -41,11 +43,11 @@ const trouble = z.object({
   status: z.enum(["degraded", "unhealthy"]),
   reason: z.string().max(maxReason).optional(),
 });
+const serviceList = z.object({ services: z.array(service).max(maxServices) });
 const recordSchema = z.object({
   // What this build cannot dial is left out: the services may be reached all the same.
   addresses: z.array(z.string().max(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
-  services: z.array(service).max(maxServices),
   troubles: z.record(z.string().max(63), trouble).optional().catch(undefined),
 });
 
@@ -57,17 +59,30 @@ const outline = z.object({
   "the record lists too many methods",
 );
 
+/** Parsed service lists by their hash. Replicas serve the same list, and share one copy of it. */
+const parsedLists = new Recent<{ services?: ServiceRecord["services"] }>(
+  () => ({}),
+  () => ({ maxEntries: 64, maxAgeMs: Infinity }),
+);
+
+function readServices({ services }: { services: unknown }): ServiceRecord["services"] {
+  const cached = parsedLists.of(hash("sha256", encode(services)), 0);
+  return cached.services ??= serviceList.parse({ services }).services;
+}
+
 /** The record that a spore stands for. @throws if it is none. */
 export function readRecord({ subject, type, clock, sequence, bound, body }: Spore): ServiceRecord {
   if (!bound) throw new Error("a service record must be bound to its node");
   const record = decode(body);
   outline.parse(record);
+  const services = readServices(record as { services: unknown });
   const generation = Math.floor(clock / 1000);
   return {
     node: subject,
     type,
     generation,
     version: sequence,
+    services,
     ...recordSchema.parse(record),
   };
 }

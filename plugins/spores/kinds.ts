@@ -9,7 +9,7 @@
 import { decode } from "@mycnet/protocols/codec";
 import { isNodeId } from "@mycnet/protocols/identity";
 import type { Spore, SporeKind } from "@mycnet/protocols/spore";
-import { createHash, X509Certificate } from "node:crypto";
+import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
 import type { Identity, Policy } from "../../core/contracts/identity.ts";
 import type { Host } from "../../core/kernel/host.ts";
@@ -52,7 +52,7 @@ export type NetworkEntry = z.output<typeof networkEntry>;
 
 /** SHA-256, hexadecimal. */
 export function hasher(data: Uint8Array | string): string {
-  return createHash("sha256").update(data).digest("hex");
+  return hash("sha256", data);
 }
 
 function readNode({ body, tier, subject, type, trust, signed: [, , chain] }: Spore): NodeEntry {

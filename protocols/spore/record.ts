@@ -10,7 +10,7 @@
  * The clock is hybrid (Kulkarni et al., "Logical Physical Clocks", 2014), in one number, and kept for
  * each subject apart: a machine whose clock is ahead drags along only what it has written.
  */
-import { decode, encode } from "../codec/mod.ts";
+import { decodeViews, encode } from "../codec/mod.ts";
 import { isCount, isNodeId, isNodeType, type NodeType } from "../identity.ts";
 
 /**
@@ -123,7 +123,7 @@ export function readSpore(value: unknown, hasher: SporeHasher): Spore | undefine
   if (!isSigned) return undefined;
   let list: unknown;
   try {
-    list = decode(bytes);
+    list = decodeViews(bytes);
   } catch {
     return undefined;
   }

@@ -124,7 +124,7 @@ export class Gossip implements Membership, MemberStates {
   }
 
   stateOf(id: string): NodeState | undefined {
-    return this.layer.member(id)?.state;
+    return this.layer.stateOf(id);
   }
 
   phi(id: string): number | undefined {

@@ -130,6 +130,8 @@ export interface Layer {
   members(): readonly LayerMember[];
   /** One member by name. */
   member(name: string): LayerMember | undefined;
+  /** A member's state. Cheaper than `member`. */
+  stateOf(name: string): LayerMember["state"] | undefined;
   /** Leaves the cluster; `done` runs once that has been gossiped, or cannot be. */
   leave(nowMs: number, done: () => void): void;
   /** Replaces this node's tags. @throws with code `too_large`. */

@@ -106,6 +106,10 @@ export class MemberlistLayer implements Layer, LayerProtocol {
     return this.swim.members().map((it) => this.#describe(it));
   }
 
+  stateOf(name: string): LayerMember["state"] | undefined {
+    return this.member(name)?.state;
+  }
+
   member(name: string): LayerMember | undefined {
     const member = this.swim.member(name);
     return member === undefined ? undefined : this.#describe(member);

@@ -98,6 +98,10 @@ export class SerfLayer implements Layer {
     return member === undefined ? undefined : this.#current(member);
   }
 
+  stateOf(name: string): SerfMember["state"] | undefined {
+    return this.protocol.member(name)?.state;
+  }
+
   leave(nowMs: number, done: () => void): void {
     if (this.protocol.status === "left") return done();
     this.#leaving.push(done);
