@@ -22,6 +22,7 @@ import {
 } from "../../shared/keyed.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
+import { CallAbortController } from "../../../core/kit/within.ts";
 
 /** How long an endless stream may bring nothing while the gateway stops, in ms. */
 const quietMs = 100;
@@ -59,7 +60,7 @@ export class CallUnderWay {
   readonly #deadlines: Deadlines;
   /** Ends the wait of {@linkcode within}. */
   #interrupt: ((reason: unknown) => void) | undefined;
-  readonly #abort = new AbortController();
+  readonly #abort = new CallAbortController();
   readonly #finished: (call: CallUnderWay) => void;
   readonly #host: Host;
   #checking: Timer | undefined;
@@ -103,8 +104,10 @@ export class CallUnderWay {
   /** Waits for a part of the call; if that takes too long, the call ends with `late`. */
   atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      part.catch(() => {}); // It may fail after the call has ended.
-      this.signal.throwIfAborted();
+      if (this.signal.aborted) {
+        part.catch(() => {});
+        throw this.signal.reason;
+      }
       const limit = this.#deadlines.add(limitMs, () => this.end("deadline_exceeded", late));
       this.#interrupt = (reason) => {
         limit.cancel();
