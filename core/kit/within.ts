@@ -49,13 +49,20 @@ export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Pr
   }
 }
 
+/** The key under which a signal offers {@linkcode onAbort} something cheaper than an event listener. */
+export const directAbort: unique symbol = Symbol("directAbort");
+/** A signal that may make that offer. `listen` returns undefined to decline. */
+export type DirectSignal = AbortSignal & {
+  [directAbort]?: { listen(run: () => void): Disposable | undefined };
+};
+
 /**
  * Runs something when a signal aborts, until disposed. For signals that many short waits share: Deno 2.9
  * keeps a removed listener until the next full collection, and with it all that it can reach.
  */
 export function onAbort(signal: AbortSignal, run: () => void): Disposable {
-  const owner = (signal as OwnedSignal)[controller];
-  if (owner !== undefined && owner.isFree) return owner.listen(run);
+  const direct = (signal as DirectSignal)[directAbort]?.listen(run);
+  if (direct !== undefined) return direct;
   let waiting: (() => void) | undefined = run;
   const listener = () => waiting?.();
   signal.addEventListener("abort", listener, { once: true });
@@ -65,46 +72,6 @@ export function onAbort(signal: AbortSignal, run: () => void): Disposable {
       signal.removeEventListener("abort", listener);
     },
   };
-}
-
-const controller = Symbol("controller");
-type OwnedSignal = AbortSignal & { [controller]?: CallAbortController };
-
-/**
- * A controller for one short call. It calls one {@linkcode onAbort} listener directly, because
- * adding and removing an event listener is slow in Deno 2.9.
- */
-export class CallAbortController {
-  readonly #controller = new AbortController();
-  readonly signal: AbortSignal = this.#controller.signal;
-  #listener: DirectListener | undefined;
-
-  constructor() {
-    (this.signal as OwnedSignal)[controller] = this;
-  }
-
-  /** True if the direct listener's place is free. */
-  get isFree(): boolean {
-    return this.#listener?.run === undefined;
-  }
-
-  listen(run: () => void): Disposable {
-    return this.#listener = new DirectListener(run);
-  }
-
-  abort(reason: unknown): void {
-    if (this.signal.aborted) return;
-    this.#controller.abort(reason);
-    this.#listener?.run?.();
-  }
-}
-
-class DirectListener implements Disposable {
-  constructor(public run: (() => void) | undefined) {}
-
-  [Symbol.dispose](): void {
-    this.run = undefined;
-  }
 }
 
 /** Aborts with the first of several signals; one that is undefined never does. */

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { anySignal, CallAbortController, onAbort, orAborted } from "./within.ts";
+import { anySignal, orAborted } from "./within.ts";
 
 Deno.test("whoever waits gets what was promised, or hears why the signal aborted", async () => {
   const { signal } = new AbortController();
@@ -27,19 +27,4 @@ Deno.test("several signals are one, which aborts with the first of those that th
   b.abort("enough");
   assert.equal(both.reason, "enough");
   assert.equal(anySignal(undefined, a.signal), a.signal);
-});
-
-Deno.test("a call's controller tells each listener once, except disposed ones", () => {
-  const controller = new CallAbortController();
-  const { signal } = controller;
-  const heard: unknown[] = [];
-  const gone = onAbort(signal, () => heard.push("disposed"));
-  gone[Symbol.dispose]();
-  onAbort(signal, () => heard.push(signal.reason));
-  gone[Symbol.dispose]();
-  onAbort(signal, () => heard.push("second"));
-  signal.addEventListener("abort", () => heard.push("event"));
-  controller.abort("first");
-  controller.abort("again");
-  assert.deepEqual(heard.sort(), ["event", "first", "second"]);
 });

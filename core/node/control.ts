@@ -83,10 +83,8 @@ export type ControlFacts =
       NodeControl,
       "ready" | "draining" | "leaving" | "supervised" | "drain" | "restart"
     >;
-    /** See {@linkcode NodeControl.starting}. */
-    readonly starting?: () => Promise<void> | undefined;
-    /** See {@linkcode NodeControl.booting}. */
-    readonly booting?: () => Promise<void> | undefined;
+    /** How far the application has started. */
+    readonly startup?: Pick<NodeControl, "starting" | "booting">;
     /** What it remembers of itself. */
     readonly recorder?: Recorder;
     /** The file that declares the node, if one does. */
@@ -119,10 +117,10 @@ export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
           return facts.node().ready;
         },
         get starting() {
-          return facts.starting?.();
+          return facts.startup?.starting;
         },
         get booting() {
-          return facts.booting?.();
+          return facts.startup?.booting;
         },
         get draining() {
           return facts.node().draining;

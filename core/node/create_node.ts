@@ -132,8 +132,7 @@ export async function createNodeWith(
   let isFileRefused = false;
   const startup = new Startup(host, options.readyAfter);
   const facts: ControlFacts = {
-    starting: () => startup.starting,
-    booting: () => startup.booting,
+    startup,
     runtimeVersion,
     startedAt: host.wallTime(),
     recorder,
@@ -228,10 +227,9 @@ export async function createNodeWith(
         isFileRefused = false;
         tell(report);
       }, failed);
+    const find = () => findConfig(given, cwd);
     const expected = resolve(cwd, "deno.json");
-    owned.use(
-      watchConfig(host, { file, expected, find: () => findConfig(given, cwd) }, changed, failed),
-    );
+    owned.use(watchConfig(host, { file, expected, find }, changed, failed));
   }
   running.start();
   startup.booted();

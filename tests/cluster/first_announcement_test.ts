@@ -37,7 +37,8 @@ clusterTest("a node's first announcement already has its application's services"
       plugins: { admin: false, "http-gateway": false, ...plugins },
       ...options,
     });
-  await using a = await start("a");
+  // In a small cluster, "a" would otherwise not wait for "b" to join by itself.
+  await using a = await start("a", { plugins: { swim: { joinDiscovered: false } } });
   const joined = Promise.withResolvers<Readonly<Record<string, string>>>();
   using _members = a.membership!.onMember(({ type, member }) => {
     if (type === "joined") joined.resolve(member.tags);

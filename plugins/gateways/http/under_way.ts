@@ -22,7 +22,7 @@ import {
 } from "../../shared/keyed.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
-import { CallAbortController } from "../../../core/kit/within.ts";
+import { CallAbortController } from "./call_abort.ts";
 
 /** How long an endless stream may bring nothing while the gateway stops, in ms. */
 const quietMs = 100;
