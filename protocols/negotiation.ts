@@ -86,6 +86,8 @@ export interface Hello {
    * joining. Absent if the node does not gossip, or not yet.
    */
   readonly gossip?: string;
+  /** The ids of at most 16 nodes to which the sender always keeps a link. */
+  readonly seeds?: readonly string[];
   /**
    * The peer's address as the sender sees it, `host:port` with an IP literal, at most 255
    * characters. A dialer reports the address it reached, an acceptor the connection's source. This
@@ -598,6 +600,9 @@ function readHello(value: unknown): Hello {
       helloLimits.addressLength,
     ),
     ...(hello.gossip === undefined ? {} : { gossip: hostPort(hello.gossip, "gossip") }),
+    ...(hello.seeds === undefined
+      ? {}
+      : { seeds: texts(hello.seeds, "seeds", helloLimits.addresses, helloLimits.addressLength) }),
     ...(hello.seen === undefined ? {} : { seen: hostPort(hello.seen, "seen") }),
     ...(hello.proofs === undefined ? {} : { proofs: namedStrings(hello.proofs, "proofs") }),
     ...(hello.extensions === undefined

@@ -68,6 +68,8 @@ interface ConnectionsSetup {
   addresses(): readonly string[];
   /** Where it gossips now, if it does. */
   gossip?(): string | undefined;
+  /** The ids of its seeds, as far as they are known. */
+  seeds?(): readonly string[];
   /** Ways of the user's own to judge who may link. */
   authenticators(): Iterable<Authenticator>;
   /** What is done to the network on purpose. */
@@ -319,6 +321,7 @@ export class Connections {
         profiles,
         addresses: this.#setup.addresses(),
         gossip: this.#setup.gossip?.(),
+        seeds: this.#setup.seeds?.(),
         seen: seenAt(connection.remoteAddress),
         proofs: this.proofs(),
         extensions: resumable && paths.extensions,

@@ -301,17 +301,18 @@ export class Keeper {
     return false;
   }
 
-  /** True if some seed is linked. Nodes from the source `except` do not count as seeds. */
-  hasLinkedSeed(except: string): boolean {
-    const { book, link } = this.#setup;
-    return this.#kept.values()
-      .some(({ hint }) => hint.source !== except && link(book.idOf(hint) ?? "") !== undefined);
+  /** The ids of the seeds, where known. Nodes from the source `except` do not count as seeds. */
+  seedIds(except: string): string[] {
+    return [...this.#kept].filter(({ hint }) => hint.source !== except)
+      .flatMap(({ hint }) => this.#setup.book.idOf(hint) ?? []);
   }
 
   /** True if some seed is unreachable and none is linked. */
   hasLostSeeds(except: string): boolean {
-    return !this.hasLinkedSeed(except) &&
-      this.#kept.values().some((it) => it.hint.source !== except && it.trouble !== undefined);
+    return this.#kept.values().some((it) =>
+      it.hint.source !== except && it.trouble !== undefined
+    ) &&
+      this.seedIds(except).every((id) => this.#setup.link(id) === undefined);
   }
 
   /** What is wrong with seeds, one sentence each. */

@@ -30,6 +30,8 @@ export class Peer {
   announced: readonly string[];
   /** Where its last hello said that it gossips. */
   gossip: string | undefined;
+  /** The ids of the seeds that its last hello named. */
+  seeds: readonly string[] | undefined;
   state: NodeState = "alive";
   /** As the certificate of its last link names it. */
   name: CertifiedName | undefined;

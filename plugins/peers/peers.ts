@@ -149,6 +149,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       paths: this.#paths,
       addresses: () => this.addresses,
       gossip: () => setup.gossip?.(),
+      seeds: () => this.#keeper.seedIds(uplinkSource),
       authenticators: () => setup.authenticators?.() ?? [],
       faults: () => setup.faults?.() ?? [],
       admit: (hello, name) => this.#table.admit(hello, name),
@@ -585,15 +586,23 @@ export class NodePeers implements Peers, AsyncDisposable {
     for (const peer of this.#table.peers) if (peer.links.length > 0) this.#pool.sweep(peer);
     for (const peer of this.#table.peers) this.#choice.check(peer);
     const { idleTimeout } = this.#setup.config;
-    // Spore gossip would keep every link open. It needs none but those to the seeds.
-    const ignoresGossip = this.#book.size > smallClusterNodes &&
-      this.#keeper.hasLinkedSeed(uplinkSource);
+    const seeds = this.#keeper.seedIds(uplinkSource).filter((id) => this.#table.get(id)?.pick());
     for (const link of this.#connections.links) {
       if (link.direction !== "dialled" || link.state !== "up") continue;
-      const idleMs = Math.max(link.idleMs(), ignoresGossip ? link.unusedMs() : 0);
+      const idleMs = Math.max(link.idleMs(), this.#isSpare(link, seeds) ? link.unusedMs() : 0);
       if (idleMs < idleTimeout || this.#keeper.keeps(link.peer.id)) continue;
       link.goodbye("idle", "the link was idle; it will be redialled on demand");
     }
+  }
+
+  /**
+   * True if spore gossip alone must not keep a link open, as it otherwise would for ever. Spores can
+   * travel through a seed of both ends, and membership gossip still notices if either fails.
+   */
+  #isSpare(link: Link, linkedSeeds: readonly string[]): boolean {
+    const peer = this.#table.get(link.peer.id);
+    return this.#book.size > smallClusterNodes && this.#setup.gossip?.() !== undefined &&
+      peer?.gossip !== undefined && linkedSeeds.some((id) => peer.seeds?.includes(id));
   }
 
   #info(id: string): PeerInfo | undefined {

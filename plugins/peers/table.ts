@@ -191,6 +191,7 @@ export class PeerTable implements Disposable {
     peer.description = node;
     peer.announced = announced;
     peer.gossip = hello.gossip;
+    peer.seeds = hello.seeds;
     peer.state = "alive";
     peer.isForgotten = false;
     const wasGone = peer.links.length === 0;

@@ -238,6 +238,8 @@ export interface LinkOptions {
   readonly addresses: readonly string[];
   /** Where this node gossips, `host:port`; announced in hello. Absent: it does not, or not yet. */
   readonly gossip?: string | undefined;
+  /** The ids of this node's seeds. The first 16 are announced in hello. */
+  readonly seeds?: readonly string[] | undefined;
   /** Credentials from plugins for the peer's plugins, sent in the hello. Default: none. */
   readonly proofs?: Readonly<Record<string, string>> | undefined;
   /** Optional link features to offer in the hello. Default: none. */
