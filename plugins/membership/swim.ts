@@ -234,7 +234,9 @@ const plugin: Plugin<Membership> = definePlugin({
     // A removed node gossips under a key that is no longer the cluster's; a new one of its name has a link.
     const stays = (id: string) =>
       needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
-    const boot: BootGate = own(new BootGate(host, needs.control?.booting, () => joiner.start()));
+    // With addresses in `join`, gossip may be the only way to other nodes, which a plugin may need.
+    const booting = config.join.length === 0 ? needs.control?.booting : undefined;
+    const boot: BootGate = own(new BootGate(host, booting, () => joiner.start()));
     const joiner = own(
       new Joiner({
         host,

@@ -5,7 +5,7 @@
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type MessageFields, messageTypes, noFields } from "@mycnet/protocols/frame";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
+import { type HeldSpore, SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import { type Identity, identity, selfChanged } from "../../core/contracts/identity.ts";
 import { type NodeControl, nodeControl } from "../../core/contracts/node.ts";
@@ -19,6 +19,7 @@ import {
   type Peers,
   peers,
 } from "../../core/contracts/peers.ts";
+import type { ServiceRecord } from "../../core/contracts/services.ts";
 import {
   type LatentExchange,
   latentExchange,
@@ -121,6 +122,11 @@ function tellOfSelf(spores: Spores, identity: Identity, addresses: readonly stri
   if (before?.toHex() !== body.toHex()) spores.publish({ kind: "node", subject: id, body });
 }
 
+/** True for a node's entry, and for its directory record while that lists no service. */
+function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
+  return kind === "node" || kind === "services" && (value as ServiceRecord).services.length === 0;
+}
+
 /** What a {@linkcode LinkExchange} is made with. */
 interface Parts {
   readonly id: string;
@@ -133,7 +139,7 @@ interface Parts {
   /** True for a node that membership vouches for: nobody has to be asked about it. */
   readonly isAlive: (node: string) => boolean;
   readonly config: () => { readonly interval: number; readonly fanout: number };
-  /** Nothing is sent until this resolves. */
+  /** Until this resolves, the node does not announce itself unless it serves something. */
   readonly booting?: NodeControl["booting"];
 }
 
@@ -161,15 +167,15 @@ export class LinkExchange implements LatentExchange, Disposable {
     this.id = id;
     this.oldPeers = this.#stop.use(new OldDirectoryPeers(host));
     const boot = this.#stop.use(
-      new BootGate(host, parts.booting, () => peers.links().forEach(wake)),
+      new BootGate(host, parts.booting, () => {
+        for (const kind of ["node", "services"]) gossip.spread(`${kind}/${self}`);
+      }),
     );
-    const wake = (link: PeerLink): void => {
-      if (boot.isOpen && !this.#sending.has(link)) void this.#send(link);
-    };
+    const wake = (link: PeerLink) => void (this.#sending.has(link) || this.#send(link));
     const announcements = this.#stop.use(
       new Announcements({ host, type, nodes: () => spores.table.origins, wake }),
     );
-    const gossip = this.#gossip = new SporeGossip<PeerLink>({
+    const gossip: SporeGossip<PeerLink> = this.#gossip = new SporeGossip<PeerLink>({
       table: spores.table,
       fanout: () => config().fanout,
       links: () => peers.links(),
@@ -178,6 +184,7 @@ export class LinkExchange implements LatentExchange, Disposable {
       wake,
       wakeSoon: (link) => announcements.add(link),
       isHub: (link) => announcements.isHub(link),
+      withholds: (held) => !boot.isOpen && held.spore.origin === self && offersNothing(held),
       answer: (link, bytes) => {
         try {
           link.send(frameType, lastInLine, bytes);

@@ -50,6 +50,8 @@ export interface SporeGossipSetup<L> {
   wakeSoon?(link: L): void;
   /** True for a peer that is linked to most nodes. It gets other nodes' spores only if it asks. */
   isHub?(link: L): boolean;
+  /** True for a spore that must not be sent yet. Call `spread` once it may be. */
+  withholds?(held: HeldSpore): boolean;
   /** Sends the reply to a mark after everything queued on the link, even if the queue is full. */
   answer(link: L, bytes: Uint8Array): void;
   /** A spore from a link was rejected. */
@@ -266,8 +268,9 @@ export class SporeGossip<L extends SporeLink> {
     const page: { spore: Spore; ageS: number }[] = [];
     let size = 0;
     for (const key of keys) {
-      const spore = this.#held.get(key)?.spore;
-      if (spore !== undefined) {
+      const held = this.#held.get(key);
+      if (held !== undefined && !this.#setup.withholds?.(held)) {
+        const { spore } = held;
         size += sporeBytes(spore);
         if (page.length > 0 && size > pageBytes || page.length === pageItems) break;
         page.push({ spore, ageS: this.#ageS(spore.origin, now) });
