@@ -4,8 +4,9 @@
  *
  *     deno run -A bench/large_cluster.ts [--members 10,100] [--json]
  *
- * A phase lasts until every node has the right member list and service directory. CPU time is that of
- * the process divided by the nodes, so it includes the simulator, but no TLS or signatures.
+ * A phase has settled when every node has the right member list and service directory. Its cost is
+ * counted until its broadcasts have ended too. CPU time is that of the process divided by the nodes,
+ * so it includes the simulator, but no TLS or signatures.
  */
 import process from "node:process";
 import { simulate, type Simulation } from "../simulation.ts";
@@ -18,6 +19,8 @@ type Row = Report["rows"][number];
 const { cpuUsage } = process;
 /** Larger clusters take minutes, and show their progress. */
 const quickNodes = 100;
+/** A worker that sends fewer packets per second than this has no broadcasts left. */
+const quietPackets = 5;
 
 function totals(sim: Simulation, { sclerotia, workers }: LargeCluster): Record<string, number> {
   const sent = (nodes: readonly { name: string }[], key: "packets" | "bytes") =>
@@ -41,6 +44,15 @@ async function showProgress(sim: Simulation): Promise<never> {
   }
 }
 
+/** Runs until the workers send little more than probes and pings. */
+async function untilQuiet(sim: Simulation, cluster: LargeCluster): Promise<void> {
+  const limit = quietPackets * cluster.running.length;
+  for (let before = -Infinity, sent; (sent = totals(sim, cluster).packets) - before > limit;) {
+    before = sent;
+    await sim.run(1000);
+  }
+}
+
 async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
   const cluster = new LargeCluster(sim);
   const phases = {
@@ -55,6 +67,8 @@ async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
   for (const [phase, run] of Object.entries(phases)) {
     const before = totals(sim, cluster);
     await run();
+    const settled = sim.now / 1000 - before.seconds;
+    if (phase !== "idle") await untilQuiet(sim, cluster);
     const after = totals(sim, cluster);
     const up = (group: typeof cluster.workers) => group.filter((it) => it.state === "running");
     const [workers, full] = [up(cluster.workers).length, up(cluster.sclerotia).length];
@@ -63,7 +77,7 @@ async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
       key,
       (after[key] - before[key]) / (among[key as keyof typeof among] ?? workers),
     ]);
-    rows.push({ nodes, phase, ...Object.fromEntries(shares) });
+    rows.push({ nodes, phase, settled, ...Object.fromEntries(shares) });
     console.error(`${nodes} nodes: ${phase}: ${JSON.stringify(rows.at(-1))}`);
     await cluster.check();
     await sim.run(10_000);
@@ -84,7 +98,8 @@ export async function benchLargeCluster({ members }: BenchOptions): Promise<Repo
     columns: [
       { key: "nodes", title: "nodes" },
       { key: "phase", title: "phase" },
-      { key: "seconds", title: "virtual s" },
+      { key: "settled", title: "settled, virtual s" },
+      { key: "seconds", title: "quiet, s" },
       { key: "packets", title: "worker: packets" },
       { key: "kib", title: "KiB" },
       { key: "fullPackets", title: "sclerotia: packets" },

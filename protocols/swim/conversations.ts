@@ -34,6 +34,9 @@ import {
   UndecryptableError,
 } from "./wire/stream_reader.ts";
 
+/** A newcomer broadcasts the members of its first push/pull only if there are at most this many. */
+const maxRepeatedMembers = 32;
+
 /** What an outbound stream is for. */
 export type Purpose =
   | { readonly kind: "push_pull"; readonly join: boolean }
@@ -149,13 +152,18 @@ export class Conversations {
 
   /** Merges the other side's state. Returns why not, if it was refused. */
   merge(message: StreamMessage & { type: "push_pull" }): string | undefined {
-    const { delegate, counters, nowMs } = this.#c;
+    const { delegate, counters, nowMs, table, queue, selfId } = this.#c;
     const refusal = this.#refusal(message);
     if (refusal !== undefined) {
       counters.refused++;
       return refusal;
     }
+    const wasAlone = table.size === 1;
     this.#eachNews(message, (fields, bytes) => this.#judge.hearState(fields, bytes));
+    // The others know each other. Telling them would cost each newcomer O(n log n) broadcasts.
+    if (wasAlone && table.size > maxRepeatedMembers) {
+      table.each((id) => id === selfId || queue.remove(id));
+    }
     if (message.userState.length > 0) {
       delegate.mergeRemoteState?.(message.userState, message.join, nowMs);
     }

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { alive, Bench, verdict } from "./testing.ts";
+import { alive, Bench, carry, verdict } from "./testing.ts";
 
 function clusterOf(size: number, config = {}): Bench {
   const bench = new Bench({ streamFallback: false, deafPeriods: 0, ...config });
@@ -45,4 +45,18 @@ function suspicionSeconds(size: number, refuters: number): number {
 Deno.test("in a large cluster, false alarms lengthen suspicions up to a bound", () => {
   assert.deepEqual([0, 2, 4, 9, 15].map((it) => suspicionSeconds(100, it)), [8, 8, 16, 36, 36]);
   assert.equal(suspicionSeconds(20, 9), suspicionSeconds(20, 0));
+});
+
+Deno.test("a newcomer does not repeat a large cluster's members, but a member of another does", () => {
+  const queuedAfterJoin = (size: number, hasCompany: boolean) => {
+    const self = { name: "new", ip: Uint8Array.of(10, 0, 0, 200), port: 7946 };
+    const newcomer = new Bench({}, { self });
+    if (hasCompany) newcomer.hear(alive("friend", 201));
+    newcomer.machine.join(["10.0.0.1:7946"], newcomer.nowMs);
+    carry(newcomer.streams[0], clusterOf(size));
+    return newcomer.machine.queued;
+  };
+  assert.equal(queuedAfterJoin(100, false), 1);
+  assert.equal(queuedAfterJoin(100, true), 102);
+  assert.equal(queuedAfterJoin(10, false), 11);
 });
