@@ -91,8 +91,8 @@ await import("./plugins/adapters/defaults.ts");
 
 /**
  * Returns the start function of a complete node, for `sim.node(name, start)`. The node's id is the
- * name, it listens at `name:7000` on simulated transports, and its admin endpoint is available
- * through `node.fetchAdmin`.
+ * name, and it listens at `name:7000` on simulated transports. It has no admin endpoint, and gossips
+ * only with `swim: { insecure: true }`.
  * @param options overrides of these defaults, per plugin. `raft: true` enables locks, cron jobs and
  * stores: full nodes keep them on their simulated disks, and the first one bootstraps the group.
  */

@@ -123,16 +123,19 @@ export async function backOff(
 
 /** Does something every so often until disposed. @param periodMs the time in between, read anew each time. */
 export function regularly(
-  host: Pick<Host, "after">,
+  host: Pick<Host, "now" | "after">,
   periodMs: () => number,
   run: () => void,
 ): Disposable {
-  const arm = (ms: number) => host.after(ms, beat, slackFor(ms));
-  const beat = () => {
-    timer = arm(periodMs());
-    run();
+  const arm = (ms: number, lateMs: number) => {
+    const delayMs = ms - Math.min(Math.floor(lateMs), slackFor(ms)); // Slack must not add up.
+    const dueMs = host.now() + delayMs;
+    return host.after(delayMs, () => {
+      timer = arm(periodMs(), Math.max(0, host.now() - dueMs));
+      run();
+    }, slackFor(ms));
   };
-  let timer = arm(periodMs());
+  let timer: Timer = arm(periodMs(), 0);
   return { [Symbol.dispose]: () => timer[Symbol.dispose]() };
 }
 

@@ -164,6 +164,15 @@ Deno.test("regular work takes up a new period, and ends from within itself", asy
   assert.deepEqual(at, [10, 20, 120]);
 });
 
+Deno.test("slack does not lengthen the period of regular work", async () => {
+  const host = fakeHost();
+  const after = (ms: number, run: () => void, slackMs = 0) => host.after(ms + slackMs, run);
+  const ticks: number[] = [];
+  using _timer = regularly({ now: host.now, after }, () => 3000, () => ticks.push(host.now()));
+  await host.advance(10_000);
+  assert.deepEqual(ticks, [3600, 6600, 9600]);
+});
+
 Deno.test("a lazy timer loses its slack when an exact time is asked for, and keeps its time", () => {
   const armed: [number, number?][] = [];
   const after = (delayMs: number, _run: () => void, slackMs?: number) => {

@@ -119,6 +119,7 @@ export async function createNodeWith(
     (it) => apply(() => declared, baseDir, it),
   );
   const { host } = recorder;
+  const startup = new Startup(host, options.readyAfter); // Before any await: it may reject at once.
   const file = given === false ? undefined : await findConfig(given, cwd);
   const read = (from: ConfigFile | undefined): MycnetConfig =>
     from === undefined ? over : mergeConfig(checkShape(from.value, `${from.path}: mycnet`), over);
@@ -130,7 +131,6 @@ export async function createNodeWith(
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
   let isFileRefused = false;
-  const startup = new Startup(host, options.readyAfter);
   const facts: ControlFacts = {
     startup,
     runtimeVersion,

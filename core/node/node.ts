@@ -750,7 +750,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /** Lists the service directory: one record per node, including this one. */
   services(): readonly ServiceRecord[] {
-    return this.#program.layers.services.records();
+    return structuredClone(this.#program.layers.services.records()); // The originals are shared.
   }
 
   /** Returns the node's health: the worst status that any plugin reports, with reasons. */

@@ -16,13 +16,22 @@ const names = defineService("names", {
   methods: { own: { input: z.void(), output: z.string() } },
 });
 
-/** A plugin that takes long enough to start for links and gossip to come up meanwhile. */
+const early = defineService("early", {
+  version: 1,
+  methods: { ping: { input: z.void(), output: z.void() } },
+});
+
+/** A plugin that needs the directory while it starts, and then leaves time for announcements. */
 const slow = definePlugin({
   name: "slow",
   provides: capability<object>("tests.slow"),
   needs: { membership, services },
   config: z.strictObject({}),
-  setup: ({ host }) => host.sleep(500).then(() => ({})),
+  async setup({ host, needs }) {
+    assert.ok(await needs.services.appears(early.name, { timeoutMs: 2500 }));
+    await host.sleep(200);
+    return {};
+  },
 });
 
 clusterTest("a node's first announcement already has its application's services", async () => {
@@ -39,15 +48,15 @@ clusterTest("a node's first announcement already has its application's services"
     });
   // In a small cluster, "a" would otherwise not wait for "b" to join by itself.
   await using a = await start("a", { plugins: { swim: { joinDiscovered: false } } });
+  a.serve(early, { ping() {} });
   const joined = Promise.withResolvers<Readonly<Record<string, string>>>();
   using _members = a.membership!.onMember(({ type, member }) => {
     if (type === "joined") joined.resolve(member.tags);
   });
   const { promise: readyAfter, resolve: started } = Promise.withResolvers<void>();
-  const join = [a.membership!.member("a")!.address];
   await using b = await start("b", {
     readyAfter,
-    plugins: { slow, swim: { join }, static: { seeds: [...a.addresses] } },
+    plugins: { slow, static: { seeds: [...a.addresses] } },
   });
   assert.deepEqual(a.get(services).records().map((it) => it.node), ["a"]);
   b.serve(names, { own: () => "b" });
@@ -57,3 +66,16 @@ clusterTest("a node's first announcement already has its application's services"
   assert.equal(await a.client(names).own(), "b");
   started();
 });
+
+clusterTest(
+  "an application that fails at once is logged, and is no uncaught rejection",
+  async () => {
+    const messages: string[] = [];
+    await using _node = await createNode({
+      readyAfter: Promise.reject(new Error("broken")),
+      config: false,
+      log: (_level, message) => void messages.push(message),
+    });
+    assert.ok(messages.includes("The application failed to start"));
+  },
+);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { linkUp, peers } from "../../core/contracts/peers.ts";
-import type { Simulation } from "../../simulation.ts";
+import { simulatedNode, type Simulation } from "../../simulation.ts";
 import { scenario } from "./harness.ts";
 import { LargeCluster } from "./large_cluster.ts";
 
@@ -132,4 +132,61 @@ scenario("workers drop their links to each other when a seed returns", once, asy
   await sim.run(120_000);
   assert.equal(amongWorkers(), 0, "spore gossip does not keep them open");
   await cluster.check();
+});
+
+scenario(
+  "links stay open between groups with different seeds, and without gossip",
+  once,
+  async (sim) => {
+    const start = (name: string, seed: string, swim: false | object) =>
+      sim.node(
+        name,
+        simulatedNode({
+          node: { type: name === seed ? "sclerotia" : "rhizomorph" },
+          plugins: { static: { seeds: [`${seed}:7000`] }, peers: { idleTimeout: "30s" }, swim },
+        }),
+      );
+    const group = async (prefix: string, size: number, swim: false | object) => {
+      const nodes = [];
+      for (let at = 0; at < size; at++) {
+        nodes.push(
+          (await start(prefix + at, `${prefix}0`, swim)).value,
+        );
+      }
+      return nodes;
+    };
+    const a = await group("a", 10, { insecure: true });
+    const b = await group("b", 10, {
+      insecure: true,
+      join: [a[0].membership!.member("a0")!.address],
+    });
+    const c = await group("c", 20, false);
+    await sim.run(20_000);
+    await a[5].get(peers).connect("b5");
+    await c[5].get(peers).connect("c6");
+    await sim.run(90_000);
+    assert.ok(a[5].get(peers).link("b5"), "the groups' only way to exchange spores");
+    assert.ok(c[5].get(peers).link("c6"), "the only way to notice a failure");
+  },
+);
+
+scenario("changing the result of node.services() affects no node", once, async (sim) => {
+  const cluster = new LargeCluster(sim);
+  await cluster.coldStart(5);
+  const [a, b] = cluster.workers.map((it) => it.value);
+  for (const { services } of a.services()) (services as unknown[]).length = 0;
+  for (const node of [a, b]) assert.ok(node.services().every((it) => it.services.length > 0));
+});
+
+scenario("two failures with a recovery between them are no partition", once, async (sim) => {
+  const cluster = new LargeCluster(sim);
+  await cluster.coldStart(4);
+  const [first, second] = cluster.sclerotia;
+  first.pause(10_000);
+  await sim.run(14_000);
+  using seen = watch(sim, cluster);
+  second.crash();
+  await sim.run(10_000);
+  assert.equal(seen.counts.failed, 3);
+  assert.deepEqual(seen.lines().filter((it) => it.message.includes("partition")), []);
 });

@@ -79,7 +79,7 @@ export class Gossip implements Membership, MemberStates {
   #conflicts = 0;
   #nameLost = false;
   #partitions = 0;
-  #failedTogether: number[] = [];
+  readonly #failedTogether = new Map<string, number>();
   #toldPartition = false;
   #toldTags: string;
   #left: Promise<void> | undefined;
@@ -355,7 +355,8 @@ export class Gossip implements Membership, MemberStates {
     }
     if (type === "left") memory.forget(name);
     if (type === "reaped") this.#phi.forget(name);
-    if (type === "failed") this.#noteFailure();
+    if (type === "failed") this.#noteFailure(name);
+    else if (state === "alive") this.#failedTogether.delete(name);
     if (name === self) return;
     if (type === "joined" && this.layer.swim.liveCount <= 2) this.#companyMs = host.now();
     if (!this.leaving && (type === "joined" || type === "recovered")) memory.returned();
@@ -368,15 +369,16 @@ export class Gossip implements Membership, MemberStates {
   }
 
   /** A partition shows as several members lost within a suspicion, at least a third of the view. */
-  #noteFailure(): void {
+  #noteFailure(name: string): void {
     const { host } = this.#parts;
     const now = host.now();
     const { liveCount } = this.layer.swim;
-    const before = this.#failedTogether.length;
-    this.#failedTogether = this.#failedTogether.filter((at) => now - at < partitionWithinMs);
-    if (before > 0 && this.#failedTogether.length === 0) this.#toldPartition = false;
-    this.#failedTogether.push(now);
-    const lost = this.#failedTogether.length;
+    for (const [earlier, atMs] of this.#failedTogether) {
+      if (now - atMs < partitionWithinMs) break;
+      this.#failedTogether.delete(earlier);
+    }
+    if (this.#failedTogether.size === 0) this.#toldPartition = false;
+    const lost = this.#failedTogether.set(name, now).size;
     if (this.#toldPartition || lost < 2 || lost * 3 < liveCount + lost) return;
     this.#toldPartition = true;
     this.#partitions++;
