@@ -85,6 +85,7 @@ const helloFields = {
   nonce: fc.uint8Array({ minLength: 16, maxLength: 16 }),
 };
 const optional = {
+  seeds: fc.array(fc.constantFrom("a", "node-1"), { maxLength: 16 }),
   gossip: fc.constantFrom("10.0.0.1:7946", "[fd00::1]:1", "node-1.example:65535"),
   seen: fc.constantFrom("192.0.2.1:40123", "[fd00::1]:7000"),
   proofs: fc.dictionary(

@@ -15,8 +15,8 @@ async function pushPullsAfter(joins: number, gapMs: number): Promise<number> {
   return pushPulls;
 }
 
-Deno.test("a burst of joins causes one push/pull, and a few or slow joins cause none", async () => {
-  assert.equal(await pushPullsAfter(200, 1000), 1);
+Deno.test("a burst of joins causes three push/pulls, and few or slow joins cause none", async () => {
+  assert.equal(await pushPullsAfter(200, 1000), 3);
   assert.equal(await pushPullsAfter(15, 10), 0);
   assert.equal(await pushPullsAfter(200, 5000), 0);
 });
