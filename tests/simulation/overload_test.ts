@@ -156,7 +156,7 @@ scenario(
       return nodes;
     };
     const a = await group("a", 10, { insecure: true });
-    const b = await group("b", 10, {
+    await group("b", 10, {
       insecure: true,
       join: [a[0].membership!.member("a0")!.address],
     });
