@@ -49,20 +49,11 @@ export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Pr
   }
 }
 
-/** The key under which a signal offers {@linkcode onAbort} something cheaper than an event listener. */
-export const directAbort: unique symbol = Symbol("directAbort");
-/** A signal that may make that offer. `listen` returns undefined to decline. */
-export type DirectSignal = AbortSignal & {
-  [directAbort]?: { listen(run: () => void): Disposable | undefined };
-};
-
 /**
  * Runs something when a signal aborts, until disposed. For signals that many short waits share: Deno 2.9
  * keeps a removed listener until the next full collection, and with it all that it can reach.
  */
 export function onAbort(signal: AbortSignal, run: () => void): Disposable {
-  const direct = (signal as DirectSignal)[directAbort]?.listen(run);
-  if (direct !== undefined) return direct;
   let waiting: (() => void) | undefined = run;
   const listener = () => waiting?.();
   signal.addEventListener("abort", listener, { once: true });

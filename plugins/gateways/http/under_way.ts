@@ -22,7 +22,6 @@ import {
 } from "../../shared/keyed.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
-import { CallAbortController } from "./call_abort.ts";
 
 /** How long an endless stream may bring nothing while the gateway stops, in ms. */
 const quietMs = 100;
@@ -60,7 +59,7 @@ export class CallUnderWay {
   readonly #deadlines: Deadlines;
   /** Ends the wait of {@linkcode within}. */
   #interrupt: ((reason: unknown) => void) | undefined;
-  readonly #abort = new CallAbortController();
+  readonly #abort = new AbortController();
   readonly #finished: (call: CallUnderWay) => void;
   readonly #host: Host;
   #checking: Timer | undefined;
@@ -104,10 +103,8 @@ export class CallUnderWay {
   /** Waits for a part of the call; if that takes too long, the call ends with `late`. */
   atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      if (this.signal.aborted) {
-        part.catch(() => {});
-        throw this.signal.reason;
-      }
+      part.catch(() => {}); // It may fail after the call has ended.
+      this.signal.throwIfAborted();
       const limit = this.#deadlines.add(limitMs, () => this.end("deadline_exceeded", late));
       this.#interrupt = (reason) => {
         limit.cancel();
