@@ -160,12 +160,27 @@ class RealTimers {
   #isPlanning = false;
 
   add(delayMs: number, run: () => void, slackMs: number): Timer {
-    const timer: PendingTimer = { dueMs: performance.now() + delayMs, slackMs, run };
-    if (slackMs > 0) {
-      this.#flexible.add(timer);
-      if (timer.dueMs + slackMs < (this.#carrier?.dueMs ?? Infinity)) this.#planSoon();
-    } else this.#arm(timer, delayMs);
+    const dueMs = performance.now() + delayMs;
+    if (slackMs > 0) return this.#addFlexible(dueMs, run, slackMs);
+    const timer: PendingTimer = { dueMs, slackMs, run };
+    this.#arm(timer, delayMs);
     return { [Symbol.dispose]: () => this.#cancel(timer) };
+  }
+
+  #addFlexible(dueMs: number, run: () => void, slackMs: number): Timer {
+    // Through a promise it keeps its own async context, and inherits no call or trace from its carrier.
+    const { promise, resolve } = Promise.withResolvers<void>();
+    let isCancelled = false;
+    void promise.then(() => isCancelled || run());
+    const timer: PendingTimer = { dueMs, slackMs, run: resolve };
+    this.#flexible.add(timer);
+    if (dueMs + slackMs < (this.#carrier?.dueMs ?? Infinity)) this.#planSoon();
+    return {
+      [Symbol.dispose]: () => {
+        isCancelled = true;
+        this.#cancel(timer);
+      },
+    };
   }
 
   #arm(timer: PendingTimer, leftMs: number): void {

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { topic } from "./host.ts";
 import type { LogFields } from "./host.ts";
 import { createHost } from "./real_host.ts";
@@ -218,4 +219,17 @@ Deno.test("a disposed timer with slack does not run, and leaves no timer", async
   const second = host.after(1, () => runs++, 5);
   await ran.promise;
   assert.equal(runs, 0);
+});
+
+Deno.test("a timer with slack runs in its own async context, not in the other timer's", async () => {
+  const { host } = hostAndLines();
+  const storage = new AsyncLocalStorage<string>();
+  const seen = (context?: string) =>
+    new Promise((resolve) => {
+      const set = () => host.after(1, () => resolve(storage.getStore()), 3_600_000);
+      return context === undefined ? set() : storage.run(context, set);
+    });
+  const contexts = Promise.all([seen("own"), seen()]);
+  storage.run("a served call", () => host.after(10, () => {}));
+  assert.deepEqual(await contexts, ["own", undefined]);
 });
