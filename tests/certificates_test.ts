@@ -106,7 +106,7 @@ clusterTest(
     await a.start();
     await b.start([a]);
     await b.said(failed, /root CA key is not available/);
-    assert.equal(b.node!.health().status, "healthy");
+    assert.deepEqual(b.healthProblems(), []);
 
     await b.node!.stop();
     await Deno.copyFile(authorityKey, clusterPaths(a.stateDir).authorityKey);
@@ -188,6 +188,6 @@ clusterTest(
     await Deno.writeTextFile(filesOf(b).keyPath, key);
     await b.said("Loaded new credentials");
     assert.equal(linkOf(), link);
-    assert.equal(node.health().status, "healthy");
+    assert.deepEqual(b.healthProblems(), []);
   },
 );

@@ -177,7 +177,7 @@ clusterTest(
     // What it removes now, or its friends, is gone for nobody.
     await assert.rejects(remove(nodeB, "nobody"), { code: "unknown_peer" });
     await remove(nodeB, "a");
-    assert.equal(nodeA.health().status, "healthy");
+    assert.deepEqual(a.healthProblems(), []);
     assert.equal(web.node!.get(identity).removals.count("a"), 0);
   },
 );
@@ -446,7 +446,7 @@ clusterTest(
       const answer = nodeB.client(greeter).who(null);
       return await answer.then((it) => it === "the first", () => false);
     });
-    assert.equal(early.health().status, "healthy");
+    assert.deepEqual(first.healthProblems(), []);
   },
 );
 

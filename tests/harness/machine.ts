@@ -92,6 +92,11 @@ export class Machine implements AsyncDisposable {
     return this.node;
   }
 
+  /** The node's health problems, except Raft's: these clusters have no group, as it soon reports. */
+  healthProblems(): readonly string[] {
+    return this.node!.health().reasons.filter((it) => !it.startsWith("raft: no Raft group"));
+  }
+
   /** Waits for a line of its log, about a problem if one is given. */
   async said(message: string, problem = /(?:)/): Promise<Record<string, unknown>> {
     while (true) {

@@ -212,13 +212,18 @@ export class Renewer implements AsyncDisposable {
       span: () => this.#certificateSpan(),
       renew: () => this.#renewCertificate(),
     });
-    this.#stop.use(host.on(linkUp, ({ peer }) => {
+    // A check in flight may have missed the event, so both handlers wait for it to end.
+    this.#stop.use(host.on(linkUp, async ({ peer }) => {
       if (peer.type !== "sclerotia") return;
+      await this.#looking;
       const failed = [this.authority, this.certificate].filter((it) => it.hurry());
       if (failed.length > 0) this.#schedule(1000 * host.random());
     }));
     // Whoever certified this node may be among them.
-    this.#stop.use(host.on(nodesRemoved, () => this.#schedule(1000 * host.random())));
+    this.#stop.use(host.on(nodesRemoved, async () => {
+      await this.#looking;
+      this.#schedule(1000 * host.random());
+    }));
     // Whole clusters start at once after a power cut.
     this.#schedule(longestWaitMs / 6 * host.random());
   }
