@@ -36,7 +36,8 @@ import type { Route } from "./routes.ts";
 /** What an application is built from. */
 export interface AppParts {
   readonly control: NodeControl;
-  readonly routes: readonly Route[];
+  /** Creates the node's own routes. Called once, at the first request. */
+  createRoutes(): readonly Route[];
   /** Throws unless the request names a host that is taken here. */
   checkHost(request: Request): void;
   readonly access: Access;
@@ -85,7 +86,11 @@ function failure(thrown: unknown, request: Request, requestId: string, { log }: 
 }
 
 /** Builds one application; its routes are final. */
-function build(parts: AppParts, groups: readonly AdminRoutes[]): Hono<Env> {
+function build(
+  parts: AppParts,
+  routes: readonly Route[],
+  groups: readonly AdminRoutes[],
+): Hono<Env> {
   const { control, host, access } = parts;
   const app = new Hono<Env>();
   app.onError((error, { req, env }) => failure(error, req.raw, env.requestId, host));
@@ -108,7 +113,7 @@ function build(parts: AppParts, groups: readonly AdminRoutes[]): Hono<Env> {
     if (access.refresh !== undefined) await access.refresh();
     await next();
   });
-  for (const route of parts.routes.filter((it) => it.scope === "open")) own(app, route);
+  for (const route of routes.filter((it) => it.scope === "open")) own(app, route);
   const guarded = groups.filter((it) => it.open !== true);
   mount(app, groups.filter((it) => it.open === true), guarded, parts);
   app.use("*", async (context, next) => {
@@ -122,9 +127,9 @@ function build(parts: AppParts, groups: readonly AdminRoutes[]): Hono<Env> {
     if (raw.body !== null && context.env.isBounded) context.req.raw = await arrived(raw, parts);
     await next();
   });
-  for (const route of parts.routes.filter((it) => it.scope !== "open")) own(app, route);
-  for (const path of new Set(parts.routes.map((it) => it.path))) {
-    const allowed = parts.routes.filter((it) => it.path === path).map((it) => it.method);
+  for (const route of routes.filter((it) => it.scope !== "open")) own(app, route);
+  for (const path of new Set(routes.map((it) => it.path))) {
+    const allowed = routes.filter((it) => it.path === path).map((it) => it.method);
     app.all(path, () => notAllowed(allowed.join(", ")));
   }
   mount(app, guarded, [], parts);
@@ -252,6 +257,7 @@ export class AdminApp {
   readonly #groups: AdminRoutes[] = [];
   readonly #idPrefix: string;
   #requests = 0;
+  #routes: readonly Route[] | undefined;
   #app: Hono<Env> | undefined;
 
   constructor(parts: AppParts) {
@@ -309,7 +315,8 @@ export class AdminApp {
       : `${this.#idPrefix}-${++this.#requests}`;
     let response: Response;
     try {
-      this.#app ??= build(this.#parts, this.#groups);
+      this.#routes ??= this.#parts.createRoutes();
+      this.#app ??= build(this.#parts, this.#routes, this.#groups);
       const owner = this.#ownerOf(request);
       const isBounded = request.body === null || (owner === undefined && !this.#unbounded(request));
       response = await this.#app.fetch(isBounded ? limitBody(request) : request, {

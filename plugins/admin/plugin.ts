@@ -241,19 +241,22 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
         while (awaited() && host.now() < untilMs) await host.sleep(20, scope.signal);
       },
     };
-    const table = [
-      ...clusterRoutes({ host, access, signal: scope.signal, views: view.views }),
-      ...routes(view, host.log),
-      eventsRoute({
-        host,
-        access,
-        stateOf: (id) => memberState(needs.states, id),
-        signal: scope.signal,
-      }),
-    ];
+    const createRoutes = () => {
+      const table = [
+        ...clusterRoutes({ host, access, signal: scope.signal, views: view.views }),
+        ...routes(view, host.log),
+        eventsRoute({
+          host,
+          access,
+          stateOf: (id) => memberState(needs.states, id),
+          signal: scope.signal,
+        }),
+      ];
+      return [...table, ...pageRoutes(view, access, table, needs.routes)];
+    };
     const app = new AdminApp({
       control: needs.control,
-      routes: [...table, ...pageRoutes(view, access, table, needs.routes)],
+      createRoutes,
       checkHost: hostCheck(config.listen ? bind.host : "localhost", config.allowedHosts),
       access,
       host,
