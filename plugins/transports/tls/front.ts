@@ -41,6 +41,8 @@ export class Front implements AsyncDisposable {
   /** The connection to itself that has not arrived yet. */
   #call: Socket | undefined;
   #callStands = false;
+  /** Local connections that arrived while `#call` was connecting. One of them may be that call. */
+  readonly #unsorted: Socket[] = [];
   #heard = false;
   #opening = false;
   #stopped = false;
@@ -101,12 +103,26 @@ export class Front implements AsyncDisposable {
   #arrived(socket: Socket): void {
     if (this.#stopped) return void socket.destroy();
     this.#heard = true;
-    if (this.#call === undefined) this.#checkSoon();
-    // The check may arrive before its other end knows its port. It is then hung up at the next beat.
+    const call = this.#call;
+    if (call === undefined) this.#checkSoon();
+    socket.on("error", () => {}); // The check's other end is closed here, and TLS reports the rest.
+    if (!call?.connecting || socket.remoteAddress !== socket.localAddress) {
+      return this.#sort(socket);
+    }
+    // The check mostly arrives before its other end knows its port. The next beat ends this wait.
+    this.#unsorted.push(socket);
+  }
+
+  #sortWaiting(): void {
+    for (const socket of this.#unsorted.splice(0)) this.#sort(socket);
+  }
+
+  /** Closes the check's connection, and passes on any other. */
+  #sort(socket: Socket): void {
+    if (this.#stopped || socket.destroyed) return void socket.destroy();
     if (this.#call === undefined || socket.remotePort !== this.#call.localPort) {
       return this.#options.connected(socket);
     }
-    socket.on("error", () => {}); // Its other end is closed here too.
     socket.destroy();
     this.#passed();
   }
@@ -147,6 +163,7 @@ export class Front implements AsyncDisposable {
     const { host, port } = this.#bound;
     const loopback = host.includes(":") ? "::1" : "127.0.0.1";
     const call = this.#call = connect({ host: isWildcard(host) ? loopback : host, port });
+    call.once("connect", () => this.#sortWaiting());
     call.on("error", (error) => {
       if (this.#call !== call) return;
       this.#hangUp();
@@ -159,6 +176,7 @@ export class Front implements AsyncDisposable {
     this.#call?.destroy();
     this.#call = undefined;
     this.#callStands = false;
+    this.#sortWaiting();
   }
 
   async #listenAnew(): Promise<void> {
