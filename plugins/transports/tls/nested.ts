@@ -78,6 +78,8 @@ function streamOf(carrier: Connection): Duplex {
       done(error);
     },
   });
+  // The carrier may be broken already, so that no handshake starts and listens for errors.
+  stream.on("error", () => {});
   carrier.open({
     data: (bytes) => void stream.push(bytes.slice()),
     closed: (error) => void (error === undefined ? stream.push(null) : stream.destroy(error)),
