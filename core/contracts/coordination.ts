@@ -74,7 +74,7 @@ export interface CoordinationOptions {
 export interface CoordinationStatus {
   /** The leader's id, or undefined if this node knows of no leader. */
   readonly leader: string | undefined;
-  /** The ids of the voters. */
+  /** The ids of the voters. A new voter is listed once its promotion has committed. */
   readonly voters: readonly string[];
   /** The ids of the learners, which do not vote yet. */
   readonly learners: readonly string[];

@@ -66,3 +66,19 @@ scenario("the node that bootstraps stays the voter", { seeds: 4, runs: 1 }, asyn
   assert.deepEqual({ voters, learners }, { voters: ["a"], learners: ["b"] });
   assert.ok(term <= 2);
 });
+
+scenario(
+  "a group that reports three voters survives the loss of its first",
+  { seeds: 6, runs: 1, network: { delay: { kind: "exponential", minMs: 5, meanMs: 20 } } },
+  async (sim) => {
+    const plugins = { static: { seeds: ["a:7000"] }, file: {}, raft: {}, operator };
+    const nodes = [];
+    for (const name of "abc") nodes.push((await sim.node(name, simulatedNode({ plugins }))).value);
+    const [a, b] = nodes;
+    assert.equal(await a.get(bootstrap)(), "ok");
+    while ((await a.get(coordination).status()).voters.length < 3) await sim.run(1);
+    sim.crash("a");
+    await b.store("after", z.number()).set("key", 1);
+    assert.equal(await b.store("after", z.number()).get("key"), 1);
+  },
+);

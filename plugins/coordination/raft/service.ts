@@ -463,6 +463,22 @@ function statusOf({ leader, raft, state }: Member): GroupStatus {
     ...state.origin,
     leader,
     term: raft.term,
-    members: raft.membership.members.map((it) => ({ ...it, isCaughtUp: caughtUp.has(it.id) })),
+    members: reportedMembers(raft).map((it) => ({ ...it, isCaughtUp: caughtUp.has(it.id) })),
   };
+}
+
+/**
+ * Returns the members to report. Until a change has committed, a quorum of the old voters is needed
+ * too. So unless the group shrinks, the old voters are reported, and the new ones as learners.
+ */
+function reportedMembers(
+  { membership, committedMembership }: Member["raft"],
+): readonly RaftMember[] {
+  const { members } = membership;
+  const old = (committedMembership.previous ?? committedMembership.members).filter((it) =>
+    it.votes
+  );
+  if (old.length === 0 || old.length > members.filter((it) => it.votes).length) return members;
+  const others = members.filter(({ id }) => !old.some((it) => it.id === id));
+  return [...old, ...others.map((it) => ({ ...it, votes: false }))];
 }
