@@ -14,6 +14,7 @@ import { messageClassOf } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import type { Policy } from "../../../core/contracts/identity.ts";
+import { memberEvent } from "../../../core/contracts/membership.ts";
 import {
   type AcknowledgedLevel,
   type ArrivedMessage,
@@ -128,6 +129,9 @@ export class NodeDelivery implements Delivery, Disposable {
       message: (link, fields, body, type) => this.#incoming.message(link, fields, body, type),
     }));
     use.use(host.on(linkUp, (link) => this.#outgoing.get(link.peer.id)?.linkUp()));
+    use.use(host.on(memberEvent, ({ type, member }) => {
+      if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.returned();
+    }));
     use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
   }

@@ -109,6 +109,14 @@ export class OutgoingPeer implements Disposable {
     if (this.#holdsAny()) this.sendSoon();
   }
 
+  /** Gossip says that the node is back, so a redial does not wait for the backoff. */
+  returned(): void {
+    this.#failures = 0;
+    this.#redial?.[Symbol.dispose]();
+    this.#redial = undefined;
+    if (this.#holdsAny()) this.sendSoon();
+  }
+
   /** A link to the node is gone. */
   linkDown(link: PeerLink): void {
     if (link !== this.#link) return;
