@@ -212,7 +212,7 @@ interface KeeperSetup {
   link(id: string): Link | undefined;
   /** True while a node has links that are open, but too slow to be usable. */
   isStalled(id: string): boolean;
-  /** A seed was reached, or a dial to one has failed. */
+  /** A seed was reached or lost, or a dial to one has failed. */
   changed(): void;
   /** True while no node at all is linked. */
   alone(): boolean;
@@ -307,12 +307,9 @@ export class Keeper {
       .flatMap(({ hint }) => this.#setup.book.idOf(hint) ?? []);
   }
 
-  /** True if some seed is unreachable and none is linked. */
-  hasLostSeeds(except: string): boolean {
-    return this.#kept.values().some((it) =>
-      it.hint.source !== except && it.trouble !== undefined
-    ) &&
-      this.seedIds(except).every((id) => this.#setup.link(id) === undefined);
+  /** True if the last dial to some seed has failed. */
+  hasFailedDial(except: string): boolean {
+    return this.#kept.values().some((it) => it.hint.source !== except && it.trouble !== undefined);
   }
 
   /** What is wrong with seeds, one sentence each. */
@@ -345,6 +342,7 @@ export class Keeper {
       const sinceMs = host.now();
       using _exploring = host.every(exploreMs, () => this.#explore(kept));
       await this.#setup.unlinked(node, signal);
+      this.#setup.changed();
       if (host.now() - sinceMs >= config.cap) kept.waits = 0;
       // Never at once: every node that had a link to it lost it at the same moment.
       await host.sleep(this.#nextWaitMs(kept), signal);

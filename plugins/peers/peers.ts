@@ -210,13 +210,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       addresses: (peer) => this.#book.addressesOf(peer.id, peer.announced),
       dial: (peer, addresses) => this.#dialler.round(addresses, peer.id, freeSlot(peer) ?? 0),
     });
-    this.#seedFallback = new SeedFallback({
-      host,
-      peers: this,
-      count: () => config.uplinks.count,
-      isNeeded: () =>
-        setup.self.type !== "hyphae" && !signal.aborted && this.#keeper.hasLostSeeds(uplinkSource),
-    });
+    this.#seedFallback = this.#createSeedFallback(signal);
     this.#keeper = new Keeper({
       host,
       book: this.#book,
@@ -245,6 +239,21 @@ export class NodePeers implements Peers, AsyncDisposable {
       return Math.max(10, Math.min(idleTimeout, pool.idleTimeout, pool.maxAge || Infinity) / 4);
     };
     this.#sweep = regularly(host, sweepMs, () => this.#closeIdle());
+  }
+
+  #createSeedFallback(signal: AbortSignal): SeedFallback {
+    const { host, config, self, stateOf } = this.#setup;
+    const seeds = () => this.#keeper.seedIds(uplinkSource).filter((id) => id !== self.id);
+    const hasFailedDial = () => this.#keeper.hasFailedDial(uplinkSource);
+    return new SeedFallback({
+      host,
+      peers: this,
+      count: () => config.uplinks.count,
+      isUnlinked: () =>
+        self.type !== "hyphae" && !signal.aborted && (hasFailedDial() || seeds().length > 0) &&
+        seeds().every((id) => this.link(id) === undefined),
+      areSeedsDown: () => hasFailedDial() || seeds().every((id) => stateOf?.(id) === "dead"),
+    });
   }
 
   get addresses(): readonly string[] {

@@ -6,7 +6,7 @@
  */
 import { peerDown, type Peers, peerUp } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { atMost, type Host, type Timer } from "../../core/kernel/host.ts";
 
 /** The time between two attempts to add a link, in ms. */
 const intervalMs = 2000;
@@ -54,9 +54,12 @@ export class Uplinks implements Disposable {
     const linked = new Set(this.#peers.links().map(({ peer }) => peer.id));
     if (linked.size > this.#count()) this.#release(this.#kept.keys().next().value ?? "");
     if (this.#isDialling || linked.size >= this.#count() || this.#skips-- > 0) return;
-    const candidates = this.#peers.list().filter(({ id, type, state, addresses }) =>
+    const all = this.#peers.list().filter(({ id, type, state, addresses }) =>
       !linked.has(id) && type !== "hyphae" && state !== "left" && addresses.length > 0
     );
+    // A dial to a machine without power takes the whole connection timeout.
+    const live = all.filter(({ state }) => state !== "dead" && state !== "suspect");
+    const candidates = live.length > 0 ? live : all;
     // At random, so that many clients spread over the cluster.
     const chosen = candidates[Math.floor(this.#host.random() * candidates.length)];
     if (chosen === undefined) return;
@@ -82,31 +85,37 @@ interface SeedFallbackParts {
   readonly host: Host;
   readonly peers: UplinkPeers;
   count(): number;
-  isNeeded(): boolean;
+  /** True if this node has seeds, and no usable link to any of them. */
+  isUnlinked(): boolean;
+  /** True if a dial or gossip has shown them to be down. Otherwise they may only be overloaded. */
+  areSeedsDown(): boolean;
 }
 
 /** Runs {@linkcode Uplinks} while all seeds are unreachable, because spores travel only over links. */
 export class SeedFallback implements Disposable {
   readonly #parts: SeedFallbackParts;
-  #neededSinceMs: number | undefined;
+  #unlinkedSinceMs: number | undefined;
+  #reviewing: Timer | undefined;
   #uplinks: Uplinks | undefined;
 
   constructor(parts: SeedFallbackParts) {
     this.#parts = parts;
   }
 
-  /** Call after each attempt to reach a seed. */
+  /** Call when a seed was reached or lost, and when a dial to one has failed. */
   review(): void {
-    const { host, peers, count, isNeeded } = this.#parts;
-    if (!isNeeded()) return this[Symbol.dispose]();
-    this.#neededSinceMs ??= host.now();
-    if (host.now() - this.#neededSinceMs < seedPatienceMs) return;
+    const { host, peers, count, isUnlinked, areSeedsDown } = this.#parts;
+    if (!isUnlinked()) return this[Symbol.dispose]();
+    this.#unlinkedSinceMs ??= host.now();
+    this.#reviewing ??= host.every(intervalMs, () => this.review());
+    if (host.now() - this.#unlinkedSinceMs < seedPatienceMs || !areSeedsDown()) return;
     this.#uplinks ??= new Uplinks(host, peers, count);
   }
 
   [Symbol.dispose](): void {
+    this.#reviewing?.[Symbol.dispose]();
     this.#uplinks?.[Symbol.dispose]();
-    this.#uplinks = this.#neededSinceMs = undefined;
+    this.#uplinks = this.#reviewing = this.#unlinkedSinceMs = undefined;
   }
 }
 

@@ -5,6 +5,7 @@ import { simulatedNode } from "../../simulation.ts";
 import { z } from "zod";
 import { defineService } from "../../service.ts";
 import { scenario } from "./harness.ts";
+import { LargeCluster } from "./large_cluster.ts";
 
 const once = { seeds: 2 };
 const echo = defineService("echo", {
@@ -59,3 +60,21 @@ scenario(
     );
   },
 );
+
+for (const size of [8, 24]) {
+  scenario(
+    `when the seeds of ${size} nodes lose power, workers link to each other within 25 s`,
+    { seeds: 1, runs: 1, stopNodes: false },
+    async (sim) => {
+      const cluster = new LargeCluster(sim);
+      await cluster.coldStart(size);
+      await sim.run(10_000);
+      for (const seed of cluster.sclerotia) seed.crash({ connections: "silent" });
+      await sim.run(25_000);
+      for (const { name, value } of cluster.workers) {
+        const others = linked(value).filter((id) => id.startsWith("w"));
+        assert.ok(others.length >= 3, `${name} is linked to [${others}]`);
+      }
+    },
+  );
+}
