@@ -188,6 +188,8 @@ export type PoolConfig = PeersConfig["pool"];
 /** The thresholds of a peer's health. */
 export interface PeerHealthLimits extends HealthLimits {
   readonly phiThreshold: number;
+  /** The time between checks of an idle link that is not dormant, in ms. */
+  readonly intervalMs: number;
 }
 
 /** Where a peer's health ends, as the configuration says whenever it is read. */
@@ -195,6 +197,9 @@ export function healthLimits(config: PeersConfig): PeerHealthLimits {
   return {
     get phiThreshold() {
       return config.healthCheck.phiThreshold;
+    },
+    get intervalMs() {
+      return config.healthCheck.interval;
     },
     get maxLatencyMs() {
       return config.healthCheck.maxLatency;

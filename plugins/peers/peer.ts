@@ -16,6 +16,9 @@ import type { Host } from "../../core/kernel/host.ts";
 import type { Link } from "./links/link.ts";
 import type { PeerHealthLimits, PoolConfig } from "./config.ts";
 
+/** The most checks that one passed check of a dormant link counts for. */
+const maxCheckWeight = 30;
+
 const healthOrder: Readonly<Record<HealthStatus, number>> = {
   healthy: 0,
   degraded: 1,
@@ -51,6 +54,8 @@ export class Peer {
   readonly #bandwidth = new BandwidthMeter();
   /** Bytes that links carried which are gone. */
   #pastBytes = 0;
+  /** When a check last passed; undefined if one has failed or a link has ended since. */
+  #passedAtMs: number | undefined;
 
   /** @param nowWall the wall-clock time. */
   constructor(
@@ -127,8 +132,19 @@ export class Peer {
   /** A check of one of its links was answered after so many ms; undefined: it was not, in its time. */
   checked(tookMs: number | undefined, nowMs: number): void {
     if (tookMs === undefined) this.checks.failed();
-    else this.checks.passed(tookMs);
+    else this.#passed(tookMs, nowMs);
+    this.#passedAtMs = tookMs === undefined ? undefined : nowMs;
     this.#bandwidth.carried(this.links.reduce(carriedBy, this.#pastBytes), nowMs);
+  }
+
+  /**
+   * A dormant link may be checked only every 30 s. For a degraded peer, a check therefore also counts
+   * for those that were skipped, or recovery would take up to 50 minutes.
+   */
+  #passed(tookMs: number, nowMs: number): void {
+    const intervals = (nowMs - (this.#passedAtMs ?? nowMs)) / this.#limits().intervalMs;
+    const weight = this.checks.status === "degraded" ? Math.min(intervals, maxCheckWeight) : 1;
+    for (let i = Math.max(1, Math.floor(weight)); i > 0; i--) this.checks.passed(tookMs);
   }
 
   /** How long its answers take, smoothed, in ms; Infinity before the first. */
@@ -140,6 +156,7 @@ export class Peer {
   drop(link: Link): void {
     this.links.splice(this.links.indexOf(link), 1);
     this.#pastBytes = carriedBy(this.#pastBytes, link);
+    this.#passedAtMs = undefined;
   }
 
   /** Begins anew: what was known of it is of another time. */

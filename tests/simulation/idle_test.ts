@@ -88,3 +88,18 @@ scenario(
     assert.deepEqual([...world.book.executions.keys()], [1, 3]);
   },
 );
+
+scenario("both ends of a dormant link forget lost pings within 150 s", once, async (sim) => {
+  const start = simulatedNode({ plugins: { static: { seeds: ["10.0.0.1:7000"] } } });
+  const [{ value: a }, { value: b }] = [await sim.node("a", start), await sim.node("b", start)];
+  await sim.run(settleMs);
+  const health = () => [a.members()[0].health, b.members()[0].health].join();
+  const cut = sim.partition(["a"], ["b"]);
+  await sim.until(() => health() === "unhealthy,unhealthy");
+  cut[Symbol.dispose]();
+  await sim.until(() => health() === "degraded,degraded");
+  await sim.run(60_000);
+  assert.equal(health(), "degraded,degraded");
+  await sim.run(90_000);
+  assert.equal(health(), "healthy,healthy");
+});
