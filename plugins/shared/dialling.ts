@@ -70,8 +70,8 @@ export function attempt<T>(
     fail(
       new MycnetError(
         "timeout",
-        `${address} did not respond within ${timeoutMs} ms: check that the node is running, ` +
-          "its address and any firewall, or raise node.connectionTimeout",
+        `${address} did not respond within ${Math.round(timeoutMs)} ms: check that the node is ` +
+          "running, its address and any firewall, or raise node.connectionTimeout",
       ),
     ));
   signal.addEventListener("abort", aborted, { once: true });

@@ -359,8 +359,11 @@ clusterTest(
       `127.0.0.1:${(server.address() as { port: number }).port}`;
     const dial = (address: string, timeoutMs: number) =>
       a.value.dial(address, { signal: new AbortController().signal, timeoutMs });
-    await assert.rejects(dial(at(silent), 50), { code: "timeout", message: /within 50 ms/ });
-    await assert.rejects(dial(at(talker), 5000), { code: "unreachable", message: /TLS/ });
+    await assert.rejects(dial(at(silent), 50.25), { code: "timeout", message: /within 50 ms/ });
+    await assert.rejects(dial(at(talker), 5000), {
+      code: "unreachable",
+      message: /does not speak TLS/,
+    });
     await assert.rejects(dial(at(web), 5000), {
       code: "unreachable",
       message: /not a mycnet node/,

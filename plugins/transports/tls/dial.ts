@@ -52,7 +52,12 @@ export function dialTls<C>(options: DialOptions<C>): Promise<C> {
       rejectUnauthorized: false,
       checkServerIdentity: () => undefined,
     });
-    socket.on("error", (error) => attempt.fail(new Error(`TLS: ${error.message}`)));
+    socket.on("error", ({ message }) => {
+      const hint = message.includes("InvalidContentType")
+        ? " (that port does not speak TLS; it may be a gossip or admin port)"
+        : "";
+      attempt.fail(new Error(`TLS: ${message}${hint}`));
+    });
     socket.once("close", () => attempt.fail(new Error("the peer closed the connection")));
     socket.once("secureConnect", () => {
       if (attempt.signal.aborted) return void socket.destroy();
