@@ -4,7 +4,6 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes, noFields } from "@mycnet/protocols/frame";
 import { encodeSpore, sporeStatement } from "@mycnet/protocols/spore";
 import assert from "node:assert/strict";
-import { cp } from "node:fs/promises";
 import { createNode, type MycnetError, type Node } from "../../mod.ts";
 import { identity } from "../../core/contracts/identity.ts";
 import { peers } from "../../core/contracts/peers.ts";
@@ -14,6 +13,7 @@ import { headerBytes, writeHeader } from "../../protocols/frame/format.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { tempFolder } from "../harness/processes.ts";
 import { echo, Guarded, Impostor, portOf, Stranger } from "./stranger.ts";
+import { copyLiveState } from "../harness/live_state.ts";
 
 const dayMs = 86_400_000;
 
@@ -271,7 +271,7 @@ clusterTest("a node that is started twice is refused by those who know the first
   const { target, keys } = scene;
   // On another machine: in the same folder it would not even start.
   await using copy = await tempFolder();
-  await cp(keys, copy.path, { recursive: true });
+  await copyLiveState(keys, copy.path);
   await using twin = await tlsNode("friend", copy.path);
   const error = await refusalOf(twin, target);
   assert.match(error.message, /older incarnation of node "friend"/);

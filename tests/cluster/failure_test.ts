@@ -7,11 +7,11 @@
  * therefore asserts the order of events, and protocols/link tests their times.
  */
 import assert from "node:assert/strict";
-import { cp } from "node:fs/promises";
 import { clusterTest } from "../harness/leaks.ts";
 import { logged, logLines, pluginPath, type RunningProcess, TestCluster } from "./cluster.ts";
 import type { Tally } from "./load.ts";
 import { Reports } from "./reports.ts";
+import { copyLiveState } from "../harness/live_state.ts";
 
 const servers = ["a", "b", "c"];
 
@@ -209,7 +209,7 @@ clusterTest("a client's calls survive servers that are killed, paused and restar
     async () => {
       const at = Date.now();
       // On another machine, that is with a state folder of its own, as a copied image has it.
-      await cp(cluster.stateDir, `${cluster.folder}/copy`, { recursive: true });
+      await copyLiveState(cluster.stateDir, `${cluster.folder}/copy`);
       await cluster.declare("twin", ["a", "c"], { node: { id: "b", stateDir: "copy" } });
       const twin = stack.use(await cluster.start("twin"));
       const refusal = await logged(twin, "Link refused.", { by: "peer", code: "duplicate" });
