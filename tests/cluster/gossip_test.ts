@@ -168,15 +168,14 @@ clusterTest(
           assert.ok(await incarnation(node, "b") > before);
           assert.deepEqual(await wordOf(node, "b"), word);
         }
-        const stood = await b.child.log(
-          "that it stood still",
+        await b.child.log(
+          "that it was paused for over a second",
           (line) =>
-            /^This process was paused/.test(String(line.message)) &&
+            /^This process was paused/.test(String(line.message)) && Number(line.ms) > 1000 &&
               Date.parse(String(line["@timestamp"])) >= since
               ? line
               : undefined,
         );
-        assert.ok(stood.ms as number > 1000, `${stood.ms} ms`);
       },
     );
 

@@ -190,3 +190,16 @@ scenario("two failures with a recovery between them are no partition", once, asy
   assert.equal(seen.counts.failed, 3);
   assert.deepEqual(seen.lines().filter((it) => it.message.includes("partition")), []);
 });
+
+scenario("short pauses do not keep a long one out of the log", once, async (sim) => {
+  const cluster = new LargeCluster(sim);
+  await cluster.coldStart(4);
+  using seen = watch(sim, cluster);
+  for (const ms of [2500, 2500, 2500, 10_000]) {
+    cluster.workers[0].pause(ms);
+    await sim.run(ms + 1000);
+  }
+  const pauses = seen.lines()
+    .filter(({ level, message }) => level === "warn" && message.includes("process was paused"));
+  assert.deepEqual(pauses.map(({ fields }) => Number(fields.ms) > 8000), [false, false, true]);
+});

@@ -35,6 +35,9 @@ import { followCoalesced, type MemberHints, PhiBoard, repliesOf, shownMember } f
 import type { GossipMemory } from "./memory.ts";
 import { succeeds, type Tags } from "./tags.ts";
 
+/** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
+const longPauseProbes = 4;
+
 /** Tags that differ at run time from the configuration's. */
 type TagChanges = Readonly<Record<string, string | undefined>>;
 
@@ -297,9 +300,9 @@ export class Gossip implements Membership, MemberStates {
         this.#pauseLog.say(
           "warn",
           "This process was paused; the pause does not count against other members.",
-          {
-            ms,
-          },
+          { ms },
+          // Short pauses must not hide one that can outlast a suspicion.
+          ms >= longPauseProbes * this.#parts.probeIntervalMs ? "long" : "",
         );
       },
       incarnation: (incarnation) => memory.incarnated(incarnation),
