@@ -173,9 +173,9 @@ export class Renewal {
 export interface RenewerParts {
   readonly host: Host;
   readonly identity: Identity;
-  readonly issuer: NodeIssuer;
-  readonly messenger: Messenger;
-  readonly peers: Peers;
+  readonly issuer: Pick<NodeIssuer, "hasRoot" | "issue" | "issueAuthority">;
+  readonly messenger: Pick<Messenger, "request">;
+  readonly peers: Pick<Peers, "list">;
   readonly stateDir: string;
   /** Read at each use. */
   readonly config: {

@@ -6,7 +6,7 @@ import { createHost } from "../../../core/kernel/real_host.ts";
 import { testAuthority } from "../../../tests/harness/authority.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { nodePaths } from "../../shared/state_files.ts";
-import { Renewer, type RenewerParts } from "./renewal.ts";
+import { Renewer } from "./renewal.ts";
 
 /**
  * Runs the first check of a full node that has no intermediate CA and knows no other node.
@@ -27,15 +27,16 @@ async function delayAfterFirstCheck(during: (host: Host) => void): Promise<numbe
       return { [Symbol.dispose]: () => timers.delete(timer) };
     },
   });
-  const parts = {
+  const unused = () => assert.fail("there is no root CA key, and no node to ask");
+  await using renewer = new Renewer({
     host,
     stateDir,
     identity: identity.value,
-    issuer: { hasRoot: () => false },
+    issuer: { hasRoot: () => Promise.resolve(false), issue: unused, issueAuthority: unused },
+    messenger: { request: unused },
     peers: { list: () => (during(host), []) },
-    config: { renew: true },
-  };
-  await using renewer = new Renewer(parts as unknown as RenewerParts);
+    config: { renew: true, nodeLife: 86_400_000 },
+  });
   await [...timers][0]!.run();
   await host.barrier();
   assert.equal(renewer.authority.problem, "no full node is known");

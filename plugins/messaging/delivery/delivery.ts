@@ -130,7 +130,7 @@ export class NodeDelivery implements Delivery, Disposable {
     }));
     use.use(host.on(linkUp, (link) => this.#outgoing.get(link.peer.id)?.linkUp()));
     use.use(host.on(memberEvent, ({ type, member }) => {
-      if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.returned();
+      if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.peerRecovered();
     }));
     use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();

@@ -110,7 +110,7 @@ export class OutgoingPeer implements Disposable {
   }
 
   /** Gossip says that the node is back, so a redial does not wait for the backoff. */
-  returned(): void {
+  peerRecovered(): void {
     this.#failures = 0;
     this.#redial?.[Symbol.dispose]();
     this.#redial = undefined;

@@ -16,12 +16,14 @@ import type { Host, Timer } from "../../../core/kernel/host.ts";
 const itemBytes = 64 * 1024;
 const closeTimeoutMs = 2000;
 
+type TunnelExchange = Pick<Exchange, "item" | "end" | "grant" | "reset">;
+
 /** What a tunnel is made of. */
 export interface TunnelOptions
   extends Pick<Connection, "transport" | "localAddress" | "remoteAddress" | "via"> {
   readonly host: Pick<Host, "after">;
   /** Gives the exchange, whose events are to go to these handlers. */
-  readonly exchange: (handlers: IncomingHandlers) => Exchange;
+  readonly exchange: (handlers: IncomingHandlers) => TunnelExchange;
 }
 
 /** A connection tunnelled through one exchange of a link. */
@@ -33,7 +35,7 @@ export class Tunnel implements Connection {
   readonly authentication = { kind: "fiat" } as const;
   readonly encryption = "none";
   readonly #host: Pick<Host, "after">;
-  readonly #exchange: Exchange;
+  readonly #exchange: TunnelExchange;
   readonly #over = Promise.withResolvers<Error | undefined>();
   /** Not handed over yet. In blocks, so that a million items of one byte cost a megabyte. */
   #held: { readonly bytes: Uint8Array; length: number }[] = [];

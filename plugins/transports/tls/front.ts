@@ -42,7 +42,7 @@ export class Front implements AsyncDisposable {
   #call: Socket | undefined;
   #callStands = false;
   /** Local connections that arrived while `#call` was connecting. One of them may be that call. */
-  readonly #unsorted: Socket[] = [];
+  readonly #pending: Socket[] = [];
   #heard = false;
   #opening = false;
   #stopped = false;
@@ -107,18 +107,18 @@ export class Front implements AsyncDisposable {
     if (call === undefined) this.#checkSoon();
     socket.on("error", () => {}); // The check's other end is closed here, and TLS reports the rest.
     if (!call?.connecting || socket.remoteAddress !== socket.localAddress) {
-      return this.#sort(socket);
+      return this.#dispatch(socket);
     }
-    // The check mostly arrives before its other end knows its port. The next beat ends this wait.
-    this.#unsorted.push(socket);
+    // The check usually arrives before its local port is known. This waits until the next beat at most.
+    this.#pending.push(socket);
   }
 
-  #sortWaiting(): void {
-    for (const socket of this.#unsorted.splice(0)) this.#sort(socket);
+  #dispatchPending(): void {
+    for (const socket of this.#pending.splice(0)) this.#dispatch(socket);
   }
 
   /** Closes the check's connection, and passes on any other. */
-  #sort(socket: Socket): void {
+  #dispatch(socket: Socket): void {
     if (this.#stopped || socket.destroyed) return void socket.destroy();
     if (this.#call === undefined || socket.remotePort !== this.#call.localPort) {
       return this.#options.connected(socket);
@@ -163,7 +163,7 @@ export class Front implements AsyncDisposable {
     const { host, port } = this.#bound;
     const loopback = host.includes(":") ? "::1" : "127.0.0.1";
     const call = this.#call = connect({ host: isWildcard(host) ? loopback : host, port });
-    call.once("connect", () => this.#sortWaiting());
+    call.once("connect", () => this.#dispatchPending());
     call.on("error", (error) => {
       if (this.#call !== call) return;
       this.#hangUp();
@@ -176,7 +176,7 @@ export class Front implements AsyncDisposable {
     this.#call?.destroy();
     this.#call = undefined;
     this.#callStands = false;
-    this.#sortWaiting();
+    this.#dispatchPending();
   }
 
   async #listenAnew(): Promise<void> {

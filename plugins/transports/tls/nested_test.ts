@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import type { Exchange } from "../../../core/contracts/peers.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { bareIdentity, testAuthority } from "../../../tests/harness/authority.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
@@ -29,7 +28,7 @@ function tunnels(): [Tunnel, Tunnel] {
       host,
       transport: "relay",
       ...addresses,
-      exchange: () => exchange as unknown as Exchange,
+      exchange: () => exchange,
     });
   };
   const ends: [Tunnel, Tunnel] = [end(() => ends[1]), end(() => ends[0])];
@@ -48,6 +47,7 @@ clusterTest("a tunnel may break at any point of the TLS handshake inside it", as
   });
   const outcomes = new Set<string>();
   for (let turns = 0; !outcomes.has("fulfilled,fulfilled"); turns++) {
+    assert.ok(turns < 200, "the handshake never completes");
     for (const aborts of [true, false]) {
       const ends = tunnels();
       const abort = new AbortController();
