@@ -13,7 +13,7 @@ import { z } from "zod";
 import { defineService } from "../mod.ts";
 import { simulate, simulatedNode, type Simulation } from "../simulation.ts";
 import type { BenchOptions } from "./lib/options.ts";
-import { PeerMissing, runPeer } from "./lib/peers.ts";
+import { PeerMissing, runPeer } from "./lib/comparison.ts";
 import type { Report } from "./lib/report.ts";
 import { quantile } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";

@@ -10,7 +10,7 @@
  * socket lets them: node:tls does not. The floor is that copy with a checksum and one
  * copy in memory at each end (bare/floor.ts).
  */
-import { startBare } from "./bare.ts";
+import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";
 import { placed } from "./lib/cores.ts";
 import type { BenchOptions } from "./lib/options.ts";

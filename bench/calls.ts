@@ -16,7 +16,7 @@
  * placed; the processor time of a call, both processes together, hardly depends on
  * that, nor on what else the machine does.
  */
-import { startBare } from "./bare.ts";
+import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";
 import { placed } from "./lib/cores.ts";
 import { cpuOf } from "./lib/cpu.ts";

@@ -22,7 +22,7 @@ import type { Round } from "./lib/load.ts";
 import { run } from "./lib/loopback.ts";
 import { collectFlag, type Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
-import { PeerMissing } from "./lib/peers.ts";
+import { PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
@@ -188,7 +188,7 @@ async function startEtcd(stack: AsyncDisposableStack, { install }: BenchOptions)
   const missing = install ? etcdMissing() : "its client is not built with --no-install";
   if (missing !== undefined) throw new PeerMissing(missing);
   const { path: folder } = stack.use(await tempFolder());
-  const source = fileURLToPath(new URL("./peers/etcd_client.go", import.meta.url));
+  const source = fileURLToPath(new URL("./comparison/etcd_client.go", import.meta.url));
   const env = { GO111MODULE: "off", GOPATH: "/usr/share/gocode", CGO_ENABLED: "0" };
   await run(["go", "build", "-o", join(folder, "client"), source], { env }).catch((error) => {
     throw new PeerMissing(`apt-get install golang-go golang-etcd-server-dev (${error.message})`);

@@ -14,7 +14,7 @@ import { freePort } from "../tests/harness/ports.ts";
 import { Child, nodeArguments, started, startMycnet } from "../tests/harness/processes.ts";
 import { makeCluster } from "./lib/cluster.ts";
 import type { BenchOptions } from "./lib/options.ts";
-import { need } from "./lib/peers.ts";
+import { need } from "./lib/comparison.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 

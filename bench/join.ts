@@ -10,7 +10,7 @@
  */
 import { join } from "node:path";
 import type { Invitation } from "../core/contracts/identity.ts";
-import { ask, type RunningProcess, startNode, TestCluster } from "../tests/cluster/cluster.ts";
+import { ask, type RunningProcess, startNode, TestCluster } from "../tests/harness/cluster.ts";
 import { freePorts } from "../tests/harness/ports.ts";
 import { started, startMycnet, tempFolder } from "../tests/harness/processes.ts";
 import type { BenchOptions } from "./lib/options.ts";

@@ -12,7 +12,7 @@
  * of JavaScript, and a heap that grows takes its room ahead of need), and of what
  * JavaScript holds after a full collection. Medians of up to three runs.
  */
-import { bareProgram } from "./bare.ts";
+import { bareProgram } from "./baseline.ts";
 import { type BenchCluster, makeCluster } from "./lib/cluster.ts";
 import { collectFlag, type Memory } from "./lib/memory.ts";
 import type { BenchNode } from "./lib/nodes.ts";
@@ -22,7 +22,7 @@ import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { measureStalls } from "./lib/stall.ts";
-import type { BareArgument } from "./programs/bare.ts";
+import type { BareArgument } from "./programs/baseline.ts";
 import type { ClientsArgument } from "./programs/clients.ts";
 
 const program = (name: string) => new URL(`./programs/${name}.ts`, import.meta.url);

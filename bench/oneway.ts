@@ -10,7 +10,7 @@
  * many that are on their way to the disk. What counts is what had arrived when the
  * last one had.
  */
-import { startBare } from "./bare.ts";
+import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";
 import { placed } from "./lib/cores.ts";
 import type { BenchOptions } from "./lib/options.ts";

@@ -18,7 +18,7 @@ import { zoneVariable } from "../plugins/discovery/kubernetes/config.ts";
 import { prepare } from "../plugins/prepare.ts";
 import { KubeApiServer, kubeMissing } from "../tests/harness/kube_apiserver.ts";
 import { patienceMs, rootPath, startDeno, unstableFlags } from "../tests/harness/processes.ts";
-import { accounts, JoinLab } from "../tests/kubernetes/join_lab.ts";
+import { accounts, JoinLab } from "../tests/deployment/kubernetes/join_fixture.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio } from "./lib/rounds.ts";

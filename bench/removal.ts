@@ -8,7 +8,7 @@
  * answers, which waits for the word of every node.
  */
 import { createNode, type Node } from "../mod.ts";
-import { testAuthority } from "../tests/harness/authority.ts";
+import { testAuthority } from "../tests/harness/test_ca.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";

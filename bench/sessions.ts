@@ -15,7 +15,7 @@ import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
 import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
-import { need, peerCommand, PeerMissing } from "./lib/peers.ts";
+import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";

@@ -8,7 +8,7 @@
  * counted. Exit code 1: something grows; 2: it was started without what the task
  * gives it.
  */
-import { type Census, takeCensus } from "./lib/census.ts";
+import { type Census, takeCensus } from "./lib/resource_usage.ts";
 import { Churn } from "./lib/churn.ts";
 import { delay } from "./lib/delay.ts";
 import { growthOf, type Sample } from "./lib/growth.ts";

@@ -10,7 +10,7 @@ import { generateKeyPairSync, sign, verify } from "node:crypto";
 import { z } from "zod";
 import { createNode, defineService, type MycnetConfig, type Node } from "../mod.ts";
 import { spores } from "../plugin.ts";
-import { testAuthority } from "../tests/harness/authority.ts";
+import { testAuthority } from "../tests/harness/test_ca.ts";
 import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";

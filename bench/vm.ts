@@ -11,10 +11,17 @@
  */
 import { Monitor } from "../plugins/machines/vm/monitor.ts";
 import { Pipe } from "../plugins/machines/vm/pipe.ts";
-import { logged } from "../tests/cluster/cluster.ts";
-import { until } from "../tests/cluster/gossip.ts";
+import { logged } from "../tests/harness/cluster.ts";
+import { until } from "../tests/harness/gossip.ts";
 import { Child, tempFolder } from "../tests/harness/processes.ts";
-import { assertUnbroken, besideBridge, chain, kernelOptions, Lab, Shell } from "../tests/vm/lab.ts";
+import {
+  assertUnbroken,
+  besideBridge,
+  chain,
+  kernelOptions,
+  Lab,
+  Shell,
+} from "../tests/integration/memory/vm_fixture.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";

@@ -81,7 +81,7 @@ jobs:
       - name: Smoke-test
         run: |
           bash .ci/smoke "$PWD/dist/mycnet"
-          npx -y deno@2.9.6 test --allow-all --no-check tests/package/executable_test.ts
+          npx -y deno@2.9.6 test --allow-all --no-check tests/deployment/package/executable_test.ts
         env:
           MYCNET_REQUIRE_COMPILE: "1"
       # Artifacts lose file modes; a tar archive preserves them.

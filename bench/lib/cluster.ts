@@ -2,7 +2,7 @@
 import type { NodeType } from "@mycnet/protocols/identity";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { initCluster, type IssuedNode } from "../../plugins/identity/authority.ts";
-import type { CertificateFiles } from "../bare/sockets.ts";
+import type { CertificateFiles } from "../baseline/sockets.ts";
 
 /** The folder of a cluster, removed on dispose. */
 export interface BenchCluster extends AsyncDisposable {

@@ -7,7 +7,7 @@
  * and warmed up: four more are allowed, which a leak of one a link, or a service,
  * passes within seconds.
  */
-import { type Census, census } from "./census.ts";
+import { type Census, census } from "./resource_usage.ts";
 import { median } from "./rounds.ts";
 
 const mebibyte = 1024 * 1024;

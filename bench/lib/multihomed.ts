@@ -2,7 +2,7 @@
 import { fileURLToPath } from "node:url";
 import type { CoordinationStatus } from "../../core/contracts/coordination.ts";
 import type { PathInfo } from "../../core/contracts/peers.ts";
-import { TestCluster } from "../../tests/cluster/cluster.ts";
+import { TestCluster } from "../../tests/harness/cluster.ts";
 import { type NetworkNumber, TwoNetworks } from "../../tests/harness/two_networks.ts";
 import type { Mixed, Role } from "../programs/multihoming.ts";
 import { delay } from "./delay.ts";

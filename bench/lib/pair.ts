@@ -1,5 +1,5 @@
 /** Two linked nodes, each in a process of its own; over memory, in one. */
-import type { SocketKind } from "../bare/sockets.ts";
+import type { SocketKind } from "../baseline/sockets.ts";
 import { type BenchCluster, makeCluster } from "./cluster.ts";
 import { coresOf, type Placement } from "./cores.ts";
 import type { BenchNode } from "./nodes.ts";

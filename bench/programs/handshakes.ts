@@ -5,7 +5,7 @@ import { issuer } from "../../core/contracts/identity.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { transport } from "../../core/contracts/transport.ts";
 import { generatePrivateKey, publicKeyOf } from "../../plugins/identity/keys.ts";
-import type { CertificateFiles } from "../bare/sockets.ts";
+import type { CertificateFiles } from "../baseline/sockets.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { type BenchNode, startNode } from "../lib/nodes.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";

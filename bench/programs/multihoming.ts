@@ -9,7 +9,7 @@ import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions } from "../lib/load.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";
-import { steady, type SteadyOptions } from "../lib/steady.ts";
+import { steady, type SteadyOptions } from "../lib/open_loop_load.ts";
 
 /** What the program is started with. */
 export interface Role {

@@ -3,7 +3,7 @@ import { randomFillSync } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { memoryExchange, type PageChannel, replication } from "../../core/contracts/memory.ts";
 import { createNode, type Region } from "../../mod.ts";
-import { type BareSocket, type CertificateFiles, connect, listen } from "../bare/sockets.ts";
+import { type BareSocket, type CertificateFiles, connect, listen } from "../baseline/sockets.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";
 import { median } from "../lib/rounds.ts";
 

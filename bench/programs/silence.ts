@@ -3,7 +3,7 @@ import { z } from "zod";
 import { defineService } from "../../mod.ts";
 import { startNode } from "../lib/nodes.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";
-import { steady, type SteadyOptions } from "../lib/steady.ts";
+import { steady, type SteadyOptions } from "../lib/open_loop_load.ts";
 
 /** What it is started with, as are the programs of peers. */
 export interface Role {

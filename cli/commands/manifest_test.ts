@@ -1,4 +1,4 @@
-// tests/kubernetes/ applies the manifest to a real API server.
+// tests/deployment/kubernetes/ applies the manifest to a real API server.
 import assert from "node:assert/strict";
 import { parseAllDocuments } from "yaml";
 import { cli, FakeIo, inFolder } from "../fakes.ts";

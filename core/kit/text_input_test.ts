@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
-import { savedForms } from "../../tests/harness/saved_forms.ts";
+import { savedForms } from "../../tests/harness/text_encodings.ts";
 import { decodeText, readEnv, readTextStream, unquote } from "./text_input.ts";
 
 Deno.test("UTF-8 and UTF-16 give the same text, also from a stream of single bytes", async () => {

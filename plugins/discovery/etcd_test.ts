@@ -7,7 +7,7 @@ import {
   untilListed,
 } from "../../tests/conformance/discovery.ts";
 import { EtcdServer, etcdTest, etcdVersions } from "../../tests/harness/etcd.ts";
-import { testAuthority } from "../../tests/harness/authority.ts";
+import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { tempFolder } from "../../tests/harness/processes.ts";
 import { testSettings } from "../../tests/harness/settings.ts";

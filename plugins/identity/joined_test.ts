@@ -1,7 +1,7 @@
 import type { JoinGrant, JoinToken } from "@mycnet/protocols/joining";
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { testAuthority } from "../../tests/harness/authority.ts";
+import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { tempFolder } from "../../tests/harness/processes.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { clusterPaths, nodePaths } from "../shared/state_files.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { sign, X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { testAuthority } from "../../tests/harness/authority.ts";
+import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../../tests/harness/start_plugin.ts";

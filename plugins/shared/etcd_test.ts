@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { testAuthority } from "../../tests/harness/authority.ts";
+import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { EtcdServer, etcdTest } from "../../tests/harness/etcd.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { freePorts } from "../../tests/harness/ports.ts";

@@ -1,5 +1,5 @@
 import { transportConformance } from "../../tests/conformance/transport.ts";
-import { bareIdentity, testAuthority } from "../../tests/harness/authority.ts";
+import { bareIdentity, testAuthority } from "../../tests/harness/test_ca.ts";
 import { freePort } from "../../tests/harness/ports.ts";
 import quic from "./quic.ts";
 

@@ -12,8 +12,8 @@ import {
   sporeExchange,
   spores,
 } from "../../plugin.ts";
-import { until } from "../cluster/gossip.ts";
-import { testAuthority } from "../harness/authority.ts";
+import { until } from "../harness/gossip.ts";
+import { testAuthority } from "../harness/test_ca.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { Machine } from "../harness/machine.ts";
 

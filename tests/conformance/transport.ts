@@ -13,7 +13,7 @@ import type { Plugin } from "../../core/kernel/plugin.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { testSettings } from "../harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
-import { assertSameBytes, echo, pattern, RecordingEnd } from "./ends.ts";
+import { assertSameBytes, echo, pattern, RecordingEnd } from "./connection_ends.ts";
 
 /** A transport under test. */
 export interface TransportCase {

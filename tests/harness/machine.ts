@@ -6,7 +6,7 @@ import { createHost } from "../../core/kernel/real_host.ts";
 import { nodePaths } from "../../plugins/shared/state_files.ts";
 import { parsePem } from "../../plugins/shared/certificates/credentials.ts";
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { TestAuthority } from "./authority.ts";
+import type { TestAuthority } from "./test_ca.ts";
 
 /** A node on a machine of its own. */
 export class Machine implements AsyncDisposable {

@@ -5,8 +5,8 @@
  */
 import assert from "node:assert/strict";
 import { readEvents } from "../../cli/admin_client.ts";
-import { ask, type RunningProcess, TestCluster } from "../cluster/cluster.ts";
-import { until } from "../cluster/gossip.ts";
+import { ask, type RunningProcess, TestCluster } from "../harness/cluster.ts";
+import { until } from "../harness/gossip.ts";
 import { freePort } from "../harness/ports.ts";
 import { patienceMs, rootPath, startDeno, taskPermissions } from "../harness/processes.ts";
 import { SerfAgent, serfMissing } from "../harness/serf.ts";

@@ -3,7 +3,7 @@ import { DatabaseSync } from "node:sqlite";
 import { databases } from "../../core/contracts/store.ts";
 import type { Node } from "../../mod.ts";
 import type { SimNode, Simulation } from "../../simulation.ts";
-import { storeOf } from "./coordination_damage.ts";
+import { storeOf } from "./coordination/damage.ts";
 
 // A simulation replaces the functions of `Deno`.
 const { readFileSync, writeFileSync } = Deno;

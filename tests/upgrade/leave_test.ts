@@ -1,6 +1,6 @@
 // `mycnet leave` with real processes, starting from a Raft leader of 97ee6de.
 import assert from "node:assert/strict";
-import { TestCluster } from "../cluster/cluster.ts";
+import { TestCluster } from "../harness/cluster.ts";
 import { startMycnet } from "../harness/processes.ts";
 import { Runtime } from "./runtimes.ts";
 

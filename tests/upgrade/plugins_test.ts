@@ -15,7 +15,7 @@ import { simulate, simulatedNode } from "../../simulation.ts";
 import { createTestCluster } from "../../testing.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { tempFolder } from "../harness/processes.ts";
-import * as old from "../types/first_release.ts";
+import * as old from "../integration/api/types/first_release.ts";
 
 const greeter = defineService("greeter", {
   version: 1,

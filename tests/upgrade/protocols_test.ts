@@ -1,7 +1,7 @@
 // Internal services and Raft commands against those of the previous release.
 import assert from "node:assert/strict";
 import type { MethodDescription } from "../../core/contracts/services.ts";
-import { isCode, isTest, readTree } from "../tidy/tree.ts";
+import { isCode, isTest, readTree } from "../lint/tree.ts";
 import type { Protocols } from "./programs/describe_protocols.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";

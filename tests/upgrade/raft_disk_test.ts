@@ -4,7 +4,7 @@ import { cp } from "node:fs/promises";
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { createNode, type Node } from "../../mod.ts";
-import { TestCluster } from "../cluster/cluster.ts";
+import { TestCluster } from "../harness/cluster.ts";
 import { until } from "./programs/fixture_node.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode } from "../../mod.ts";
-import { TestCluster } from "../cluster/cluster.ts";
+import { TestCluster } from "../harness/cluster.ts";
 import { Runtime } from "./runtimes.ts";
 
 Deno.test("prefixes, pages and expiry work while 97ee6de leads", async () => {

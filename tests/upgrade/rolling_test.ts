@@ -1,6 +1,6 @@
 // Three processes of an earlier release are upgraded one by one under load, and then rolled back.
 import assert from "node:assert/strict";
-import { TestCluster } from "../cluster/cluster.ts";
+import { TestCluster } from "../harness/cluster.ts";
 import { freePort } from "../harness/ports.ts";
 import { type Child, startMycnet } from "../harness/processes.ts";
 import type { Check, LoadEvent, NodeRole } from "./programs/loaded_node.ts";

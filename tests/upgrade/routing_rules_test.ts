@@ -1,6 +1,6 @@
 // Release 97ee6de ignores routing rules, but stores them and passes them on.
 import assert from "node:assert/strict";
-import { ask, running, type RunningProcess, TestCluster } from "../cluster/cluster.ts";
+import { ask, running, type RunningProcess, TestCluster } from "../harness/cluster.ts";
 import { nodeArguments, startDeno } from "../harness/processes.ts";
 import { unpackRelease } from "./releases.ts";
 
@@ -11,7 +11,7 @@ Deno.test("97ee6de relays routing rules, and serves calls by its tags", async ()
     { id: "full", type: "sclerotia" },
     { id: "late", type: "rhizomorph" },
   ]);
-  const greeter = { use: `${release.path}/tests/cluster/greeter.ts` };
+  const greeter = { use: `${release.path}/tests/harness/plugins/greeter.ts` };
   await cluster.declare("old", [], { plugins: { greeter } });
   await cluster.declare("full", ["old"], { node: { metadata: { track: "stable" } } });
   await cluster.declare("late", ["old"], { plugins: { greeter: undefined } });

@@ -1,7 +1,7 @@
 /** Runs the files of programs/ on the current code or on a release. */
 import { existsSync } from "node:fs";
 import { cp } from "node:fs/promises";
-import { nodePermissions } from "../encryption/permissions.ts";
+import { nodePermissions } from "../integration/encryption/permissions.ts";
 import { type Child, type ChildOptions, rootPath, startDeno } from "../harness/processes.ts";
 import { type Release, unpackRelease } from "./releases.ts";
 

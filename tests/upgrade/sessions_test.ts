@@ -1,8 +1,8 @@
 // Release 97ee6de has no sessions, but as the Raft leader it stores their records.
 import assert from "node:assert/strict";
-import { running, TestCluster } from "../cluster/cluster.ts";
+import { running, TestCluster } from "../harness/cluster.ts";
 import { nodeArguments, startDeno } from "../harness/processes.ts";
-import { Bank } from "../sessions/bank.ts";
+import { Bank } from "../integration/sessions/bank.ts";
 import { unpackRelease } from "./releases.ts";
 
 Deno.test("sessions and transactions fail over while 97ee6de leads Raft", async () => {

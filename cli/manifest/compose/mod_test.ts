@@ -1,4 +1,4 @@
-// tests/compose/ validates the file with Compose, and runs it.
+// tests/deployment/compose/ validates the file with Compose, and runs it.
 import assert from "node:assert/strict";
 import { parse } from "yaml";
 import { cli, FakeIo, inFolder } from "../../fakes.ts";

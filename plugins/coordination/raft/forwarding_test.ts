@@ -4,7 +4,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
 import { createNode, type Node } from "../../../mod.ts";
-import { TestCluster } from "../../../tests/cluster/cluster.ts";
+import { TestCluster } from "../../../tests/harness/cluster.ts";
 import { coordinationService } from "./service.ts";
 
 Deno.test("the leader serves a forwarded request as a call of the node that signed it", async () => {

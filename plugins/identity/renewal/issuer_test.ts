@@ -1,7 +1,7 @@
 import type { NodeType } from "@mycnet/protocols/identity";
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
-import { hostAhead, type TestAuthority, testAuthority } from "../../../tests/harness/authority.ts";
+import { hostAhead, type TestAuthority, testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
 import { startPlugin } from "../../../tests/harness/start_plugin.ts";

@@ -3,7 +3,7 @@ import { nodesRemoved } from "../../../core/contracts/identity.ts";
 import { linkUp } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { testAuthority } from "../../../tests/harness/authority.ts";
+import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { nodePaths } from "../../shared/state_files.ts";
 import { Renewer } from "./renewal.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { testAuthority } from "../../../tests/harness/authority.ts";
+import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { freePort } from "../../../tests/harness/ports.ts";
 import { KubeClient } from "./client.ts";
 

@@ -13,7 +13,7 @@ import {
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { Connection, Transport } from "../../../core/contracts/transport.ts";
 import type { Plugin } from "../../../core/kernel/plugin.ts";
-import { bareIdentity } from "../../../tests/harness/authority.ts";
+import { bareIdentity } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
 import { startPlugin } from "../../../tests/harness/start_plugin.ts";

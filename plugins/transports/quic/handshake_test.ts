@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { testAuthority } from "../../../tests/harness/authority.ts";
+import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { bootstrapName, createListenerCertificate } from "./certificate.ts";
 import { assertCarries, pair, RawClient, reasonOf, startQuic } from "./fakes.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createNode, type Node } from "../../../mod.ts";
-import { type TestAuthority, testAuthority } from "../../../tests/harness/authority.ts";
+import { type TestAuthority, testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { freePort } from "../../../tests/harness/ports.ts";
 

@@ -1,5 +1,5 @@
 import { parseHostPort } from "../../../core/kit/address.ts";
-import { testAuthority } from "../../../tests/harness/authority.ts";
+import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { bootstrapName } from "./certificate.ts";
 import { assertCarries, pair, startQuic } from "./fakes.ts";
 import { quicOptions } from "./session.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { bareIdentity, testAuthority } from "../../../tests/harness/authority.ts";
+import { bareIdentity, testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
 import { startPlugin } from "../../../tests/harness/start_plugin.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, createServer, type TLSSocket } from "node:tls";
-import { testAuthority } from "../../../tests/harness/authority.ts";
+import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { Flow } from "./flow.ts";
 import { receive } from "./reads.ts";
 

@@ -1,0 +1,34 @@
+/**
+ * Type-checks source, examples and type tests. `deno check` has no option to leave files out.
+ *
+ * The dashboard is checked separately, so that the browser's globals are visible only to it.
+ */
+import { readTree, root } from "../lint/tree.ts";
+import { typeCheckedFiles } from "./suites.ts";
+
+const dashboard = "plugins/admin/dashboard/";
+
+/** Runs `deno check`. Resolves to its exit code. */
+async function check(paths: readonly string[]): Promise<number> {
+  const args = ["check", "--quiet", ...paths];
+  return (await new Deno.Command(Deno.execPath(), { args, cwd: root }).spawn().status).code;
+}
+
+const files = readTree();
+// Deno skips a JavaScript file that lacks this comment.
+const unchecked = files.filter(({ path, text }) =>
+  path.startsWith(dashboard) && path.endsWith(".js") &&
+  (!/^\/\*\*(?:(?!\*\/)[^])*\*\/\n\/\/ @ts-check\n/.test(text) || text.includes("@ts-nocheck"))
+);
+for (const { path } of unchecked) {
+  console.error(`${path}: put "// @ts-check" after the first comment, and use no @ts-nocheck`);
+}
+const paths = typeCheckedFiles(files);
+const codes = [
+  await check([
+    ...paths.filter((it) => it.startsWith(dashboard)),
+    "tests/integration/admin/dashboard_types.ts",
+  ]),
+  await check(paths.filter((it) => !it.startsWith(dashboard))),
+];
+Deno.exit(unchecked.length > 0 ? 1 : Math.max(...codes));

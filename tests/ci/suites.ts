@@ -1,0 +1,74 @@
+/**
+ * Divides the test files between `deno task test` and `deno task test:all`, and selects the files
+ * that `deno task check` type-checks. A new file needs no entry here.
+ */
+import { isCode, type SourceFile } from "../lint/tree.ts";
+
+/** Every test file is in exactly one of the two sets. */
+export interface TestSets {
+  /** `deno task test`: needs no root and no system package. */
+  readonly quick: readonly string[];
+  /** The files that `deno task test:all` adds. */
+  readonly slow: readonly string[];
+}
+
+/** Tests that sit next to the source they test. */
+const unitTest = /^(cli|client|core|plugins|protocols|simulator)\//;
+
+/** A unit test that imports one of these harnesses needs a server, a browser or root. */
+const systemHarness =
+  /\/harness\/(chromium|consul|dnsmasq|etcd|kube_apiserver|namespaces|nginx|prometheus|serf)\.ts"/;
+
+/** Other files of the quick set: repository checks, some simulations and a multi-process cluster. */
+export const quickSample: readonly string[] = [
+  "tests/integration/services/failure_test.ts",
+  "tests/ci/suites_test.ts",
+  "tests/simulation/coordination/hostile_test.ts",
+  "tests/simulation/links/health_test.ts",
+  "tests/simulation/membership/seeds_test.ts",
+  "tests/simulation/spores/spores_test.ts",
+  "tests/lint/repository_rules_test.ts",
+  "tests/upgrade/surface_test.ts",
+];
+
+/** The files that take longest. They start first, so that no core is idle at the end of a run. */
+export const longTests: readonly string[] = [
+  "tests/integration/services/failure_test.ts",
+  "tests/deployment/compose/cluster_test.ts",
+  "tests/integration/delivery/kill_test.ts",
+  "tests/deployment/kubernetes/cluster_test.ts",
+  "tests/upgrade/rolling_test.ts",
+  "tests/integration/memory/vm_test.ts",
+];
+
+/** Files that run one at a time after the others, because they need idle cores or a fixed port. */
+export const serialTests: readonly string[] = [
+  "tests/integration/services/failure_test.ts",
+  "tests/integration/joining/command_test.ts",
+  "tests/integration/joining/kill_test.ts",
+];
+
+/** Whether `deno test` treats the file as a test module. */
+export function isTestFile(path: string): boolean {
+  return /(^|[/_.])test\.(ts|tsx|mts|js|jsx|mjs)$/.test(path);
+}
+
+/** Puts each test file into the quick or the slow set. */
+export function testSets(files: readonly SourceFile[]): TestSets {
+  const quick: string[] = [];
+  const slow: string[] = [];
+  for (const { path, text } of files.filter((it) => isTestFile(it.path))) {
+    const isQuick = quickSample.includes(path) || unitTest.test(path) && !systemHarness.test(text);
+    (isQuick ? quick : slow).push(path);
+  }
+  return { quick, slow };
+}
+
+/** Source, examples, benchmarks, this folder's scripts and every test that asserts a type. */
+export function typeCheckedFiles(files: readonly SourceFile[]): string[] {
+  return files.filter(isCode).filter(({ path, text }) => {
+    if (/^(examples|tests\/integration\/api\/types)\//.test(path)) return true;
+    if (isTestFile(path)) return /\/\/ @ts-expect-error|\bassertType<|\bsatisfies \w+/.test(text);
+    return path.startsWith("tests/ci/") || !path.startsWith("tests/");
+  }).map(({ path }) => path);
+}

@@ -1,0 +1,76 @@
+// What `deno test --doc` cannot see of the guides: their commands, their links, and what is generated.
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { clusterTest } from "../harness/leaks.ts";
+import {
+  nodeArguments,
+  rootPath,
+  startDeno,
+  started,
+  startMycnet,
+  tempFolder,
+} from "../harness/processes.ts";
+
+const read = (path: string) => Deno.readTextFileSync(rootPath + path);
+
+clusterTest("getting started leads from an empty folder to an answered call", async () => {
+  const page = read("docs/getting-started.md");
+  const installation = read("docs/installation.md");
+  const block = (text: string, language: string) =>
+    text.split(`\`\`\`${language}\n`)[1].split("```")[0];
+  const service = page.slice(page.indexOf("## Write a service"));
+  await using folder = await tempFolder();
+  const cwd = `${folder.path}/project`;
+  await Deno.mkdir(cwd);
+  await Deno.symlink(rootPath, `${folder.path}/mycnet`);
+  const anyPort = { bindAddress: "127.0.0.1:0" };
+  const declared = {
+    ...JSON.parse(block(installation, "json")),
+    mycnet: { node: anyPort, plugins: { admin: anyPort } },
+  };
+  await Deno.writeTextFile(`${cwd}/deno.json`, JSON.stringify(declared));
+  await Deno.writeTextFile(`${cwd}/app.ts`, block(service, "ts"));
+  const program = /`deno (run [^`]+)`\s+in\s+place/.exec(installation)![1].split(/\s+/);
+  const mycnet = (...args: string[]) => startDeno([...program, ...args], { cwd });
+  const [init, node, call] = block(service, "sh").split("\n")
+    .map((line) => line.replace(/ *#.*|'/g, "").split(" ").slice(1));
+
+  await using made = mycnet(...init);
+  assert.equal((await made.ended()).code, 0, made.stderr.join("\n"));
+  await using running = mycnet(...node, ...nodeArguments.slice(1));
+  await started(running);
+  await using called = mycnet(...call);
+  assert.equal((await called.ended()).code, 0, called.stderr.join("\n"));
+  assert.match(called.stdout.join(), /Hello, Ada, from first/);
+});
+
+clusterTest("the options are what the schemas say, and each is explained", async () => {
+  await using schema = startMycnet(["schema", "--markdown"]);
+  assert.equal((await schema.ended()).code, 0, schema.stderr.join("\n"));
+  assert.deepEqual(schema.stdout.filter((line) => line.endsWith("|  |")), []);
+  assert.deepEqual(
+    read("docs/options.md").split("\n").filter(Boolean),
+    schema.stdout.filter(Boolean),
+    "renew it: deno run -A mod.ts schema --markdown > docs/options.md",
+  );
+});
+
+Deno.test("every link of the documents leads to a file, and to a heading there", () => {
+  const pages = ["", "docs/"].flatMap((folder) =>
+    Array.from(Deno.readDirSync(rootPath + folder), ({ name }) => folder + name)
+  ).filter((path) => path.endsWith(".md"));
+  const anchorsOf = (path: string) =>
+    Array.from(
+      read(path).matchAll(/^#+ (.*)/gm),
+      ([, it]) => it.toLowerCase().replace(/[^\w -]/g, "").replaceAll(" ", "-"),
+    );
+  const broken = pages.flatMap((page) =>
+    [...read(page).matchAll(/\]\(([\w./-]*)(?:#([\w-]+))?\)/g)].filter(([, file, anchor]) => {
+      const path = file === "" ? page : join(dirname(page), file);
+      return !existsSync(rootPath + path) ||
+        anchor !== undefined && !anchorsOf(path).includes(anchor);
+    }).map(([link]) => `${page}: ${link}`)
+  );
+  assert.deepEqual(broken, []);
+});

@@ -1,0 +1,54 @@
+/**
+ * All rules of the house over a set of files, each as the sentence that must
+ * hold. The workspace's own deno.json files are among the files.
+ */
+import { checkCoreSize, checkCycles, checkLayers, type Member } from "./layers.ts";
+import house, { directReaders, impure, longFunctions } from "./plugin.ts";
+import { scan } from "./scan.ts";
+import { checkHeaders, checkIgnores, checkLock, checkTestNames, checkWords } from "./text.ts";
+import { type Finding, isCode, lineAt, type SourceFile } from "./tree.ts";
+
+interface Config {
+  readonly name: string;
+  readonly exports: Readonly<Record<string, string>>;
+  readonly imports?: Readonly<Record<string, string>>;
+  readonly workspace?: readonly string[];
+}
+
+/** The rules, by the sentences that they check. */
+export function repositoryRules(files: readonly SourceFile[]): Record<string, () => Finding[]> {
+  const config = (folder: string): Config =>
+    JSON.parse(files.find(({ path }) => path === `${folder}deno.json`)!.text);
+  const folders = ["", ...(config("").workspace ?? []).map((it) => `${it.replace(/^\.\//, "")}/`)];
+  const members: Member[] = folders.map((folder) => ({ folder, ...config(folder) }));
+  const packages = new Set(folders.flatMap((it) => Object.keys(config(it).imports ?? {})));
+  const code = files.filter(isCode).map(scan);
+  return {
+    "a layer imports only lower layers, and no plugin imports another": () =>
+      checkLayers(code, members, packages),
+    "core stays within its size limit": () => checkCoreSize(code),
+    "nothing imports in a circle": () => checkCycles(code, members),
+    "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
+      code.flatMap(({ path, text }) =>
+        Deno.lint.runPlugin(house, path, text).map(({ message, range }) => ({
+          path,
+          line: lineAt(text, range[0]),
+          message,
+        }))
+      ),
+    "each file that is exempt from a rule exists": () =>
+      [...impure, ...directReaders, ...longFunctions].filter(([path]) =>
+        !code.some((it) => it.path === path)
+      ).map((
+        [path],
+      ) => ({
+        path,
+        message: "is exempt from a rule and does not exist: strike it",
+      })),
+    "no machine's paths, no registry's host, nothing unfinished": () => checkWords(files),
+    "the lock does not say where packages came from": () => checkLock(files),
+    "a file of code begins by saying what it is for": () => checkHeaders(files),
+    "a lint rule is switched off only with a reason": () => checkIgnores(files),
+    "a test's name is a sentence": () => checkTestNames(files),
+  };
+}

@@ -1,0 +1,22 @@
+// One damaged disk loses nothing that was acknowledged, and the cluster heals by itself.
+import assert from "node:assert/strict";
+import { ShardCopy } from "@mycnet/protocols/replication";
+import { simulate } from "../../../simulation.ts";
+import { diskFaults, options } from "./disk_faults.ts";
+import { scenario } from "../harness.ts";
+
+scenario("one damaged disk loses nothing, and all heals", { ...options, seeds: 10 }, diskFaults);
+
+Deno.test("the check catches a copy that truncates its journal and carries on", async () => {
+  const original = Object.getOwnPropertyDescriptor(ShardCopy.prototype, "isVerified")!;
+  Object.defineProperty(ShardCopy.prototype, "isVerified", { get: () => true });
+  try {
+    await assert.rejects(async () => {
+      for (let seed = 1; seed <= 100; seed++) {
+        await simulate({ ...options, seed }, (sim) => diskFaults(sim, ["shard journal"]));
+      }
+    }, /was lost|half applied/);
+  } finally {
+    Object.defineProperty(ShardCopy.prototype, "isVerified", original);
+  }
+});

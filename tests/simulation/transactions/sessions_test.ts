@@ -1,0 +1,480 @@
+/** Transactions across sessions. */
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { peers } from "../../../core/contracts/peers.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
+import { services } from "../../../core/contracts/services.ts";
+import { transactions } from "../../../core/contracts/transactions.ts";
+import type { KeyedClient } from "../../../core/kit/session_call.ts";
+import {
+  CallError,
+  defineSession,
+  type Node,
+  type TransactionContext,
+  type TransactionOptions,
+} from "../../../mod.ts";
+import { controlMethod, withControlMethod } from "../../../plugins/sessions/participant/wire.ts";
+import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+import { assertHeals } from "../liveness.ts";
+import {
+  coordinationState,
+  injectFaults,
+  pending,
+  startCluster,
+  underLoad,
+  untilFinished,
+  untilWhole,
+} from "./ledger.ts";
+
+const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
+const patient = { timeout: "60s" };
+
+const account = defineSession("account", {
+  version: 1,
+  shards: 3,
+  state: z.object({ balance: z.int() }),
+  events: z.int(),
+  methods: {
+    add: { input: z.int(), output: z.int() },
+    addLater: { input: z.int(), output: z.int() },
+    refuse: { input: z.int(), output: z.int() },
+    read: { input: z.string(), output: z.int() },
+  },
+});
+
+function hostAccounts(node: Node): void {
+  if (node.self.type !== "sclerotia") return;
+  node.host(account, {
+    create: () => ({ balance: 0 }),
+    add(amount, { state, publish }) {
+      if (amount !== 0) publish(amount);
+      return state.balance += amount;
+    },
+    addLater(input, { state, setTimer }) {
+      setTimer("later", { method: "add", input, after: 100 });
+      return state.balance;
+    },
+    refuse(amount, { state }) {
+      state.balance += amount;
+      throw new CallError("not_found", "refused");
+    },
+    read: (key) => node.session(account, key).add(0),
+  }, { allow: [{ nodes: ["a", "b", "c", "w"] }] });
+}
+
+/** Waits until each shard has three copies and each host is a primary. */
+async function untilPlaced(sim: Simulation, { value }: SimNode<Node>): Promise<void> {
+  while (true) {
+    const [log] = await value.get(replicationLog).status();
+    const copies = log?.shards.map((it) => it.copies) ?? [];
+    const inSync = copies.flat().filter((it) => it.role === "primary" || it.role === "backup");
+    if (inSync.length === 9) return;
+    await sim.run(500);
+  }
+}
+
+/** Starts a cluster, and finds two keys in different shards. */
+async function start(sim: Simulation) {
+  const nodes = await startCluster(sim, hostAccounts);
+  await untilPlaced(sim, nodes[0]);
+  await balances(nodes[0], ["x"]);
+  const routes = () => nodes[0].value.get(replicationLog).routes("account");
+  const other = [..."yzuvst"].find((it) => routes().shardOf(it) !== routes().shardOf("x"))!;
+  const ownerOf = (key: string) =>
+    nodes.find((it) => it.name === routes().owner(routes().shardOf(key)!))!;
+  return { nodes, keys: ["x", other], ownerOf };
+}
+
+function transfer({ value }: SimNode<Node>, [from, to]: string[], options?: TransactionOptions) {
+  return value.transaction(async (tx) => {
+    await tx.session(account, from).add(-1);
+    await tx.session(account, to).add(1);
+  }, options);
+}
+
+function balances({ value }: SimNode<Node>, keys: readonly string[]): Promise<number[]> {
+  return Promise.all(keys.map((it) => value.session(account, it).add(0, patient)));
+}
+
+/** Keeps this node's control calls from being sent if `hold` returns true. */
+function holdControl({ value }: SimNode<Node>, hold: (verb: string, key: string) => boolean) {
+  return value.use((call, next) => {
+    const isHeld = call.side === "client" && call.method === controlMethod &&
+      hold((call.input as string[])[0], call.key!);
+    return isHeld ? new Promise(() => {}) : next();
+  });
+}
+
+scenario("changes, events and timers take effect together or not at all", once, async (sim) => {
+  const { nodes: [w], keys, keys: [x, y] } = await start(sim);
+  const body = async (tx: TransactionContext) => {
+    const from = tx.session(account, x);
+    assert.deepEqual(await Promise.all([from.add(-2), from.add(-3)]), [-2, -5]);
+    await assert.rejects(from.refuse(100), { code: "not_found" });
+    await assert.rejects(from.add("1" as never), { code: "invalid_argument" });
+    assert.equal(await from.add(0), -5);
+    await tx.session(account, y).addLater(5);
+    await sim.run(500);
+  };
+  const events = w.value.session(account, x).subscribe({ after: 0 });
+  const first = events.next();
+  await assert.rejects(w.value.transaction((tx) => body(tx).then(() => assert.fail("no"))), /no/);
+  await sim.run(1000);
+  assert.deepEqual(await balances(w, keys), [0, 0]);
+  await w.value.transaction(body);
+  await sim.run(1000);
+  assert.deepEqual(await balances(w, keys), [-5, 5]);
+  assert.deepEqual([(await first).value, (await events.next()).value], [
+    { sequence: 1, value: -2 },
+    { sequence: 2, value: -3 },
+  ]);
+  await events.return!();
+  assert.deepEqual(await pending(w), []);
+});
+
+scenario("plain calls wait for a transaction, unless it waits for them", once, async (sim) => {
+  const { nodes: [w, a], keys: [x, y] } = await start(sim);
+  const locked = Promise.withResolvers<void>();
+  const outside = locked.promise.then(() => Promise.all([w, a].map((it) => balances(it, [x]))));
+  await w.value.transaction(async (tx) => {
+    await tx.session(account, x).add(0);
+    locked.resolve();
+    await sim.run(1000);
+    const since = sim.now;
+    await assert.rejects(w.value.session(account, x).add(1), { code: "too_deep" });
+    await assert.rejects(tx.session(account, y).read(x), { code: "too_deep" });
+    assert.ok(sim.now - since < 100);
+    await tx.session(account, x).add(7);
+  });
+  assert.deepEqual(await outside, [[7], [7]]);
+});
+
+scenario("a deadlock is broken in favour of the older transaction", once, async (sim) => {
+  const { nodes: [w, a], keys, keys: [x, y] } = await start(sim);
+  const run = ({ value }: SimNode<Node>, first: string, second: string) =>
+    value.transaction(async (tx) => {
+      await tx.session(account, first).add(1);
+      await sim.run(2000);
+      await tx.session(account, second).add(1);
+      return tx.attempt;
+    });
+  const older = run(w, x, y);
+  await sim.run(1000);
+  assert.deepEqual(await Promise.all([older, run(a, y, x)]), [1, 2]);
+  await Promise.all(
+    Array.from({ length: 40 }, (_, i) => transfer([w, a][i % 2], i % 4 < 2 ? [x, y] : [y, x])),
+  );
+  assert.deepEqual(await balances(w, keys), [2, 2]);
+});
+
+scenario("an error of a body that had lost a lock is not reported", once, async (sim) => {
+  const { nodes: [w], keys, keys: [x, y] } = await start(sim);
+  const older = w.value.transaction(async (tx) => {
+    await sim.run(200);
+    await tx.session(account, x).add(-1);
+    await tx.session(account, y).add(1);
+  });
+  await sim.run(100);
+  await w.value.transaction(async (tx) => {
+    const first = await tx.session(account, x).add(0);
+    await older;
+    assert.equal(first + await tx.session(account, y).add(0), 0);
+  });
+  assert.deepEqual(await balances(w, keys), [-1, 1]);
+});
+
+scenario("a late duplicate does not bring back a lost lock", once, async (sim) => {
+  const { nodes: [w, a], keys: [x], ownerOf } = await start(sim);
+  const older = a.value.transaction((tx) => sim.run(200).then(() => tx.session(account, x).add(5)));
+  await sim.run(100);
+  const link = w.value.get(peers).link(ownerOf(x).name)!;
+  const open = link.open.bind(link);
+  let resend: (() => void) | undefined;
+  link.open = (type, fields, body, upload, handlers) => {
+    if (fields.route === "account/add") {
+      const [copy, ignore] = [body.slice(), () => {}];
+      const ends = { response: ignore, failure: ignore, closed: ignore };
+      const items = { item: ignore, end: ignore, writable: ignore };
+      resend ??= () => open(type, fields, copy, upload, { ...ends, ...items });
+    }
+    return open(type, fields, body, upload, handlers);
+  };
+  const seen = await w.value.transaction(async (tx) => {
+    const balance = await tx.session(account, x).add(1);
+    if (tx.attempt > 1) return balance;
+    // The owner's clock jumps past the expiry of the call's mark.
+    ownerOf(x).clock.step(3_600_000);
+    await older.then(() => sim.run(3000)).then(() => resend!()).then(() => sim.run(100));
+    return balance;
+  });
+  assert.equal(seen, 6);
+});
+
+scenario("unprepared locks end with their deadline or their coordinator", once, async (sim) => {
+  const { nodes: [w, a], keys: [x] } = await start(sim);
+  for (const [timeout, fail] of [[300, () => w.pause(2000)], [60_000, () => w.crash()]] as const) {
+    const locked = Promise.withResolvers<void>();
+    w.value.transaction(async (tx) => {
+      await tx.session(account, x).add(1);
+      locked.resolve();
+      await new Promise(() => {});
+    }, { timeout }).catch(() => {});
+    await locked.promise;
+    fail();
+    assert.equal(await a.value.session(account, x).add(0, { timeout: 500 }), 0);
+    await sim.run(5000);
+  }
+});
+
+scenario("a failover before the prepare has the body run again", once, async (sim) => {
+  const { nodes: [w], keys, keys: [x, y], ownerOf } = await start(sim);
+  const attempts = await w.value.transaction(async (tx) => {
+    await tx.session(account, x).add(-1);
+    await tx.session(account, y).add(1);
+    if (tx.attempt === 1) ownerOf(x).crash();
+    return tx.attempt;
+  }, patient);
+  assert.deepEqual([attempts, await balances(w, keys)], [2, [-1, 1]]);
+});
+
+scenario("a call that is retried after a lost link takes effect once", once, async (sim) => {
+  const { nodes: [w], keys: [x], ownerOf } = await start(sim);
+  for (let step = 0; step < 12; step++) {
+    const total = await w.value.transaction(async (tx) => {
+      await tx.session(account, x).add(1);
+      const second = tx.session(account, x).add(1);
+      if (tx.attempt === 1) await sim.run(step / 5).then(() => sim.reset("w", ownerOf(x).name));
+      return await second;
+    }, patient);
+    assert.equal(total, 2 * (step + 1));
+    await sim.run(3000);
+  }
+});
+
+scenario(
+  "a planned move waits for no transaction, and a reload keeps them working",
+  once,
+  async (sim) => {
+    const { nodes: [w], keys, keys: [x], ownerOf } = await start(sim);
+    const decided = Promise.withResolvers<void>();
+    const proceed = Promise.withResolvers<void>();
+    w.value.use(async (call, next) => {
+      if ((call.input as unknown[])[0] === "commit") await (decided.resolve(), proceed.promise);
+      return await next();
+    });
+    const result = transfer(w, keys, patient);
+    await decided.promise;
+    const [owner, since] = [ownerOf(x), sim.now];
+    const stopped = owner.stop();
+    await sim.until(() => ownerOf(x) !== owner);
+    assert.ok(sim.now - since < 1500);
+    proceed.resolve();
+    await Promise.all([result, stopped]);
+    await owner.start();
+    await untilPlaced(sim, w);
+    for (const node of [w, ownerOf(x)]) {
+      await node.value.reconfigure({ node: { connectionTimeout: 4321 } });
+      await transfer(w, keys, patient);
+    }
+    assert.deepEqual(await balances(w, keys), [-3, 3]);
+  },
+);
+
+scenario("prepared work survives a restart of the whole cluster", once, async (sim) => {
+  const { nodes, nodes: [w, a], keys } = await start(sim);
+  const decided = Promise.withResolvers<void>();
+  holdControl(w, (verb) => verb === "commit" && (decided.resolve(), true));
+  void transfer(w, keys);
+  await decided.promise;
+  for (const node of nodes) node.crash();
+  for (const node of nodes.slice(1)) await node.start();
+  assert.deepEqual(await balances(a, keys), [-1, 1]);
+  await untilFinished(sim, a);
+});
+
+/** Crashes a node at every point of a transfer. Returns whether the transfers have committed. */
+async function crashAtEveryStep(
+  sim: Simulation,
+  victim: "the coordinator" | "a participant" | "the Raft leader",
+  afterCrash?: (survivor: SimNode<Node>) => Promise<void>,
+): Promise<Set<boolean>> {
+  const { nodes, nodes: [w], keys, ownerOf } = await start(sim);
+  const outcomes = new Set<boolean>();
+  let step = 0;
+  // Each hook is one step: before and after each call, prepare and commit leaves the coordinator.
+  for (let crashAt = 0, total = 0; crashAt <= step; crashAt++) {
+    const leader = await untilWhole(sim, w);
+    await untilPlaced(sim, w);
+    const target = {
+      "the coordinator": w,
+      "a participant": ownerOf(keys[0]),
+      "the Raft leader": nodes.find((it) => it.name === leader)!,
+    }[victim];
+    const crashed = Promise.withResolvers<void>();
+    let count = 0;
+    const hook = async () => {
+      step = Math.max(step, count + 1);
+      if (count++ !== crashAt) return;
+      await sim.run(0);
+      target.crash({ connections: sim.random.pick(["reset", "silent"]) });
+      crashed.resolve();
+      if (target === w) await new Promise(() => {});
+    };
+    const { host } = w;
+    const hooks = w.value.use(async (call, next) => {
+      // The second shard's turn comes later, so that a crash can fall between the two.
+      if (call.key === keys[1]) await host.sleep(20);
+      await hook();
+      const result = await next();
+      await hook();
+      return result;
+    });
+    const result = transfer(w, keys, { timeout: "20s" });
+    if (await Promise.race([crashed.promise, result.then(() => "ended")]) === "ended") break;
+    const survivor = nodes.find((it) => it !== target)!;
+    await afterCrash?.(survivor);
+    if (target !== w) await result.then(() => hooks[Symbol.asyncDispose]());
+    const [from, to] = await balances(survivor, keys);
+    assert.equal(from + to, 0, "the sum has changed");
+    assert.ok(to === total + 1 || (to === total && target === w));
+    outcomes.add(to > total);
+    total = to;
+    await untilFinished(sim, survivor);
+    await target.start();
+  }
+  assert.ok(step >= 12);
+  return outcomes;
+}
+
+for (const victim of ["the coordinator", "a participant", "the Raft leader"] as const) {
+  scenario(`a transfer between sessions survives ${victim} at any step`, once, async (sim) => {
+    const outcomes = await crashAtEveryStep(sim, victim);
+    assert.equal(outcomes.size, victim === "the coordinator" ? 2 : 1);
+  });
+}
+
+Deno.test("the crash test of sessions catches a store that forgets a decision", async () => {
+  const table = "mycnet.transactions";
+  const run = simulate({ ...once, seed: 1 }, async (sim) => {
+    await crashAtEveryStep(sim, "the coordinator", async ({ value }) => {
+      const { entries } = await value.get(coordination).read(table);
+      await value.get(coordination).commit({ then: entries.map(({ key }) => ({ table, key })) });
+    });
+  });
+  await assert.rejects(run, /the sum has changed/);
+});
+
+scenario(
+  "audits see a constant sum under faults and clock jumps",
+  { seeds: 1, runs: 1 },
+  async (sim) => {
+    const { nodes } = await start(sim);
+    const keys = [..."abcde"];
+    const sum = (values: number[]) => values.reduce((a, b) => a + b);
+    const audit = async ({ value }: SimNode<Node>) => {
+      const read = (tx: TransactionContext) => keys.map((it) => tx.session(account, it).add(0));
+      const seen = await value.transaction((tx) => Promise.all(read(tx)), { timeout: "3s" });
+      if (sum(seen) !== 0) sim.fail(`an audit saw ${seen}`);
+    };
+    const pair = () => [sim.random.pick(keys), sim.random.pick(keys)];
+    const work = (node: SimNode<Node>) => {
+      if (sim.random.chance(0.02)) node.clock.skew(sim.random.pick([-3_600_000, 0, 3_600_000]));
+      return sim.random.chance(0.2) ? audit(node) : transfer(node, pair(), { timeout: "3s" });
+    };
+    const { committed } = await underLoad(sim, nodes, work, () => injectFaults(sim, nodes, 5));
+    assert.ok(committed > 0);
+    await assertHeals(sim, nodes);
+    assert.equal(sum(await balances(nodes[0], keys)), 0);
+    await untilFinished(sim, nodes[0]);
+  },
+);
+
+for (const hasCommitted of [true, false]) {
+  const outcome = hasCommitted ? "commits if one shard has" : "waits for an operator";
+  scenario(`after a restore, a transfer between sessions ${outcome}`, once, async (sim) => {
+    const { nodes: [w, a], keys } = await start(sim);
+    await transfer(w, keys);
+    await untilFinished(sim, a);
+    const backup = await coordinationState(a);
+    holdControl(w, (verb, key) => verb === "commit" && (key === keys[1] || !hasCommitted));
+    void transfer(w, keys);
+    await sim.run(100);
+    await coordinationState(a, backup);
+    w.crash();
+    if (!hasCommitted) {
+      await sim.run(60_000);
+      const [{ id, state }] = await pending(a);
+      assert.equal(state, "in doubt");
+      await assert.rejects(a.value.session(account, keys[0]).add(0), { code: "deadline_exceeded" });
+      await a.value.get(transactions).resolve(id, "commit");
+    }
+    assert.deepEqual(await balances(a, keys), [-2, 2]);
+    await untilFinished(sim, a);
+  });
+}
+
+scenario("only its coordinator can decide a branch, and limits are enforced", once, async (sim) => {
+  const { nodes: [w, a], keys: [x] } = await start(sim);
+  const keyed = a.value.get(services).client(withControlMethod(account), { keyed: true } as never);
+  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+  const outsider = await sim.node("o", simulatedNode({ node: { type: "hyphae" }, plugins }));
+  await sim.run(2000);
+  await assert.rejects(transfer(outsider, [x, x]), { code: "permission_denied" });
+  await w.value.transaction(async (tx) => {
+    await tx.session(account, x).add(1);
+    for (const verb of ["commit", "abort"]) {
+      const session = { key: x, transaction: `${tx.id} 1000 1 1 1` };
+      const call = (keyed as KeyedClient)[controlMethod]([verb, ""], undefined, session);
+      await assert.rejects(call as Promise<unknown>, { code: "permission_denied" });
+    }
+    const options = { idempotencyKey: "k" };
+    await assert.rejects(tx.session(account, x).add(1, options), { code: "invalid_argument" });
+    const volatile = { ...account, session: { ...account.session, durability: "memory" as const } };
+    assert.throws(() => tx.session(volatile, x), /durability "memory"/);
+    for (let i = 1; i < 100; i++) await tx.session(account, `k${i}`).add(0);
+    await assert.rejects(tx.session(account, "k100").add(0), { code: "too_large" });
+  });
+  assert.deepEqual(await balances(w, [x]), [1]);
+});
+
+scenario("a failed call that the body did not await aborts the transaction", once, async (sim) => {
+  const { nodes: [w], keys, keys: [x, y] } = await start(sim);
+  for (const pauseMs of [0, 500]) {
+    for (const forget of [(call) => call, (call) => call.then(() => {}).catch(() => {})]) {
+      if (pauseMs > 0 && forget.toString().includes("catch")) continue; // That one is handled.
+      await assert.rejects(
+        w.value.transaction(async (tx) => {
+          await tx.session(account, x).add(-1);
+          forget(tx.session(account, y).refuse(1));
+          if (pauseMs > 0) await sim.run(pauseMs);
+        }),
+        { code: "transaction_aborted", message: /did not await.*refused/ },
+      );
+    }
+  }
+  assert.deepEqual(await balances(w, keys), [0, 0]);
+});
+
+scenario("a nested transaction on a key of the outer one fails at once", once, async (sim) => {
+  const { nodes: [w], keys: [x] } = await start(sim);
+  await assert.rejects(
+    w.value.transaction(async (outer) => {
+      await outer.session(account, x).add(-1);
+      await w.value.transaction((inner) => inner.session(account, x).add(1));
+    }),
+    { code: "too_deep" },
+  );
+});
+
+scenario("a first transaction that never prepared ends after a full restart", once, async (sim) => {
+  const { nodes, keys } = await start(sim);
+  holdControl(nodes[0], (verb) => verb === "prepare");
+  void transfer(nodes[0], keys);
+  await sim.run(100);
+  assert.equal((await pending(nodes[1])).length, 1);
+  for (const node of nodes) node.crash();
+  for (const node of nodes) await node.start();
+  await assertHeals(sim, nodes);
+});
