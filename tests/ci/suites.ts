@@ -41,12 +41,22 @@ export const longTests: readonly string[] = [
   "tests/integration/memory/vm_test.ts",
 ];
 
-/** Files that run one at a time after the others, because they need idle cores or a fixed port. */
-export const serialTests: readonly string[] = [
-  "tests/integration/services/failure_test.ts",
-  "tests/integration/joining/command_test.ts",
-  "tests/integration/joining/kill_test.ts",
-];
+/**
+ * The cores that a test file needs. Default 1. A line `// Test weight: 0.25` sets it for a file
+ * that mostly waits, 2 for one that keeps several processes busy, and `all` for one that must run
+ * alone, for example because it uses a fixed port.
+ */
+export function weightOf({ path, text }: SourceFile): number {
+  const given = /^\/\/ Test weight: (\S+)/m.exec(text)?.[1] ?? "1";
+  const weight = given === "all" ? Infinity : Number(given);
+  if (weight > 0) return weight;
+  throw new Error(`${path}: the test weight must be a number of cores or "all", got "${given}"`);
+}
+
+/** Whether a file runs in virtual time only, so that a lack of CPU time cannot change its result. */
+export function isSimulation(path: string): boolean {
+  return path.startsWith("tests/simulation/");
+}
 
 /** Whether `deno test` treats the file as a test module. */
 export function isTestFile(path: string): boolean {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { globSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { readTree, root } from "../lint/tree.ts";
-import { longTests, quickSample, serialTests, testSets, typeCheckedFiles } from "./suites.ts";
+import { longTests, quickSample, testSets, typeCheckedFiles, weightOf } from "./suites.ts";
 
 const { quick, slow } = testSets(readTree());
 
@@ -16,7 +16,7 @@ Deno.test("every test file in the repository is in exactly one set", () => {
 
 Deno.test("the files that the sets list by name exist", () => {
   for (const path of quickSample) assert.ok(quick.includes(path), path);
-  for (const path of [...longTests, ...serialTests]) {
+  for (const path of longTests) {
     assert.ok([...quick, ...slow].includes(path), path);
   }
 });
@@ -45,4 +45,12 @@ Deno.test("source, examples and tests that assert a type are type-checked", () =
   const unchecked = ["core/b_test.ts", "tests/harness/a.ts", "README.md"]
     .map((path) => ({ path, text: "" }));
   assert.deepEqual(typeCheckedFiles([...checked, ...unchecked]), checked.map(({ path }) => path));
+});
+
+Deno.test("a file's weight is one core unless it says otherwise", () => {
+  const weight = (text: string) => weightOf({ path: "a_test.ts", text });
+  assert.equal(weight(""), 1);
+  assert.equal(weight("// About.\n// Test weight: 0.25 (waits for timers)\n"), 0.25);
+  assert.equal(weight("// Test weight: all\n"), Infinity);
+  assert.throws(() => weight("// Test weight: heavy\n"), /a_test.ts: .* got "heavy"/);
 });

@@ -8,9 +8,9 @@
  * waits in vain.
  */
 import { fileURLToPath } from "node:url";
+import { logTails, patienceMs, showLogOnTimeout } from "./wait.ts";
 
-/** How long to wait for a line or an exit before giving up, in milliseconds. */
-export const patienceMs = 90_000;
+export { patienceMs };
 const keptLines = 2000;
 
 /** What to run and how. */
@@ -61,6 +61,7 @@ export class Child implements AsyncDisposable {
   readonly #stderr = new Lines();
   readonly #waiting = new Set<() => void>();
   readonly #reading: Promise<unknown>;
+  readonly #shownLog: Disposable;
   #stdin: WritableStreamDefaultWriter<Uint8Array> | undefined;
   #status: Deno.CommandStatus | undefined;
   #ended = false;
@@ -79,6 +80,7 @@ export class Child implements AsyncDisposable {
       stdout: "piped",
       stderr: "piped",
     }).spawn();
+    this.#shownLog = showLogOnTimeout(`${this.#name} (pid ${this.pid})`, () => this.stderr);
     this.#stdin = this.#process.stdin.getWriter();
     this.#stdin.closed.catch(() => {}); // The child may exit first: a broken pipe is no news.
     this.#reading = Promise.all([
@@ -188,6 +190,7 @@ export class Child implements AsyncDisposable {
 
   /** Ends it, by force if need be. */
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#shownLog[Symbol.dispose]();
     this.signal("SIGKILL");
     await this.#endInput();
     await this.#reading;
@@ -206,7 +209,9 @@ export class Child implements AsyncDisposable {
         if (found !== undefined) return found;
       }
       if (this.#ended) throw new Error(this.#report(`ended before ${what}`));
-      if (!await this.#change(deadline)) throw new Error(this.#report(`did not show ${what}`));
+      if (!await this.#change(deadline)) {
+        throw new Error(this.#report(`did not show ${what}`) + logTails());
+      }
     }
   }
 

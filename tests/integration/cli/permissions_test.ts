@@ -121,7 +121,7 @@ clusterTest("the set names no more than the configuration calls for", async () =
   await cluster.declare("a", []);
   assert.deepEqual(await printed(cluster.configPath("a")), {
     net: true, // Who will dial in is not known beforehand.
-    read: [cluster.stateDir, cluster.configPath("a"), `${rootPath}tests/cluster`].sort(),
+    read: [cluster.stateDir, cluster.configPath("a"), `${rootPath}tests/harness/plugins`].sort(),
     write: [cluster.stateDir],
     sys: ["networkInterfaces"],
   });
