@@ -10,7 +10,6 @@ import {
   type Child,
   type ChildOptions,
   nodeArguments,
-  patienceMs,
   rootPath,
   startDeno,
   type Started,
@@ -18,6 +17,7 @@ import {
   taskPermissions,
   tempFolder,
 } from "./processes.ts";
+import { waitFor } from "./wait.ts";
 
 /** The path of a plugin in `plugins/`. */
 export function pluginPath(name: "greeter" | "load" | "watch"): string {
@@ -149,15 +149,13 @@ export function ask(node: RunningProcess, path: string, init: RequestInit = {}):
   });
 }
 
-/** Waits until a node's directory names a service. Nothing announces that to the outside: look until it shows. */
+/** Waits until a node's directory lists a service. */
 export async function served(node: RunningProcess, service: string): Promise<void> {
-  const deadline = performance.now() + patienceMs;
-  while (true) {
-    const { services } = await (await ask(node, "/services")).json();
-    if (services.some((it: { name: string }) => it.name === service)) return;
-    if (performance.now() > deadline) throw new Error(`${node.id} never heard of ${service}`);
-    await new Promise((resume) => setTimeout(resume, 10));
-  }
+  await waitFor(
+    `the service ${service} at ${node.id}`,
+    async () => (await (await ask(node, "/services")).json()).services as { name: string }[],
+    (services) => services.some(({ name }) => name === service),
+  );
 }
 
 /** A log line of a node. */

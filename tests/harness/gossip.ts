@@ -1,7 +1,7 @@
 /** What the tests of membership among real processes ask nodes and their logs. */
 import type { Member } from "../../core/contracts/membership.ts";
-import { patienceMs } from "./processes.ts";
 import { ask, logLines, type RunningProcess } from "./cluster.ts";
+import { patienceMs, waitFor } from "./wait.ts";
 
 /** A member as the endpoint tells of it. */
 export type ListedMember = Omit<Member, "phi" | "distanceMs">;
@@ -46,20 +46,15 @@ export async function allSee(
   ids: readonly string[],
   state: ListedMember["state"],
 ): Promise<void> {
-  const seen = new Map<string, string>();
-  const look = async () => {
-    for (const node of nodes) {
-      const members = await membersOf(node);
-      seen.set(node.id, JSON.stringify(ids.map((id) => [id, members[id]?.state])));
-      if (!ids.every((id) => members[id]?.state === state)) return false;
-    }
-    return true;
+  const statesAt = async (node: RunningProcess) => {
+    const members = await membersOf(node);
+    return ids.map((id) => ({ at: node.id, id, state: members[id]?.state }));
   };
-  try {
-    await until(`${ids} ${state} as ${nodes.map(({ id }) => id)} see it`, look);
-  } catch (error) {
-    throw new Error(`${(error as Error).message}; seen: ${JSON.stringify([...seen])}`);
-  }
+  await waitFor(
+    `${ids} to be ${state}`,
+    async () => (await Promise.all(nodes.map(statesAt))).flat(),
+    (seen) => seen.every((it) => it.state === state),
+  );
 }
 
 /** Waits until a counter of each of these nodes has risen by so much. */
@@ -71,7 +66,7 @@ export async function counted(
   await Promise.all(nodes.map(async (node) => {
     const read = async () => (await gossipOf(node)).counters[counter]!;
     const goal = await read() + by;
-    await until(`${by} more ${counter} of ${node.id}`, async () => await read() >= goal);
+    await waitFor(`${counter} of ${node.id} to reach ${goal}`, read, (count) => count >= goal);
   }));
 }
 

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { freePort } from "./ports.ts";
 import { Child, rootPath } from "./processes.ts";
+import { waitFor } from "./wait.ts";
 
 const program = [...Deno.env.get("PATH")!.split(":"), "/usr/sbin"]
   .map((it) => `${it}/nginx`).find(existsSync);
@@ -32,14 +33,14 @@ export async function startNginx(
   );
   const child = new Child(program ?? "nginx", ["-e", "stderr", "-c", `${folder}/nginx.conf`]);
   // nginx does not say when it listens.
-  for (let tries = 0;; tries++) {
-    const answer = await fetch(`http://${address}/readyz`).catch(() => undefined);
-    await answer?.body?.cancel();
-    if (answer !== undefined) return Object.assign(child, { url: `http://${address}` });
-    if (tries === 1000) {
-      await child[Symbol.asyncDispose]();
-      throw new Error(`nginx does not answer:\n${child.stderr.join("\n")}`);
-    }
-    await new Promise((resume) => setTimeout(resume, 20));
+  try {
+    await waitFor("nginx to answer", async () => {
+      await (await fetch(`http://${address}/readyz`)).body?.cancel();
+      return true;
+    });
+  } catch (error) {
+    await child[Symbol.asyncDispose]();
+    throw error;
   }
+  return Object.assign(child, { url: `http://${address}` });
 }

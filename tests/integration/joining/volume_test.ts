@@ -6,7 +6,7 @@ import { createNode, type Node } from "../../../mod.ts";
 import { VolumeSource } from "../../../plugins/identity/volume/source.ts";
 import { freePort } from "../../harness/ports.ts";
 import { tempFolder } from "../../harness/processes.ts";
-import { until } from "../../deployment/kubernetes/join_fixture.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** Two empty volumes, and the configuration that three sclerotia on loopback share. */
 async function volumes(path: string) {
@@ -42,7 +42,7 @@ Deno.test("containers form one cluster through shared volumes, and forget a work
     start("worker", { type: "rhizomorph" }, { privateDir: `${folder.path}/not-mounted` }),
     ...seeds.map((bindAddress, n) => start(`s${n}`, { bindAddress })),
   ]);
-  await until("three vote", async () => (await worker.get(coordination).status()).spare === 1);
+  await waitFor("three vote", async () => (await worker.get(coordination).status()).spare === 1);
   assert.equal(log.filter((it) => it.startsWith("Bootstrapping")).length, 1);
 
   const stolen = `${folder.path}/other`;
@@ -56,9 +56,9 @@ Deno.test("containers form one cluster through shared volumes, and forget a work
   const knows = (node: Node) =>
     node.membership!.member("worker") !== undefined ||
     node.get(issuer).issued().some((it) => it.id === "worker");
-  await until("it is a member", () => servers.every((it) => it.membership!.member("worker")));
+  await waitFor("it is a member", () => servers.every((it) => it.membership!.member("worker")));
   await worker.stop();
-  await until("it is forgotten", () => !servers.some(knows));
+  await waitFor("it is forgotten", () => !servers.some(knows));
 });
 
 Deno.test("the workers' secret makes no sclerotium, and a damaged root is not empty", async () => {

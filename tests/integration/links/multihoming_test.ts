@@ -10,7 +10,7 @@ import { definePlugin } from "../../../core/kernel/plugin.ts";
 import { withoutLeaks } from "../../harness/leaks.ts";
 import { lossMissing } from "../../harness/namespaces.ts";
 import { TestCluster } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 Deno.test({
   name: "calls and a stream survive a silent cut of one of two networks, and no handler runs twice",
@@ -77,7 +77,7 @@ Deno.test({
       await using _serving = bob.serve(mirror, { show: (it) => it });
       await ada.cluster.join([address]);
       const { show } = ada.client(mirror, { timeout: "1m" });
-      await until("a standby path", async () => {
+      await waitFor("a standby path", async () => {
         await show("warm");
         return hasStandby(ada.get(peers).get("bob")?.paths ?? []);
       });
@@ -86,7 +86,7 @@ Deno.test({
       for (const it of seen) if (it.remoteAddress === before) it.pause();
       const large = "x".repeat(3 * 2 ** 20);
       assert.equal(await show(large), large);
-      await until("the move", () => link.info.remoteAddress !== before);
+      await waitFor("the move", () => link.info.remoteAddress !== before);
       assert.equal(link.info.state, "up");
     }),
 });

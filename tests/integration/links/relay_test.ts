@@ -17,7 +17,7 @@ import { quiet } from "../../../plugins/peers/links/fakes.ts";
 import { assertSameBytes, echo, pattern, RecordingEnd } from "../../conformance/connection_ends.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { TestCluster } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 import relayPlugin from "../../../plugins/transports/relay.ts";
 
 type Plugins = NodeOptions["plugins"];
@@ -55,7 +55,7 @@ async function triangle(declared: Readonly<Record<string, Plugins>> = {}) {
   const bob = stack.use(await start("bob", true));
   const ada = stack.use(await start("ada"));
   const cyd = stack.use(await start("cyd"));
-  await until("bob's links", () => bob.get(peers).links().length === 2);
+  await waitFor("bob's links", () => bob.get(peers).links().length === 2);
   return Object.assign(stack.move(), { cluster, start, ada, bob, cyd });
 }
 
@@ -83,7 +83,7 @@ async function connected(bob: Plugins = {}) {
   const [from, to] = [new Bare(), new Bare()];
   const nodes = await triangle({ ada: from.plugins, cyd: to.plugins, bob });
   const near = await from.relay.dial("cyd@bob", limits);
-  await until("the connection", () => to.arrived.length > 0);
+  await waitFor("the connection", () => to.arrived.length > 0);
   const [far] = to.arrived;
   return Object.assign(nodes, { near, far, relay: from.relay });
 }
@@ -123,7 +123,7 @@ clusterTest("a relayed link gives way to a straight one once there can be one", 
   await using _dan = await nodes.start("dan", true);
   const link = await nodes.ada.get(peers).connect("relay://dan@bob");
   assert.equal(link.info.via, "bob");
-  await until("the end of the detour", () => link.info.state === "closed");
+  await waitFor("the end of the detour", () => link.info.state === "closed");
   assert.deepEqual(viasOf(nodes.ada, "dan"), [undefined]);
 });
 
@@ -170,7 +170,7 @@ clusterTest(
       while (at < sent.length) await writer.write(sent.subarray(at, at += mebibyte / 4));
       nodes.near.close();
     })();
-    await until("a full relay", () => counted(nodes.bob, "bytes_held") > 1.5 * mebibyte);
+    await waitFor("a full relay", () => counted(nodes.bob, "bytes_held") > 1.5 * mebibyte);
     // The same links serve others meanwhile, which is also time for more to come if it could.
     for (let i = 0; i < 5; i++) (await nodes.relay.dial("cyd@bob", limits)).destroy();
     assert.ok(counted(nodes.bob, "bytes_held") < 2.4 * mebibyte);
@@ -179,7 +179,7 @@ clusterTest(
     await Promise.all([writing, reader.closed, writer.closed]);
     assertSameBytes(reader.bytes, sent);
     assert.deepEqual([reader.error, writer.error], [undefined, undefined]);
-    await until("no tunnel", () => counted(nodes.bob, "tunnels") === 0);
+    await waitFor("no tunnel", () => counted(nodes.bob, "tunnels") === 0);
   },
 );
 

@@ -7,7 +7,8 @@ import assert from "node:assert/strict";
 import { SteppedClock, steppedClockMissing } from "../../harness/clock.ts";
 import { freePort } from "../../harness/ports.ts";
 import { ask, pluginPath, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
-import { allSee, counted, failuresAt, gossipOf, membersOf, until } from "../../harness/gossip.ts";
+import { allSee, counted, failuresAt, gossipOf, membersOf } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const missing = steppedClockMissing();
 if (missing !== undefined) {
@@ -69,7 +70,7 @@ Deno.test({
         await allSee([a, b, c], ids, "alive");
         for (const node of [a, b, c]) assert.deepEqual(failuresAt(node), [], node.id);
         // On a busy machine it really is slow now and then.
-        await until(
+        await waitFor(
           "b does not take itself for slow",
           async () => (await gossipOf(b)).healthScore === 0,
         );
@@ -87,12 +88,12 @@ Deno.test({
       await allSee([a, b, c], ids, "alive");
       await looked(b, -12);
       for (const node of [a, b, c]) {
-        await until(
+        await waitFor(
           `a newer incarnation at ${node.id}`,
           async () => (await membersOf(node)).b!.incarnation > before,
         );
       }
-      await until("a newer generation of b at a", async () => await generation(a) > started);
+      await waitFor("a newer generation of b at a", async () => await generation(a) > started);
     });
   },
 });

@@ -11,7 +11,8 @@ import type { Member } from "../../../core/contracts/membership.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { freePort } from "../../harness/ports.ts";
 import { ask, logged, logLines, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
-import { allSee, counted, failuresAt, gossipOf, membersOf, until } from "../../harness/gossip.ts";
+import { allSee, counted, failuresAt, gossipOf, membersOf } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const ids = ["a", "b", "c", "d"];
 
@@ -103,7 +104,7 @@ async function allSeeIncarnation(
   least: number,
 ): Promise<void> {
   for (const node of nodes) {
-    await until(
+    await waitFor(
       `incarnation ${least} of ${id} at ${node.id}`,
       async () => (await membersOf(node))[id]!.incarnation >= least,
     );
@@ -133,7 +134,7 @@ clusterTest(
       const since = Date.now();
       const before = await incarnation(a, "b");
       await b.child.freeze();
-      await until("suspicion of b", async () => (await membersOf(a)).b!.state === "suspect");
+      await waitFor("suspicion of b", async () => (await membersOf(a)).b!.state === "suspect");
       b.child.thaw();
       await allSee(four.all, ids, "alive");
       // Long enough for any suspicion that was left over.
@@ -152,7 +153,7 @@ clusterTest(
         await b.child.freeze();
         await Promise.all(
           others.map((node) =>
-            until(
+            waitFor(
               `failure of b at ${node.id}`,
               () => Promise.resolve(failuresAt(node, since).includes("b")),
             )
@@ -185,7 +186,7 @@ clusterTest(
       await four.kill("c");
       await allSee(four.all, ["c"], "dead");
       for (const node of four.all) {
-        await until(
+        await waitFor(
           `its word on c at ${node.id}`,
           () => Promise.resolve(failuresAt(node, since).length > 0),
         );

@@ -1,10 +1,10 @@
 /** Joining gossip while the network of the advertised addresses is down, with real sockets. */
 import { fileURLToPath } from "node:url";
-import { until } from "../../../bench/lib/multihomed.ts";
 import { Program } from "../../../bench/lib/program.ts";
 import { lossMissing } from "../../harness/namespaces.ts";
 import { TwoNetworks } from "../../harness/two_networks.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const program = fileURLToPath(new URL("./rejoin_node.ts", import.meta.url));
 
@@ -36,7 +36,7 @@ Deno.test({
       },
     });
     for (const node of [ada, bob]) {
-      await until("two live members", async () => await node.ask<number>("alive") === 2);
+      await waitFor("two live members", async () => await node.ask<number>("alive") === 2);
     }
   },
 });

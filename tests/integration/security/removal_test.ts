@@ -17,11 +17,11 @@ import { generatePrivateKey, publicKeyOf } from "../../../plugins/identity/keys.
 import { defineService, type Node } from "../../../mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { until } from "../../harness/gossip.ts";
 import { type TestAuthority, testAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { Machine } from "../../harness/machine.ts";
 import { freePort } from "../../harness/ports.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** A cluster of full nodes, each on its own machine, all linked to the first. */
 async function cluster(ids: readonly string[]) {
@@ -45,7 +45,7 @@ async function start(machines: readonly Machine[]): Promise<Node[]> {
 /** Waits until a node has heard from others what they serve. */
 async function knows(node: Node, ids: readonly string[]): Promise<void> {
   const known = () => node.get(services).chains();
-  await until(`${ids} are known`, () => Promise.resolve(ids.every((id) => known().has(id))));
+  await waitFor(`${ids} are known`, () => Promise.resolve(ids.every((id) => known().has(id))));
 }
 
 const remove = (node: Node, id: string, options = {}) => node.get(nodeRemoval).remove(id, options);
@@ -80,7 +80,7 @@ clusterTest("a removed node is refused by all, also after everybody restarted", 
   await assert.rejects(b.node!.send("a", "custom.x", new Uint8Array(1)));
 
   await b.node!.stop();
-  await until("b has left", () => Promise.resolve(nodeA.get(peers).get("b")?.state === "left"));
+  await waitFor("b has left", () => Promise.resolve(nodeA.get(peers).get("b")?.state === "left"));
   for (const { node } of [a, c]) await node!.stop();
   await c.start();
   await b.start();
@@ -124,7 +124,7 @@ clusterTest("a removed node is not found any more where others look for nodes", 
   await remove(nodeA, "b");
   const { remedy } = await b.said("This node was removed from the cluster.");
   assert.match(`${remedy}`, /`mycnet join` with a new token/);
-  await until("only a is known", () => Promise.resolve(`${registered}` === "a"));
+  await waitFor("only a is known", () => Promise.resolve(`${registered}` === "a"));
   assert.match(b.node!.health().reasons.join(), /"b" was removed from the cluster/);
   await b.node!.stop();
   b.lines.length = 0;
@@ -200,9 +200,9 @@ clusterTest("a new machine may have the name of a removed one, which stays out",
   await assert.rejects(b.node!.cluster.join([address]), /"b" was removed from the cluster/);
   // It is removed like any other, once it is known by its own word.
   const isNew = () => !nodeA.get(nodeRemoval).plan("b").isRemoved;
-  await until("the new machine is known", () => Promise.resolve(isNew()));
+  await waitFor("the new machine is known", () => Promise.resolve(isNew()));
   await remove(nodeA, "b");
-  await until("its link is cut", () => Promise.resolve(node.get(peers).link("a") === undefined));
+  await waitFor("its link is cut", () => Promise.resolve(node.get(peers).link("a") === undefined));
   await assert.rejects(node.cluster.join([address]), /"b" was removed from the cluster/);
 });
 
@@ -243,7 +243,7 @@ clusterTest("two full nodes that remove each other are both out", async () => {
   await knows(nodeB, ["a", "c", "d"]);
   await Promise.all([remove(nodeA, "b"), remove(nodeB, "a")]);
   const out = (node: Node) => node.get(identity).removals.list.map(({ id }) => id);
-  await until(
+  await waitFor(
     "the others agree",
     () => Promise.resolve(out(nodeC).length > 0 && `${out(nodeC)}` === `${out(nodeD)}`),
   );
@@ -261,7 +261,7 @@ clusterTest("the gossip key changes over links, and the removed node does not ge
     JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring));
   const before = await keysOf(a);
   await remove(a.node!, "b");
-  await until("c has the new key", async () => (await keysOf(c)).length === 2);
+  await waitFor("c has the new key", async () => (await keysOf(c)).length === 2);
   assert.deepEqual(await keysOf(c), await keysOf(a));
   assert.deepEqual(await keysOf(b), before);
 });
@@ -280,7 +280,7 @@ clusterTest("a change of the gossip key that a restart cut short is made after i
   await a.node!.stop();
   assert.equal(await firstOf(a), known, "the new key was not in use yet");
   await a.start([], 0, { plugins });
-  await until("b cannot read what is gossiped", async () => await firstOf(a) !== known);
+  await waitFor("b cannot read what is gossiped", async () => await firstOf(a) !== known);
 });
 
 clusterTest(
@@ -296,13 +296,13 @@ clusterTest(
     const out = (node: Node) => `${node.get(identity).removals.list.map(({ id }) => id)}`;
     const keyOf = async ({ stateDir }: Machine): Promise<string> =>
       JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring))[0];
-    await until(
+    await waitFor(
       "both know all",
       () => Promise.resolve(out(nodeA) === "x,y,z" && out(nodeB) === "x,y,z"),
     );
     const before =
       JSON.parse(await Deno.readTextFile(clusterPaths(own.authority.stateDir).gossipKeyring))[0];
-    await until(
+    await waitFor(
       "they gossip under one key",
       async () => await keyOf(a) === await keyOf(b) && await keyOf(a) !== before,
     );
@@ -415,7 +415,7 @@ clusterTest(
     await using first = await certified(own.authority, nodeA, web);
     // Claims count seconds.
     const second = Math.floor(Date.now() / 1000);
-    await until("a second has passed", () => Promise.resolve(Date.now() / 1000 >= second + 1));
+    await waitFor("a second has passed", () => Promise.resolve(Date.now() / 1000 >= second + 1));
     await using later = await certified(own.authority, nodeB, web);
     // Each begins where its name came from, and the one that came later is also the later start.
     const early = await first.start([a], 0, web);
@@ -424,7 +424,7 @@ clusterTest(
     await using _early = early.handle("custom.who", name("the first"));
     await using _late = late.handle("custom.who", name("the later"));
     const answers = (node: Node, who: string) =>
-      until(`${who} answers`, async () => {
+      waitFor(`${who} answers`, async () => {
         const answer = node.request("web", "custom.who", new Uint8Array(0));
         return await answer.then((it) => new TextDecoder().decode(it), String) === who;
       });
@@ -442,7 +442,7 @@ clusterTest(
     await assert.rejects(late.cluster.join([nodeB.addresses[0]!]), taken);
     assert.match(late.health().reasons.join(), taken);
     // What the other has said of itself does not stand in the way.
-    await until("the first is found", async () => {
+    await waitFor("the first is found", async () => {
       const answer = nodeB.client(greeter).who(null);
       return await answer.then((it) => it === "the first", () => false);
     });
@@ -464,8 +464,8 @@ clusterTest("a removed node closes its public gateway, also after a restart", as
   await knows(nodeA, ["b"]);
   assert.equal(await isClosed(), false);
   await remove(nodeA, "b");
-  await until("the port is closed", isClosed);
+  await waitFor("the port is closed", isClosed);
   await b.node!.stop();
   await b.start([a], 0, { plugins });
-  await until("the port is closed again", isClosed);
+  await waitFor("the port is closed again", isClosed);
 });

@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
 import { startMycnet } from "../../harness/processes.ts";
 import { ask, logged, served, TestCluster } from "../../harness/cluster.ts";
-import { allSee, until } from "../../harness/gossip.ts";
+import { allSee } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 clusterTest(
   "remove says what it will do, does it when told to, and a kill undoes nothing",
@@ -60,6 +61,6 @@ clusterTest("a removed seed that still gossips under the old key degrades nobody
   const dials = async () => (await read("stats")).metrics.communication.connection_errors;
   // These dials take several of gossip's attempts to rejoin.
   const enough = await dials() + 10;
-  await until("the seed is dialled again", async () => await dials() >= enough);
+  await waitFor("the seed is dialled again", async () => await dials() >= enough);
   assert.deepEqual((await read("health")).reasons, []);
 });

@@ -2,16 +2,16 @@
 import assert from "node:assert/strict";
 import { nodeRemoval } from "../../../core/contracts/identity.ts";
 import { peers } from "../../../core/contracts/peers.ts";
-import { until } from "../../harness/gossip.ts";
 import { testAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { Machine } from "../../harness/machine.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** Waits until a node has failed three more dials. */
 async function untilRedialled({ node }: Machine): Promise<void> {
   const errors = () => node!.metrics().communication.connection_errors;
   const before = errors();
-  await until("the seed is dialled again", () => Promise.resolve(errors() >= before + 3));
+  await waitFor("the seed is dialled again", () => Promise.resolve(errors() >= before + 3));
 }
 
 clusterTest("a removed seed leaves health alone, running or not, and after a restart", async () => {

@@ -1,5 +1,5 @@
 /** Where nodes under test export their spans to: OTLP over HTTP, as JSON. */
-import { patienceMs } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** A span as OTLP tells it. */
 export interface OtlpSpan {
@@ -37,7 +37,6 @@ interface Export {
 export class Collector implements AsyncDisposable {
   readonly #server: Deno.HttpServer<Deno.NetAddr>;
   readonly #spans: OtlpSpan[] = [];
-  #arrived: PromiseWithResolvers<void> = Promise.withResolvers();
 
   constructor() {
     this.#server = Deno.serve(
@@ -63,20 +62,11 @@ export class Collector implements AsyncDisposable {
 
   /** Waits until as many spans of one trace have come as are wanted, and gives them. */
   async trace(id: string, wanted: number): Promise<readonly OtlpSpan[]> {
-    const late = Promise.withResolvers<never>();
-    const timer = setTimeout(() => {
-      const names = this.#spans.map((it) => `${it.name} of ${it.traceId}`).join(", ");
-      late.reject(new Error(`${wanted} spans of ${id} were wanted; there are: ${names}`));
-    }, patienceMs);
-    try {
-      while (true) {
-        const found = this.#spans.filter(({ traceId }) => traceId === id);
-        if (found.length >= wanted) return found;
-        await Promise.race([this.#arrived.promise, late.promise]);
-      }
-    } finally {
-      clearTimeout(timer);
-    }
+    return await waitFor(
+      `${wanted} spans of the trace ${id}`,
+      () => this.#spans.filter(({ traceId }) => traceId === id),
+      (found) => found.length >= wanted,
+    );
   }
 
   #take({ resourceSpans = [] }: Export): void {
@@ -85,8 +75,6 @@ export class Collector implements AsyncDisposable {
     for (const { spans } of scopes.filter(({ scope }) => scope?.name === "mycnet")) {
       for (const span of spans) this.#spans.push(plain(span));
     }
-    this.#arrived.resolve();
-    this.#arrived = Promise.withResolvers();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { defineSession, type Node } from "../../../mod.ts";
-import { until } from "../../harness/gossip.ts";
 import { add, type Database, patient, postgresTest } from "./postgres_fixture.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** Registers a database under another name, and runs `before` ahead of its first commit. */
 function atCommit(node: Node, database: Database, before: (xid: string) => Promise<void>) {
@@ -21,7 +21,7 @@ function atCommit(node: Node, database: Database, before: (xid: string) => Promi
 const pending = (node: Node) => node.get(transactions).pending();
 
 async function untilInDoubt(node: Node): Promise<{ id: string; reason: string }> {
-  await until("a doubt", () => /in doubt: 1/.test(node.health().reasons.join()));
+  await waitFor("a doubt", () => /in doubt: 1/.test(node.health().reasons.join()));
   const [found] = await pending(node);
   assert.equal(found.state, "in doubt");
   return found;
@@ -65,7 +65,7 @@ postgresTest("a commit that finds its work lost is reported", async (fixture) =>
       // Other transactions commit under the lost one's id.
       await admin("BEGIN; SELECT pg_current_xact_id(); COMMIT;".repeat(50));
     });
-    await until(
+    await waitFor(
       "a new connection",
       () => Promise.resolve(database.listPrepared()).then(() => true, () => false),
     );

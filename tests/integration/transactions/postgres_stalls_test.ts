@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type TransactionContext } from "../../../mod.ts";
 import { postgresParticipant } from "../../../postgres.ts";
-import { until } from "../../harness/gossip.ts";
 import { pgbouncerMissing, startPgbouncer } from "../../harness/pgbouncer.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { HangingProxy } from "./hanging_proxy.ts";
 import { add, connect, connectAgain, patient, postgresTest } from "./postgres_fixture.ts";
 
@@ -81,7 +81,7 @@ postgresTest("an abort ends the statement that is running", async (fixture) => {
       await (await tx.use(database)).query("SELECT pg_sleep(300)");
     }, { timeout: "5m", signal: stop.signal });
     const sleeping = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    await until("the statement runs", async () => (await admin(sleeping)).length > 0);
+    await waitFor("the statement runs", async () => (await admin(sleeping)).length > 0);
     stop.abort();
     await assert.rejects(run, { code: "aborted" });
     await admin("SET lock_timeout = '30s'; UPDATE accounts SET id = id", ["one", "two"][i]);
