@@ -86,7 +86,7 @@ function decide(by: Balancer, among: readonly Candidate[], ms: number): Decision
 }
 
 /** Measures decisions. */
-export async function benchDecisions({ seconds, rounds }: BenchOptions): Promise<Report> {
+export async function benchBalancerOverhead({ seconds, rounds }: BenchOptions): Promise<Report> {
   const kernel = new Kernel(createHost());
   const plugins = await Promise.all(names.map(async (id) => (await builtIns[id]()).default));
   await kernel.apply(plugins.map((plugin) => ({ id: plugin.name, plugin, config: {} })));
@@ -126,4 +126,4 @@ export async function benchDecisions({ seconds, rounds }: BenchOptions): Promise
   };
 }
 
-if (import.meta.main) await runBenches([benchDecisions]);
+if (import.meta.main) await runBenches([benchBalancerOverhead]);

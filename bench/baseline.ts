@@ -52,7 +52,7 @@ export async function startBare(
 }
 
 /** Measures them. */
-export async function benchBare(options: BenchOptions): Promise<Report> {
+export async function benchBaseline(options: BenchOptions): Promise<Report> {
   await using cluster = await makePairCluster();
   const { seconds, rounds, placement } = options;
   const ms = seconds * 1000 / rounds;
@@ -93,4 +93,4 @@ export async function benchBare(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchBare]);
+if (import.meta.main) await runBenches([benchBaseline]);

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { rootPath, startDeno, tempFolder } from "../tests/harness/processes.ts";
 import { benchAffinity } from "./affinity.ts";
-import { benchBare } from "./baseline.ts";
+import { benchBaseline } from "./baseline.ts";
 import { benchBulk } from "./bulk.ts";
-import { benchDecisions } from "./balancer_overhead.ts";
+import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
 import { type BenchOptions, defaultOptions, parseOptions, transports } from "./lib/options.ts";
 import { documentOf, renderDocument, renderReport, type Report } from "./lib/report.ts";
@@ -12,10 +12,10 @@ import { benchDiscovery } from "./discovery.ts";
 import { benchHandshakes } from "./handshakes.ts";
 import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
-import { benchPeers } from "./comparison.ts";
+import { benchComparison } from "./comparison.ts";
 import { benchPriorities } from "./priorities.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
-import { benchSilence } from "./unresponsive_server.ts";
+import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchStart } from "./start.ts";
 import { assertFigures } from "./testing.ts";
 import { benchTracing } from "./tracing.ts";
@@ -31,7 +31,7 @@ const tiny: BenchOptions = {
 };
 
 Deno.test("the bench of the raw limits measures every kind of socket", async () => {
-  const report = await benchBare(tiny);
+  const report = await benchBaseline(tiny);
   assert.deepEqual(
     report.rows.map(({ socket, body }) => `${socket}, ${body}`),
     ["memory", "Deno TCP", "node:net", "node:tls"].flatMap((socket) =>
@@ -48,7 +48,7 @@ Deno.test("the bench of handshakes sets connections beside bare ones", async () 
 });
 
 Deno.test("the bench of decisions sets every balancer beside a look at all servers", async () => {
-  const report = await benchDecisions(tiny);
+  const report = await benchBalancerOverhead(tiny);
   assert.deepEqual([...new Set(report.rows.map(({ among }) => among))], [10, 100, 1000]);
   assert.equal(report.rows.at(-1)!.balancer, "a look at all");
   assertFigures(report, ["ns"]);
@@ -61,7 +61,7 @@ Deno.test("the bench of affinities finds that only those of the node that left h
 });
 
 Deno.test("the bench of silence stops a server and pulls a cable, or says why not", async () => {
-  const report = await benchSilence({ ...tiny, peers: [] });
+  const report = await benchUnresponsiveServer({ ...tiny, peers: [] });
   assert.match(report.rows.map((it) => it.fault).join(), /^SIGSTOP,cable pulled/);
   assertFigures(report, ["perSecond", "longest"]);
 });
@@ -136,7 +136,7 @@ Deno.test("the bench of priorities tells what a stream and calls leave each othe
 });
 
 Deno.test("the bench of peers measures those that are installed and names those that are not", async () => {
-  const report = await benchPeers({ ...tiny, install: false });
+  const report = await benchComparison({ ...tiny, install: false });
   const names = report.rows.map((it) => String(it.peer));
   for (const name of tiny.peers) {
     assert.ok(names.some((it) => it.toLowerCase().startsWith(name)), `${name} is in no row`);

@@ -8,7 +8,7 @@
  * receiver has read all; the copy is chunks of 64 KiB written to a socket until
  * its reader has read all. Both readers use one buffer again and again, where the
  * socket lets them: node:tls does not. The floor is that copy with a checksum and one
- * copy in memory at each end (bare/floor.ts).
+ * copy in memory at each end (baseline/signed_baseline.ts).
  */
 import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";

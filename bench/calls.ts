@@ -11,7 +11,7 @@
  * with zod schemas and MessagePack both ways; `bare + MessagePack` is the bare
  * echo with the same values encoded and decoded on both sides, and nothing else.
  * Processor time is set beside that for typed calls, and beside the echo for requests;
- * so is that of their floors (bare/floor.ts).
+ * so is that of their floors (baseline/signed_baseline.ts).
  * Where the two processes run makes a factor of two (lib/cores.ts), so they are
  * placed; the processor time of a call, both processes together, hardly depends on
  * that, nor on what else the machine does.

@@ -48,7 +48,7 @@ const subjects: Readonly<Record<PeerName, readonly Subject[]>> = {
 const targetInFlight = 256;
 
 /** Measures calls beside peers. */
-export async function benchPeers(options: BenchOptions): Promise<Report> {
+export async function benchComparison(options: BenchOptions): Promise<Report> {
   await using ours = await startPair({ transport: "tcp" });
   const rows: Report["rows"][number][] = [];
   for (const name of options.peers) {
@@ -118,4 +118,4 @@ async function measure(
   return rows;
 }
 
-if (import.meta.main) await runBenches([benchPeers]);
+if (import.meta.main) await runBenches([benchComparison]);

@@ -13,12 +13,12 @@
 import { benchAffinity } from "./affinity.ts";
 import { benchBalancedCalls } from "./balanced_calls.ts";
 import { benchBalancing } from "./balancing.ts";
-import { benchBare } from "./baseline.ts";
+import { benchBaseline } from "./baseline.ts";
 import { benchBulk } from "./bulk.ts";
 import { benchCalls } from "./calls.ts";
 import { benchCoordination } from "./coordination.ts";
 import { benchDashboard } from "./dashboard.ts";
-import { benchDecisions } from "./balancer_overhead.ts";
+import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchFalsePositives } from "./false_positives.ts";
 import { benchGateway } from "./gateway.ts";
@@ -31,7 +31,7 @@ import { benchMembershipLive } from "./membership_live.ts";
 import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
 import { benchOverload } from "./overload.ts";
-import { benchPeers } from "./comparison.ts";
+import { benchComparison } from "./comparison.ts";
 import { benchPriorities } from "./priorities.ts";
 import { benchRemoval } from "./removal.ts";
 import { benchReplication } from "./replication.ts";
@@ -39,7 +39,7 @@ import { benchRoutingRules } from "./routing_rules.ts";
 import { runBenches } from "./lib/run.ts";
 import { benchScaling } from "./scaling.ts";
 import { benchSessions } from "./sessions.ts";
-import { benchSilence } from "./unresponsive_server.ts";
+import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchSpores } from "./spores.ts";
 import { benchSporesLive } from "./spores_live.ts";
 import { benchStart } from "./start.ts";
@@ -57,21 +57,21 @@ if (import.meta.main) {
     benchSessions,
     benchScaling,
     benchMemory,
-    benchBare,
+    benchBaseline,
     benchCalls,
-    benchPeers,
+    benchComparison,
     benchGateway,
     benchDashboard,
     benchOneWay,
     benchBulk,
     benchReplication,
     benchPriorities,
-    benchDecisions,
+    benchBalancerOverhead,
     benchBalancing,
     benchBalancedCalls,
     benchAffinity,
     benchRoutingRules,
-    benchSilence,
+    benchUnresponsiveServer,
     benchOverload,
     benchMembership,
     benchFalsePositives,

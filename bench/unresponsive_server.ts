@@ -32,7 +32,9 @@ const peerTitles = { moleculer: "Moleculer 0.15", grpc: "grpc-js" } as const;
 type Row = Report["rows"][number];
 
 /** Measures calls while a server is silent. */
-export async function benchSilence({ seconds, peers, install }: BenchOptions): Promise<Report> {
+export async function benchUnresponsiveServer(
+  { seconds, peers, install }: BenchOptions,
+): Promise<Report> {
   const rows: Row[] = [];
   const add = async (of: string, command: readonly string[]) => {
     for (const fault of faults) {
@@ -123,4 +125,4 @@ async function allAnswer(client: Program): Promise<void> {
   }
 }
 
-if (import.meta.main) await runBenches([benchSilence]);
+if (import.meta.main) await runBenches([benchUnresponsiveServer]);

@@ -5,7 +5,7 @@
  * cost both sides of a ratio the same: a call in sixteen is timed when many
  * are in flight, every one when there is but one.
  *
- * Peers that run on Node use this very file, made into JavaScript (lib/peers.ts):
+ * Peers that run on Node use this very file, made into JavaScript (lib/comparison.ts):
  * it imports nothing.
  */
 

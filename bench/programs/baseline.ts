@@ -24,7 +24,7 @@ export interface BareArgument {
   readonly address?: string;
   /** Copy bytes instead of calling. Default false. */
   readonly copies?: boolean;
-  /** Do what ours cannot do without as well (bare/floor.ts). Default false. */
+  /** Do what ours cannot do without as well (baseline/signed_baseline.ts). Default false. */
   readonly floor?: boolean;
   /** How many connections to open beside the one that calls. Default none. */
   readonly idle?: number;
