@@ -17,7 +17,8 @@ import type { Node } from "../mod.ts";
 import { zoneVariable } from "../plugins/discovery/kubernetes/config.ts";
 import { prepare } from "../plugins/prepare.ts";
 import { KubeApiServer, kubeMissing } from "../tests/harness/kube_apiserver.ts";
-import { patienceMs, rootPath, startDeno, unstableFlags } from "../tests/harness/processes.ts";
+import { rootPath, startDeno, unstableFlags } from "../tests/harness/processes.ts";
+import { waitFor } from "../tests/harness/wait.ts";
 import { accounts, JoinLab } from "../tests/deployment/kubernetes/join_fixture.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
@@ -125,11 +126,7 @@ async function startWorker(scene: Scene, subject: Subject): Promise<number> {
   const client = scene.caller.client(serviceOf(id));
   const beganAt = performance.now();
   await using child = startDeno(args, { env: { [zoneVariable]: subject === "label" ? zone : "" } });
-  let rack: string | undefined;
-  while ((rack = await client.rack(null).catch(() => undefined)) === undefined) {
-    assert.ok(performance.now() - beganAt < patienceMs, child.stderr.join("\n"));
-    await delay(5);
-  }
+  const rack = await waitFor("an answer", () => client.rack(null), () => true, { intervalMs: 5 });
   const ms = performance.now() - beganAt;
   assert.equal(rack, zone);
   child.signal("SIGTERM");

@@ -12,8 +12,8 @@
 import { Monitor } from "../plugins/machines/vm/monitor.ts";
 import { Pipe } from "../plugins/machines/vm/pipe.ts";
 import { logged } from "../tests/harness/cluster.ts";
-import { until } from "../tests/harness/gossip.ts";
 import { Child, tempFolder } from "../tests/harness/processes.ts";
+import { waitFor } from "../tests/harness/wait.ts";
 import {
   assertUnbroken,
   besideBridge,
@@ -132,7 +132,7 @@ async function theirs(boot: readonly string[], times: number): Promise<number[]>
     const uri = `unix:${path}/${downtimes.length}`;
     const target = await start("-incoming", uri);
     await source.monitor.ask("migrate", { uri });
-    await until("the migration", async () => {
+    await waitFor("the migration", async () => {
       const { downtime } = await source.monitor.ask("query-migrate") as { downtime?: number };
       const { running } = await target.monitor.ask("query-status") as { running: boolean };
       return running && downtime !== undefined && downtimes.push(downtime) > 0;

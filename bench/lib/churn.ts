@@ -12,6 +12,7 @@
 import { join } from "node:path";
 import { z } from "zod";
 import { freePort } from "../../tests/harness/ports.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import { codeOf, defineService, type Node } from "../../mod.ts";
 import { delay } from "./delay.ts";
 import { type BenchNode, echoMessage, orders, serveEchoes, startNode } from "./nodes.ts";
@@ -23,8 +24,6 @@ const sink = "custom.sink";
 const atOnce = 8;
 const bulkBytes = 256 * 1024;
 const rareEvery = 8;
-/** How long the way back, or word of a service, may take. */
-const patienceMs = 30_000;
 /** What a call under way may end with when its link is cut. */
 const lost = new Set([
   "unavailable",
@@ -98,7 +97,7 @@ export class Churn implements AsyncDisposable {
     const leaf = await start({ id: "leaf", type: "hyphae" });
     await leaf.cluster.join([relay.address]);
     const churn = new Churn(stack.move(), relay, hub, leaf);
-    await churn.#until(() => churn.#typed());
+    await waitFor("an answer", () => churn.#typed(), () => true);
     return churn;
   }
 
@@ -128,7 +127,7 @@ export class Churn implements AsyncDisposable {
         throw outcome.reason;
       }
     }
-    await this.#until(() => this.#typed());
+    await waitFor("an answer", () => this.#typed(), () => true);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -172,21 +171,8 @@ export class Churn implements AsyncDisposable {
     const client = this.#leaf.client(passing);
     {
       await using _serving = this.#hub.serve(passing, { here: () => true });
-      await this.#until(() => client.here());
+      await waitFor("an answer", () => client.here(), () => true);
     }
     this.done.services++;
-  }
-
-  /** Tries until it works. @throws what it last failed with when patience ends. */
-  async #until(work: () => Promise<unknown>): Promise<void> {
-    const endsAt = performance.now() + patienceMs;
-    while (true) {
-      try {
-        return void await work();
-      } catch (error) {
-        if (performance.now() > endsAt) throw error;
-        await delay(5);
-      }
-    }
   }
 }

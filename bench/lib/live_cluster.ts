@@ -6,6 +6,7 @@
  * number, whatever happened.
  */
 import type { Child } from "../../tests/harness/processes.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import type { Heard, MemberAddress, MemberProcess, MemberStarter } from "./live_members.ts";
 
 const mostVictims = 8;
@@ -26,7 +27,6 @@ export class LiveCluster implements AsyncDisposable {
   readonly #processes: MemberProcess[] = [];
   readonly #heard: Heard[] = [];
   readonly #gone = new Set<string>();
-  readonly #waiting = new Set<() => void>();
 
   private constructor(victims: readonly string[]) {
     this.victims = victims;
@@ -181,7 +181,6 @@ export class LiveCluster implements AsyncDisposable {
 
   #hear(it: Heard): void {
     this.#heard.push(it);
-    for (const wake of [...this.#waiting]) wake();
   }
 
   async #until(
@@ -190,20 +189,7 @@ export class LiveCluster implements AsyncDisposable {
     patienceMs: number,
     soFar: () => string,
   ): Promise<void> {
-    const endsAt = performance.now() + patienceMs;
-    while (!holds()) {
-      const leftMs = endsAt - performance.now();
-      if (leftMs <= 0) throw new Error(`not in ${patienceMs} ms: ${what} (${soFar()})`);
-      await new Promise<void>((resolve) => {
-        const wake = () => {
-          clearTimeout(timer);
-          this.#waiting.delete(wake);
-          resolve();
-        };
-        const timer = setTimeout(wake, leftMs);
-        this.#waiting.add(wake);
-      });
-    }
+    await waitFor(what, soFar, holds, { timeoutMs: patienceMs });
   }
 }
 

@@ -4,6 +4,7 @@ import type { CoordinationStatus } from "../../core/contracts/coordination.ts";
 import type { PathInfo } from "../../core/contracts/peers.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { type NetworkNumber, TwoNetworks } from "../../tests/harness/two_networks.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import type { Mixed, Role } from "../programs/multihoming.ts";
 import { delay } from "./delay.ts";
 import { Program } from "./program.ts";
@@ -45,27 +46,21 @@ export async function startMultihomed(
     const command = [Deno.execPath(), "run", "--allow-all", program, JSON.stringify(role)];
     nodes[id] = stack.use(await Program.command(network.inside(id, command)));
   }
-  await until("a call", () => nodes.client!.ask("echo").then(() => true, () => false));
+  await waitFor("a call", () => nodes.client!.ask("echo"), () => true);
   return Object.assign(stack.move(), { network, nodes });
 }
 
-/** Waits for a condition, for at most two minutes. */
-export async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
-  for (const endMs = performance.now() + 120_000; !await holds(); await delay(20)) {
-    if (performance.now() > endMs) throw new Error(`timed out waiting for ${what}`);
-  }
-}
-
 /** Makes calls until the paths between the client and the server meet a condition. */
-export function callUntil(
+export async function callUntil(
   { nodes: { client } }: Multihomed,
   what: string,
   holds: (paths: readonly PathInfo[]) => boolean,
 ): Promise<void> {
-  return until(what, async () => {
+  const paths = async () => {
     await client!.ask("serial", 200);
-    return holds(await client!.ask<PathInfo[]>("paths", "server"));
-  });
+    return await client!.ask<PathInfo[]>("paths", "server");
+  };
+  await waitFor(what, paths, holds, { intervalMs: 20 });
 }
 
 /** True once one path carries the links, and another is ready to. */
@@ -83,12 +78,12 @@ export async function countsOf({ nodes }: Multihomed): Promise<Counts> {
 
 /** Waits until Raft has three voters and a leader, and returns its term. */
 export async function termOf({ nodes: { client } }: Multihomed): Promise<number> {
-  let status: CoordinationStatus | undefined;
-  await until("a Raft leader", async () => {
-    status = await client!.ask<CoordinationStatus>("raft").catch(() => undefined);
-    return status?.leader !== undefined && status.voters.length === 3;
-  });
-  return status!.term;
+  const { term } = await waitFor(
+    "a Raft leader",
+    () => client!.ask<CoordinationStatus>("raft"),
+    ({ leader, voters }) => leader !== undefined && voters.length === 3,
+  );
+  return term;
 }
 
 /** Cuts the first network for `ms`, one second into a load of calls and a stream. */

@@ -13,6 +13,7 @@ import { clusterTest } from "./leaks.ts";
 import { freePort } from "./ports.ts";
 import { Child, type TempFolder, tempFolder } from "./processes.ts";
 import { watched } from "./serf.ts";
+import { waitFor } from "./wait.ts";
 
 /** Why there can be no API server here; undefined if there can. */
 export function kubeMissing(): string | undefined {
@@ -48,7 +49,6 @@ export function kubeTest(
 export const apiServiceIp = "10.96.0.1";
 
 const adminToken = "admin-token";
-const startPatienceMs = 120_000;
 
 /** API groups that no test uses. Each one costs time at the start. */
 const unusedGroups = [
@@ -283,21 +283,15 @@ export class KubeApiServer implements AsyncDisposable {
 
   /** Polls, because the server does not log when it is ready. */
   async #untilReady(): Promise<void> {
-    for (const deadline = performance.now() + startPatienceMs;;) {
-      try {
-        return void await this.request("GET", "/readyz");
-      } catch (cause) {
-        const log = this.child.stderr;
-        if (
-          performance.now() > deadline || log.some((it) => /^Error: |"command failed"/.test(it))
-        ) {
-          throw new Error(`kube-apiserver is not ready:\n${log.slice(-20).join("\n")}`, { cause });
-        }
-        // The certificate may have been half written.
-        this.#http?.close();
-        this.#http = undefined;
-      }
-      await new Promise((resume) => setTimeout(resume, 100));
-    }
+    const log = this.child.stderr;
+    const hasFailed = () => log.some((it) => /^Error: |"command failed"/.test(it));
+    await waitFor("kube-apiserver to be ready", async () => {
+      // The certificate may have been half written at the previous attempt.
+      this.#http?.close();
+      this.#http = undefined;
+      if (!hasFailed()) await this.request("GET", "/readyz");
+      return true;
+    });
+    if (hasFailed()) throw new Error(`kube-apiserver failed:\n${log.slice(-20).join("\n")}`);
   }
 }

@@ -1,6 +1,7 @@
 /** Real members of a HashiCorp memberlist cluster on loopback, run by a small Go program. */
 import { freePort } from "./ports.ts";
 import { Child, rootPath } from "./processes.ts";
+import { waitFor } from "./wait.ts";
 
 /** Where Debian installs Go libraries. */
 const goPath = "/usr/share/gocode";
@@ -84,15 +85,12 @@ export class MemberlistPeer implements AsyncDisposable {
     return reply;
   }
 
-  /** Waits until its live members (name to metadata) match, checking after every change. */
+  /** Waits until its live members (name to metadata) match. */
   async until(what: string, wanted: (members: Map<string, Uint8Array>) => boolean): Promise<void> {
-    const isChange = (line: string) => line === '{"event":"changed"}';
-    while (true) {
-      let seen = this.child.stdout.filter(isChange).length;
+    await waitFor(what, async () => {
       const members = Object.entries((await this.run("members")).members as Record<string, string>);
-      if (wanted(new Map(members.map(([id, meta]) => [id, Uint8Array.fromBase64(meta)])))) return;
-      await this.child.line(what, (line) => isChange(line) && seen-- === 0 || undefined);
-    }
+      return new Map(members.map(([id, meta]) => [id, Uint8Array.fromBase64(meta)]));
+    }, wanted);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

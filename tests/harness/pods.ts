@@ -9,7 +9,6 @@
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { createHost } from "../../core/kernel/real_host.ts";
-import { Condition } from "../../core/kit/within.ts";
 import { KubeClient } from "../../plugins/shared/kubernetes/client.ts";
 import { Informer } from "../../plugins/shared/kubernetes/informer.ts";
 import { type Json, KubeApiServer, kubeMissing } from "./kube_apiserver.ts";
@@ -18,6 +17,7 @@ import type { Image } from "./pods/container.ts";
 import { PodNetwork } from "./pods/network.ts";
 import { type PodContext, RunningPod } from "./pods/pod.ts";
 import { type Child, tempFolder } from "./processes.ts";
+import { showLogOnTimeout, waitFor } from "./wait.ts";
 
 /** Why pods cannot run here; undefined if they can. */
 export function podsMissing(): string | undefined {
@@ -36,7 +36,8 @@ const controllers = [
   "horizontalpodautoscaling",
   "root-ca-cert-publisher",
 ];
-const patienceMs = 180_000;
+/** A rollout replaces several pods, one after the other. */
+const timeoutMs = 180_000;
 const maxPods = 16;
 
 /** The cluster, with one namespace that enforces `restricted`. Use with `await using`. */
@@ -46,7 +47,6 @@ export class PodCluster implements AsyncDisposable {
   readonly #owned: AsyncDisposableStack;
   readonly #context: PodContext;
   readonly #stop = new AbortController();
-  readonly #changes = new Condition();
   /** Every pod that has run, by uid. */
   readonly #pods = new Map<string, RunningPod>();
   #controllers: Child | undefined;
@@ -54,14 +54,14 @@ export class PodCluster implements AsyncDisposable {
   private constructor(
     owned: AsyncDisposableStack,
     namespace: string,
-    context: Omit<PodContext, "signal" | "changed">,
+    context: Omit<PodContext, "signal">,
   ) {
     this.#owned = owned;
     this.server = context.server;
     this.namespace = namespace;
-    const changed = () => this.#changes.changed();
-    this.#context = { ...context, signal: this.#stop.signal, changed };
+    this.#context = { ...context, signal: this.#stop.signal };
     const following = this.#follow();
+    owned.use(showLogOnTimeout("the pods", () => [this.report()]));
     owned.defer(async () => {
       this.#stop.abort();
       await Promise.all([following, ...this.history.map((it) => it.done)]);
@@ -125,12 +125,9 @@ export class PodCluster implements AsyncDisposable {
 
   /** Waits for a state of the pods. @throws with their logs if one has a problem, or too late. */
   async until(what: string, holds: () => boolean): Promise<void> {
-    const late = new AbortController();
-    const timer = setTimeout(() => late.abort(), patienceMs);
     const isBroken = () => this.history.some((it) => it.problems.length > 0);
-    await this.#changes.until(() => isBroken() || holds(), late.signal).catch(() => {});
-    clearTimeout(timer);
-    if (isBroken() || late.signal.aborted) throw new Error(`Expected ${what}.\n${this.report()}`);
+    await waitFor(what, () => isBroken() || holds(), Boolean, { timeoutMs });
+    if (isBroken()) throw new Error(`Expected ${what}.\n${this.report()}`);
   }
 
   /** The state and the last log lines of the pods, for a failure's message. */

@@ -6,6 +6,7 @@
 import { freePort } from "./ports.ts";
 import { Child, type TempFolder, tempFolder } from "./processes.ts";
 import { watched } from "./serf.ts";
+import { waitFor } from "./wait.ts";
 
 /** Why there can be no server here; undefined if there can. */
 export function prometheusMissing(): string | undefined {
@@ -44,8 +45,6 @@ export interface Series {
 }
 
 /** How long a series may take to appear, in ms, and how often to look. */
-const patienceMs = 30_000;
-const lookEveryMs = 50;
 
 /** A server that scrapes. */
 export class PrometheusServer implements AsyncDisposable {
@@ -109,20 +108,12 @@ export class PrometheusServer implements AsyncDisposable {
     return data.result;
   }
 
-  /** Asks until the answer is as wanted. @throws with the last answer when patience runs out. */
-  async until(
+  /** Waits until the result of a query is as wanted. */
+  until(
     expression: string,
     wanted: (series: readonly Series[]) => boolean,
   ): Promise<readonly Series[]> {
-    const deadline = performance.now() + patienceMs;
-    while (true) {
-      const series = await this.query(expression);
-      if (wanted(series)) return series;
-      if (performance.now() > deadline) {
-        throw new Error(`${expression} stayed ${JSON.stringify(series)}`);
-      }
-      await new Promise((resume) => setTimeout(resume, lookEveryMs));
-    }
+    return waitFor(expression, () => this.query(expression), wanted);
   }
 
   /** Ends it, by force, and removes what it stored. */

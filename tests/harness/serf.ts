@@ -7,6 +7,7 @@
  */
 import { freePorts } from "./ports.ts";
 import { Child } from "./processes.ts";
+import { waitFor } from "./wait.ts";
 
 /** Why there can be no agents here; undefined if there can. */
 export function serfMissing(): string | undefined {
@@ -136,22 +137,12 @@ export class SerfAgent implements AsyncDisposable {
     });
   }
 
-  /** Waits until its members are as wanted, looking again at each change that it logs. */
+  /** Waits until its members are as wanted. Each attempt runs `serf members`. */
   async until(
     what: string,
     wanted: (members: Readonly<Record<string, SerfListed>>) => boolean,
   ): Promise<void> {
-    let at = 0;
-    const seen = () => this.child.stdout.filter((it) => /EventMember/.test(it)).length;
-    while (true) {
-      const changes = seen();
-      if (wanted(await this.members())) return;
-      at = 0;
-      await this.child.line(`a change until ${what}`, (line) => {
-        if (/EventMember/.test(line)) at++;
-        return at > changes || undefined;
-      });
-    }
+    await waitFor(what, () => this.members(), wanted, { intervalMs: 200 });
   }
 
   /** kill -9. */

@@ -3,11 +3,10 @@ import {
   createNode,
   type Member,
   type MemberEvent,
-  type Membership,
   type Node,
   type NodeOptions,
 } from "../../mod.ts";
-import { patienceMs } from "../harness/processes.ts";
+import { patienceMs, waitFor } from "../harness/wait.ts";
 
 /** How a node is started. */
 export interface GossipOptions {
@@ -81,16 +80,13 @@ export function byState(node: Node): Record<string, string[]> {
   return groups;
 }
 
-/**
- * Waits until something holds, looking again whenever a member changes.
- * @throws when patience runs out, naming what was waited for and what was seen.
- */
+/** Waits until a node's member list is as wanted. */
 export async function until(
   node: Node,
   what: string,
   wanted: (members: readonly Member[]) => boolean,
 ): Promise<void> {
-  await changes(node.membership!, what, () => wanted(node.membership!.members()) || undefined);
+  await waitFor(what, () => node.membership!.members(), wanted);
 }
 
 /** Waits for a change of a member. */
@@ -99,44 +95,21 @@ export async function change(
   what: string,
   wanted: (event: MemberEvent) => boolean,
 ): Promise<MemberEvent> {
-  return await changes(
-    node.membership!,
-    what,
-    (event) => event !== undefined && wanted(event) ? event : undefined,
-  );
-}
-
-async function changes<T>(
-  membership: Membership,
-  what: string,
-  look: (event: MemberEvent | undefined) => T | undefined,
-): Promise<T> {
-  const found = look(undefined);
-  if (found !== undefined) return found;
-  const { promise, resolve, reject } = Promise.withResolvers<T>();
+  const membership = node.membership!;
+  const { promise, resolve, reject } = Promise.withResolvers<MemberEvent>();
   const timer = setTimeout(() => {
     const seen = membership.members().map((it) =>
       `${it.id} ${it.state} ${JSON.stringify(it.tags)}`
     );
-    reject(new Error(`in vain: ${what}\n${seen.join("\n")}`));
+    reject(new Error(`Timed out waiting for ${what}.\n${seen.join("\n")}`));
   }, patienceMs);
   using _hearing = membership.onMember((event) => {
-    const found = look(event);
-    if (found !== undefined) resolve(found);
+    if (wanted(event)) resolve(event);
   });
   try {
     return await promise;
   } finally {
     clearTimeout(timer);
-  }
-}
-
-/** Waits until something shows that nothing announces. */
-export async function shows(what: string, holds: () => boolean): Promise<void> {
-  const deadline = performance.now() + patienceMs;
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error(`in vain: ${what}`);
-    await new Promise((resume) => setTimeout(resume, 10));
   }
 }
 

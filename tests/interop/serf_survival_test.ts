@@ -6,10 +6,10 @@
 import assert from "node:assert/strict";
 import { readEvents } from "../../cli/admin_client.ts";
 import { ask, type RunningProcess, TestCluster } from "../harness/cluster.ts";
-import { until } from "../harness/gossip.ts";
 import { freePort } from "../harness/ports.ts";
-import { patienceMs, rootPath, startDeno, taskPermissions } from "../harness/processes.ts";
+import { rootPath, startDeno, taskPermissions } from "../harness/processes.ts";
 import { SerfAgent, serfMissing } from "../harness/serf.ts";
+import { waitFor } from "../harness/wait.ts";
 
 /** The nodes' ids. */
 const nodeIds = ["node-1", "node-2", "node-3"];
@@ -17,11 +17,6 @@ const nodeIds = ["node-1", "node-2", "node-3"];
 /** The agents' names. */
 const agentIds = ["agent-1", "agent-2", "agent-3"];
 const ids = [...nodeIds, ...agentIds];
-
-/** Whom an agent sees with a status, itself included. */
-const having = async (agent: SerfAgent, wanted: string) =>
-  Object.values(await agent.members())
-    .filter(({ status }) => status === wanted).map(({ name }) => name);
 
 /** A cluster of both kinds, whose members keep their addresses over restarts. */
 class Mixed implements AsyncDisposable {
@@ -100,30 +95,26 @@ class Mixed implements AsyncDisposable {
             .filter(({ state }) => state === wanted).map(({ id }) => id);
         return shown(id, having("alive"), having("dead"));
       }),
-      ...[...this.agents].map(async ([id, it]) =>
-        shown(id, await having(it, "alive"), await having(it, "failed"))
-      ),
+      ...[...this.agents].map(async ([id, agent]) => {
+        const members = Object.values(await agent.members());
+        const having = (wanted: string) =>
+          members.filter(({ status }) => status === wanted).map(({ name }) => name);
+        return shown(id, having("alive"), having("failed"));
+      }),
     ]);
     return Object.fromEntries(views);
   }
 
   /**
    * Waits until all who run see exactly each other alive, and whoever does not run as
-   * failed. Nobody announces that: look until it shows.
+   * failed. Each attempt runs `serf members` for each agent.
    */
   async agreed(): Promise<void> {
     const running = [...this.nodes.keys(), ...this.agents.keys()].sort();
     const gone = [...this.#gossip.keys()].filter((id) => !running.includes(id)).sort();
     const wanted = `alive ${running.join(" ")}, failed ${gone.join(" ")}`;
-    const deadline = performance.now() + 2 * patienceMs;
-    while (true) {
-      const views = await this.views();
-      if (Object.values(views).every((it) => it === wanted)) return;
-      if (performance.now() > deadline) {
-        throw new Error(`no agreement on ${wanted}:\n${JSON.stringify(views, undefined, 2)}`);
-      }
-      await new Promise((resume) => setTimeout(resume, 100));
-    }
+    const agree = (views: object) => Object.values(views).every((it) => it === wanted);
+    await waitFor(`all to see ${wanted}`, () => this.views(), agree, { intervalMs: 400 });
   }
 
   /** A user event reaches all who run, and a query is acknowledged by all of them. */
@@ -142,7 +133,7 @@ class Mixed implements AsyncDisposable {
     const heard = new RegExp(`Received event: user-event: ${event}$`);
     await Promise.all([...this.agents.values()].map((it) => it.logs(heard)));
     for (const [at, node] of nodes.entries()) {
-      await until(`event ${event} at ${node.id}`, async () => await counted(node) > before[at]!);
+      await waitFor(`event ${event} at ${node.id}`, async () => await counted(node) > before[at]!);
     }
     const everybody = [...this.nodes.keys(), ...this.agents.keys()].sort();
     // A query is a rumour that is told a few times and not kept, and some of its packets go to the

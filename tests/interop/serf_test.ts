@@ -6,12 +6,12 @@ import assert from "node:assert/strict";
 import type { GossipMessage } from "../../mod.ts";
 import { tempFolder } from "../harness/processes.ts";
 import { SerfAgent, serfMissing } from "../harness/serf.ts";
+import { waitFor } from "../harness/wait.ts";
 import {
   byState,
   change,
   collect,
   gossipAddress,
-  shows,
   startGossiping,
   stateAt,
   until,
@@ -203,7 +203,7 @@ serfTest("user events and queries pass in both directions, and rtt knows a dista
   assert.deepEqual(some.map(({ from }) => from), ["agent-1"]);
 
   // Coordinates come with probes, of which there is one a second.
-  await shows("a distance", () => gossip.distanceMs("node-1", "agent-1") !== undefined);
+  await waitFor("a distance", () => gossip.distanceMs("node-1", "agent-1") !== undefined);
   assert.ok(gossip.distanceMs("node-1", "agent-1")! < 1000);
   assert.match(await agent.run("rtt", "node-1", "agent-1"), /rtt: [\d.]+ ms/);
 });

@@ -1,12 +1,12 @@
 // The printed Compose file, normalized by Compose itself, with the containers' processes running.
 import assert from "node:assert/strict";
-import { setTimeout as delay } from "node:timers/promises";
 import { sayMissing } from "../../conformance/discovery.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import type { Json } from "../../harness/kube_apiserver.ts";
 import { namespacesMissing } from "../../harness/namespaces.ts";
 import { PodNetwork } from "../../harness/pods/network.ts";
 import { startMycnet, tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { buildImage, outputOf } from "../kubernetes/image.ts";
 import { composeMissing, Engine, normalize } from "./engine.ts";
 
@@ -28,23 +28,13 @@ function mycnet(engine: Engine, ...args: string[]): Promise<string> {
   return engine.exec(first, ["deno", "run", "-A", "main.ts", ...args]);
 }
 
-/** Repeats assertions until they hold, for states that no event announces to the test. */
-async function eventually(pauseMs: number, check: () => Promise<void>): Promise<void> {
-  for (const deadline = performance.now() + 120_000;; await delay(pauseMs)) {
-    try {
-      return await check();
-    } catch (error) {
-      if (performance.now() > deadline) throw error;
-    }
-  }
-}
-
 async function everyWorkerAnswers(engine: Engine): Promise<void> {
   const silent = new Set(engine.containers("worker").map((it) => it.hostname));
-  await eventually(20, async () => {
+  const stillSilent = async () => {
     silent.delete(await call(engine, "greeter/hello", "Ada"));
-    assert.deepEqual([...silent], []);
-  });
+    return silent;
+  };
+  await waitFor("every worker to answer", stillSilent, (it) => it.size === 0, { intervalMs: 20 });
 }
 
 /** Asserts that the sclerotia are the three voters, and returns the id of the group's history. */
@@ -82,10 +72,10 @@ const steps: Record<string, (engine: Engine) => Promise<void>> = {
   async "workers that are scaled away leave the member list"(engine) {
     await engine.up({ worker: 1 });
     const names = engine.containers().map((it) => it.hostname).sort();
-    await eventually(500, async () => {
-      const listed = await mycnet(engine, "members");
-      const ids = new Set(listed.match(/^(sclerotia-\d|[0-9a-f]{12})\b/gm));
-      assert.deepEqual([...ids].sort(), names, listed);
+    const areListed = (listed: string) =>
+      [...new Set(listed.match(/^(sclerotia-\d|[0-9a-f]{12})\b/gm))].sort().join() === names.join();
+    await waitFor(`the members ${names}`, () => mycnet(engine, "members"), areListed, {
+      intervalMs: 1000,
     });
   },
 

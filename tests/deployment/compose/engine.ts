@@ -4,11 +4,11 @@
  */
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
-import { setTimeout as delay } from "node:timers/promises";
 import type { Json } from "../../harness/kube_apiserver.ts";
 import { type ContainerSetup, type Image, startContainer } from "../../harness/pods/container.ts";
 import type { PodNetwork } from "../../harness/pods/network.ts";
 import { Child } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { outputOf } from "../kubernetes/image.ts";
 
 /** Why Compose files cannot be normalized here; undefined if they can. */
@@ -143,13 +143,12 @@ export class Engine implements AsyncDisposable {
   async #untilHealthy(container: Container): Promise<void> {
     const [form, ...command] = this.#file.services[container.service].healthcheck.test;
     assert.equal(form, "CMD");
-    for (const deadline = performance.now() + 120_000;; await delay(500)) {
-      const failure = await this.exec(container, command).then(() => undefined, (it) => it);
-      if (failure === undefined) return;
-      const { pid, stderr } = container.process;
-      if (existsSync(`/proc/${pid}`) && performance.now() < deadline) continue;
-      throw new Error(`${container.hostname} is not healthy: ${failure}\n${stderr.join("\n")}`);
-    }
+    const { pid, stderr } = container.process;
+    const hasExited = () => !existsSync(`/proc/${pid}`);
+    const check = async () => hasExited() || await this.exec(container, command);
+    // Each check starts a process.
+    await waitFor(`${container.hostname} to be healthy`, check, () => true, { intervalMs: 1000 });
+    if (hasExited()) throw new Error(`${container.hostname} exited:\n${stderr.join("\n")}`);
   }
 
   /** A service's mounts, each named by its folder on this machine. */

@@ -1,10 +1,10 @@
 // The printed manifest, applied to a real control plane, with the pods' processes running.
 import assert from "node:assert/strict";
-import { setTimeout as delay } from "node:timers/promises";
 import { type Json, kubeTest } from "../../harness/kube_apiserver.ts";
 import { PodCluster, podsMissing, zones } from "../../harness/pods.ts";
 import type { RunningPod } from "../../harness/pods/pod.ts";
 import { rootPath, startMycnet, tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { buildImage, outputOf } from "./image.ts";
 import { call, Load } from "./load.ts";
 
@@ -24,17 +24,6 @@ async function read(pod: RunningPod, path: string): Promise<Json> {
   const { status, body } = await pod.fetch(9000, path);
   assert.equal(status, 200, body);
   return JSON.parse(body);
-}
-
-/** Repeats assertions until they hold, for states that no event announces to the test. */
-async function eventually(check: () => Promise<void>): Promise<void> {
-  for (const deadline = performance.now() + 120_000;; await delay(250)) {
-    try {
-      return await check();
-    } catch (error) {
-      if (performance.now() > deadline) throw error;
-    }
-  }
 }
 
 /** Asserts that the sclerotia are the three voters of one group, and returns its history's id. */
@@ -84,7 +73,7 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
         metadata: { name },
       });
     const [first, second] = cluster.pods(sclerotia);
-    await eventually(() => evict(first.name));
+    await waitFor("the budget to allow an eviction", () => evict(first.name));
     await assert.rejects(evict(second.name), { status: 429 });
     await cluster.until("the evicted pod to be gone", () => first.isGone);
     await groupOf(cluster);
@@ -150,10 +139,10 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
 
   async "workers whose pods are gone have left the member list"({ cluster }) {
     const names = cluster.pods().map((it) => it.name);
-    await eventually(async () => {
-      const listed = await cluster.pods()[0].exec([...mycnet, "members"]);
-      assert.deepEqual([...new Set(listed.match(/^shop-\S+/gm))].sort(), names, listed);
-    });
+    const members = () => cluster.pods()[0].exec([...mycnet, "members"]);
+    const areListed = (listed: string) =>
+      [...new Set(listed.match(/^shop-\S+/gm))].sort().join() === names.join();
+    await waitFor(`the members ${names}`, members, areListed, { intervalMs: 2000 });
   },
 
   async "all sclerotia are deleted at once, and come back as the same group"({ cluster }) {
@@ -170,10 +159,11 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
     await cluster.server.stop();
     const pods = cluster.pods();
     for (const pod of pods) {
-      await eventually(async () => {
-        const health = JSON.stringify((await read(pod, "/self")).health);
-        assert.match(health, /no response from the Kubernetes API server at \S+ since \d{4}-/);
-      });
+      await waitFor(
+        `${pod.name} to miss the API server`,
+        async () => JSON.stringify((await read(pod, "/self")).health),
+        (health) => /no response from the Kubernetes API server at \S+ since \d{4}-/.test(health),
+      );
       assert.equal((await pod.fetch("probes", "/readyz")).status, 200);
     }
     const restarted = [cluster.pods(sclerotia)[1], cluster.pods(workers)[0]];

@@ -7,26 +7,12 @@ import { createNode, type Node } from "../../../mod.ts";
 import { joinRules } from "../../../plugins/identity/kubernetes/rbac.ts";
 import type { Json, KubeApiServer } from "../../harness/kube_apiserver.ts";
 import { freePort } from "../../harness/ports.ts";
-import { patienceMs, type TempFolder, tempFolder } from "../../harness/processes.ts";
+import { type TempFolder, tempFolder } from "../../harness/processes.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 export const audience = "mycnet:mycnet";
 export const accounts = { sclerotia: "mycnet-sclerotia", worker: "mycnet-worker" } as const;
 const objects = { secret: "mycnet-ca", configMap: "mycnet-ca", statefulSet: accounts.sclerotia };
-
-/** Polls until a check gives something truthy. A check that throws is tried again. */
-export async function until<T>(what: string, check: () => T | Promise<T>): Promise<NonNullable<T>> {
-  let cause: unknown;
-  for (const deadline = performance.now() + patienceMs; performance.now() < deadline;) {
-    try {
-      const value = await check();
-      if (value) return value;
-    } catch (error) {
-      cause = error;
-    }
-    await new Promise((resume) => setTimeout(resume, 25));
-  }
-  throw new Error(`timed out waiting until ${what}`, { cause });
-}
 
 /** Changes to how a pod's node starts. */
 export interface StartOptions {
@@ -95,7 +81,7 @@ export class Pod {
 
   /** Waits for a line in its log. */
   logs(pattern: RegExp): Promise<string> {
-    return until(`${this.name} logs ${pattern}`, () => this.log.find((it) => pattern.test(it)));
+    return waitFor(`${this.name} to log ${pattern}`, () => this.log.find((it) => pattern.test(it)));
   }
 
   /** Reads a file of its state folder. */

@@ -14,8 +14,9 @@ import { tagsOf } from "../../../plugins/shared/certificates/chain.ts";
 import { testAuthority } from "../../harness/test_ca.ts";
 import { KubeApiServer, kubeMissing, kubeTest } from "../../harness/kube_apiserver.ts";
 import { nodeArguments, started, startMycnet } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { startIssuer } from "../../integration/joining/fixture.ts";
-import { accounts, audience, JoinLab, type Pod, until } from "./join_fixture.ts";
+import { accounts, audience, JoinLab, type Pod } from "./join_fixture.ts";
 
 const echo = defineService("echo", {
   version: 1,
@@ -34,7 +35,7 @@ const groupOf = (pod: Pod) => pod.node!.get(coordination).status({ timeout: "2s"
 async function untilVoters(pods: readonly Pod[]): Promise<void> {
   const names = pods.map((it) => it.name).sort().join();
   for (const pod of pods) {
-    await until(`${pod.name} sees the voters ${names}`, async () => {
+    await waitFor(`${pod.name} to see the voters ${names}`, async () => {
       const { voters, learners, spare } = await groupOf(pod);
       return voters.toSorted().join() === names && learners.length === 0 &&
         spare === (pods.length - 1) >> 1;
@@ -55,9 +56,9 @@ async function audited(pods: readonly Pod[]): Promise<Record<string, string>[]> 
 async function afterSweep(lab: JoinLab, by: Pod, name: string): Promise<void> {
   const pod = await lab.pod(name);
   await pod.start();
-  await until(`${name} is a member`, () => isMember(by, name));
+  await waitFor(`${name} to be a member`, () => isMember(by, name));
   await pod.delete();
-  await until(`${name} is forgotten`, () => !isMember(by, name));
+  await waitFor(`${name} to be forgotten`, () => !isMember(by, name));
 }
 
 type Step = (name: string, run: () => Promise<void>) => Promise<unknown>;
@@ -128,7 +129,7 @@ async function refusals(step: Step, lab: JoinLab, servers: Pod[]): Promise<void>
     await assert.rejects(ask(own, "bad-id", "rhizomorph"), /is for the rhizomorph "bad-type"/);
     await assert.rejects(ask(unbound, "bad-binding", "rhizomorph"), /not bound to a pod/);
 
-    await until("all six are audited", async () => (await audited(servers)).length === 6);
+    await waitFor("six audit records", async () => (await audited(servers)).length === 6);
     const entries = await audited(servers);
     for (const [name, , , , reason] of cases) {
       assert.match(entries.find((it) => it.node === name)!.reason, reason);
@@ -157,7 +158,7 @@ async function outages(step: Step, lab: JoinLab, servers: Pod[]): Promise<void> 
       ["kept", "gone", "fresh"].map((it) => lab.pod(`worker-${it}`)),
     );
     await Promise.all([kept.start(), gone.start()]);
-    await until("it is a member", () => servers.every((it) => isMember(it, gone.name)));
+    await waitFor("the pod to be a member", () => servers.every((it) => isMember(it, gone.name)));
     const certificate = await kept.file(`nodes/${kept.name}/cert.pem`);
     const { "ca.pem": ca } = await lab.data("configmaps");
     let joining: Promise<unknown>;
@@ -180,7 +181,7 @@ async function outages(step: Step, lab: JoinLab, servers: Pod[]): Promise<void> 
       assert.ok(servers.every((it) => isMember(it, gone.name)));
     }
     await joining;
-    await until("it is forgotten", () => !servers.some((it) => isMember(it, gone.name)));
+    await waitFor("the pod to be forgotten", () => !servers.some((it) => isMember(it, gone.name)));
     assert.ok(!(await audited(servers)).some((it) => it.node === fresh.name));
     await Promise.all([kept.delete(), fresh.delete()]);
   });
@@ -197,19 +198,25 @@ async function departures(step: Step, lab: JoinLab, servers: Pod[]): Promise<voi
     const all = [...servers, witness];
     const hasSpores = ({ node }: Pod) =>
       ["services", "node"].some((it) => node!.get(spores).table.about(`${it}/${name}`).length > 0);
-    await until("all know it", () => all.every((it) => isMember(it, name) && hasSpores(it)));
+    await waitFor(
+      "all to know the pod",
+      () => all.every((it) => isMember(it, name) && hasSpores(it)),
+    );
     await child.kill();
-    await until("it has failed", () => all.every((it) => stateOf(it, name) === "dead"));
+    await waitFor("the pod to be dead", () => all.every((it) => stateOf(it, name) === "dead"));
     await afterSweep(lab, servers[0], "worker-sweep");
     assert.ok(all.every((it) => isMember(it, name)), "its container may still restart");
     assert.ok(servers.some((it) => isIssued(it, name)));
 
     await lab.setStatus(name, { phase: "Failed" }); // As after an eviction.
-    await until("it is no member", () => !all.some((it) => isMember(it, name)));
-    await until("its certificate is forgotten", () => !servers.some((it) => isIssued(it, name)));
+    await waitFor("the pod to leave the member list", () => !all.some((it) => isMember(it, name)));
+    await waitFor(
+      "its certificate to be forgotten",
+      () => !servers.some((it) => isIssued(it, name)),
+    );
     const isPeer = ({ node }: Pod) => node!.members().some((it) => it.id === name);
-    await until("it is no peer", () => !all.some(isPeer));
-    await until("its spores have expired", () => !all.some(hasSpores));
+    await waitFor("the pod to be no peer", () => !all.some(isPeer));
+    await waitFor("its spores to expire", () => !all.some(hasSpores));
     assert.ok(!servers.some((it) => it.log.some((line) => /removed from the cluster/.test(line))));
     await witness.delete();
   });
@@ -256,14 +263,14 @@ async function lostVolumes(step: Step, lab: JoinLab, servers: Pod[]): Promise<vo
   await step("a removed worker cannot return, and the rotated gossip key is stored", async () => {
     const pod = await lab.pod("worker-removed");
     await pod.start();
-    await until("it is a member", () => isMember(servers[0], pod.name));
+    await waitFor("the pod to be a member", () => isMember(servers[0], pod.name));
     const stored = async () => JSON.parse(atob((await lab.data("secrets"))["gossip.keyring"]))[0];
     const before = await stored();
     await servers[0].node!.get(nodeRemoval).remove(pod.name, { unknown: true });
     await pod.stop();
     await Deno.remove(pod.stateDir, { recursive: true });
     await assert.rejects(pod.start(), { code: "permission_denied", message: /was removed/ });
-    await until("the Secret has the new key", async () => await stored() !== before);
+    await waitFor("the new key in the Secret", async () => await stored() !== before);
   });
 
   await step("a sclerotium that is scaled away gives up its vote", async () => {
@@ -271,7 +278,7 @@ async function lostVolumes(step: Step, lab: JoinLab, servers: Pod[]): Promise<vo
     await lab.scale(2);
     await last.delete();
     await untilVoters(servers);
-    await until("it is no member", () => {
+    await waitFor("the pod to leave the member list", () => {
       for (const { node, log } of servers) {
         const member = node!.membership!.member(last.name);
         assert.ok(member === undefined, `${JSON.stringify(member)}\n${log.slice(-20).join("\n")}`);
@@ -312,10 +319,10 @@ async function lostSecret(step: Step, server: KubeApiServer): Promise<void> {
     assert.equal(await second.file("ca.pem"), published["ca.pem"]);
     await assert.rejects(second.node!.get(issuer).check(), { code: "unavailable" });
     const lacksKey = () => /has no root CA key/.test(JSON.stringify(first.node!.health()));
-    await until("health names the missing key", lacksKey);
+    await waitFor("health to name the missing key", lacksKey);
     await lab.setData("secrets", secret);
-    await until("health recovers", () => !lacksKey());
-    await until("it has an intermediate CA", () => second.node!.get(issuer).check());
+    await waitFor("health to recover", () => !lacksKey());
+    await waitFor("an intermediate CA", () => second.node!.get(issuer).check());
     await second.delete();
   });
 
@@ -324,7 +331,7 @@ async function lostSecret(step: Step, server: KubeApiServer): Promise<void> {
     const before = await first.file(path);
     await first.stop();
     await first.start({ aheadMs: 500 * dayMs });
-    await until("it is renewed", async () => await first.file(path) !== before);
+    await waitFor("the renewal", async () => await first.file(path) !== before);
   });
 
   await step("a pod with an empty volume bootstraps nothing, even if it is alone", async () => {
@@ -332,7 +339,10 @@ async function lostSecret(step: Step, server: KubeApiServer): Promise<void> {
     const again = await lab.sclerotium(0);
     const node = await again.start();
     assert.equal(await again.file("ca.pem"), published["ca.pem"]);
-    await until("it gives up", () => /no Raft group was found/.test(JSON.stringify(node.health())));
+    await waitFor(
+      "the node to give up",
+      () => /no Raft group was found/.test(JSON.stringify(node.health())),
+    );
     assert.ok(!bootstrapped(again));
   });
 }

@@ -1,8 +1,8 @@
 // What a real API server says of the printed manifest. No pod runs here.
 import assert from "node:assert/strict";
-import { setTimeout as delay } from "node:timers/promises";
 import { KubeApiServer, kubeMissing, kubeTest } from "../../harness/kube_apiserver.ts";
 import { rootPath, startMycnet, tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { outputOf } from "./image.ts";
 
 const restricted = {
@@ -150,10 +150,10 @@ kubeTest("sclerotia can be scaled down only one at a time", kubeMissing(), async
   const running = (replicas: number) =>
     server.request("PATCH", `${path}/status`, { status: { replicas } });
   // No event says when the API server has loaded a new policy.
-  for (let tries = 0; await scale(3, "?dryRun=All").catch(() => false); tries++) {
-    assert.ok(tries < 300, "the API server accepts 3 after 7");
-    await delay(100);
-  }
+  await waitFor(
+    "a refusal of 3 after 7",
+    () => scale(3, "?dryRun=All").then(() => false, () => true),
+  );
   const refusal = /can lose shards.*lower --sclerotia by one/;
   await running(7);
   await assert.rejects(apply("--sclerotia", "3"), refusal);

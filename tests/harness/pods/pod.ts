@@ -19,8 +19,6 @@ export interface PodContext {
   readonly folder: string;
   /** Aborts when the kubelet stops. */
   readonly signal: AbortSignal;
-  /** Called when a pod's state has changed. */
-  changed(): void;
 }
 
 const isRunning = ({ pid }: Child) => existsSync(`/proc/${pid}`);
@@ -54,7 +52,6 @@ export class RunningPod {
       if (!context.signal.aborted) this.problems.push(`${error}`);
     }).finally(() => {
       this.isGone = true;
-      context.changed();
     });
   }
 
@@ -169,7 +166,6 @@ export class RunningPod {
   /** Writes the pod's status if it has changed. While the API server is down, the next call does. */
   async #report(): Promise<void> {
     const { isReady, ip } = this;
-    this.#context.changed();
     if (isReady === this.#reported) return;
     const lastTransitionTime = new Date().toISOString().replace(/\.\d+/, "");
     const conditions = [{ type: "Ready", status: isReady ? "True" : "False", lastTransitionTime }];

@@ -4,10 +4,10 @@ import { failovers } from "../../../core/contracts/failover.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { createNode } from "../../../mod.ts";
 import { TestCluster } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { rootPath, startDeno, startMycnet } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { go, inspect, shows, visit } from "./browser.ts";
 import { cart } from "./cart.ts";
 
@@ -42,7 +42,7 @@ async function shop() {
     )
   );
   a.host(cart, { create: () => ({ items: 0 }), add: (count, { state }) => state.items += count });
-  await until("every host owns a shard, and has a copy of all", async () => {
+  await waitFor("every host owns a shard, and has a copy of all", async () => {
     const [log] = await a.get(replicationLog).status().catch(() => []);
     const owners = new Set(log?.shards.map((it) => it.copies[0]?.node));
     return owners.size === 3 &&
@@ -57,7 +57,7 @@ async function shop() {
   const records = () => a.get(failovers).list();
   const kill = async () => {
     x.signal("SIGKILL");
-    await until(
+    await waitFor(
       "the kill is recorded",
       async () => (await records()).some((it) => it.held.sessions),
     );
@@ -103,7 +103,7 @@ browserTest("the dashboard shows sessions and a failover", async (browser) => {
   await shows(page, "x", ".tile");
   await it.kill();
   await go(page, "sessions");
-  await until("the hot key is shown as text", async () => {
+  await waitFor("the hot key is shown as text", async () => {
     await it.call();
     return await page.getByText('"<b>ada\\u001b[2J"').count() > 0;
   });

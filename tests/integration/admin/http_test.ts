@@ -2,8 +2,8 @@ import { Validator } from "@seriousme/openapi-schema-validator";
 import assert from "node:assert/strict";
 import { maxListeners } from "../../../plugins/admin/events.ts";
 import { admin } from "../../../core/contracts/admin.ts";
-import { until } from "../../harness/gossip.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { bearer, lab, seen, serveOrders, token } from "./fixture.ts";
 
 const cluster = "/api/v1/cluster";
@@ -121,7 +121,7 @@ clusterTest("a token that is rotated takes its cookies and streams along", async
   const next = "another-token-0123456789";
   await Deno.writeTextFile(it.tokenPath, next);
   await heard(stream, /event: error\n.*unauthenticated/);
-  await until("the new token", async () => (await it.ask(cluster, bearer(next))).status === 200);
+  await waitFor("the new token", async () => (await it.ask(cluster, bearer(next))).status === 200);
   assert.equal((await it.ask(cluster, bearer(it.viewer))).status, 401);
 });
 

@@ -12,6 +12,7 @@ import {
   taskPermissions,
   tempFolder,
 } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import type { Verdict } from "../../../cli/demo/story.ts";
 
 /** The processes whose command line names a folder. */
@@ -176,13 +177,10 @@ Deno.test("a demo killed with kill -9 takes its children along, and the next one
   await assertNothingLeft(folder.path);
 });
 
-/** Waits until no process of the demo is left: their ends announce themselves to nobody who is still there. */
+/** Waits until no process of the demo is left. */
 async function gone(folder: string): Promise<void> {
-  const deadline = performance.now() + 30_000;
-  while ((await processesOf(folder)).length > 0 || (await holders(folder)) > 0) {
-    if (performance.now() > deadline) return;
-    await new Promise((resume) => setTimeout(resume, 20));
-  }
+  const left = async () => (await processesOf(folder)).length + await holders(folder);
+  await waitFor("the demo's processes to exit", left, (count) => count === 0);
 }
 
 /** How many processes still have the folder's demo as their temporary folder, by their environment. */

@@ -330,10 +330,9 @@ clusterTest("a newcomer makes a cluster, runs two nodes, asks, calls and stops t
     const { answer } = await holding(30_000);
     ada.child.signal("SIGTERM");
     await logged(ada, "The node is stopping");
-    const before = performance.now();
     ada.child.signal("SIGTERM");
     assert.equal((await ada.child.ended()).code, 130);
-    assert.ok(performance.now() - before < 1500, "the drain takes 5 s");
+    assert.ok(!ada.child.stdout.some((it) => it.includes('"event":"stopped"')), "it has drained");
     const lost = await answer;
     assert.equal(lost.status, 503);
     const { code, mayHaveRun } = await lost.json();

@@ -4,7 +4,8 @@ import type { Node } from "../../../mod.ts";
 import { cli, type FakeIo, FakeIo as Terminal, type Ran } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { tempFolder } from "../../harness/processes.ts";
-import { gossipAddress, shows, startGossiping, stateAt, until } from "../../interop/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
+import { gossipAddress, startGossiping, stateAt, until } from "../../interop/gossip.ts";
 
 const key = (byte: number) => new Uint8Array(16).fill(byte).toBase64();
 const token = "0123456789abcdef-test";
@@ -74,7 +75,7 @@ Deno.test("events reach members, queries bring their answers, rtt a distance", a
     const bad = await run("query", "load", "--tag", "role=(");
     assert.equal(bad.code, exitCodes.failed);
     assert.equal((await run("query", "load", "--tag", "role")).code, exitCodes.usage);
-    await shows("a distance", () => a.membership!.distanceMs("a", "b") !== undefined);
+    await waitFor("a distance", () => a.membership!.distanceMs("a", "b") !== undefined);
     assert.match((await run("rtt", "b")).out, /^b to a: [\d.]+ ms\n$/);
     assert.match((await run("rtt", "b", "z")).err, /unknown member "z"/);
   });

@@ -4,7 +4,6 @@ import { freePort } from "../../harness/ports.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import {
   nodeArguments,
-  patienceMs,
   rootPath,
   startDeno,
   started,
@@ -61,7 +60,7 @@ clusterTest("the commands that init prints start a network on one machine", asyn
         ...nodeArguments,
         ...options.split(" "),
       ],
-      { cwd: folder.path, patienceMs },
+      { cwd: folder.path },
     ))
   );
   const said = await Promise.all(nodes.map(started));

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { browserTest } from "../../harness/chromium.ts";
 import { rootPath, startDeno, tempFolder } from "../../harness/processes.ts";
+import { patienceMs } from "../../harness/wait.ts";
 
-const patienceMs = 120_000;
 const names = ["Ada", "Bob"];
 const texts = Array.from({ length: 40 }, (_, at) => `<img src=x> <b>${at}</b>`);
 
@@ -11,7 +11,6 @@ browserTest("two pages chat through a kill -9 of the room's owner and gateway", 
   await using example = startDeno(["run", "-A", `${rootPath}examples/chat/main.ts`], {
     cwd: folder.path,
     env: { TMPDIR: folder.path },
-    patienceMs,
   });
   const address = await example.line("its address", (it) => /^open (\S+)/.exec(it)?.[1]);
   const pids = new Map(example.stdout.flatMap((it) => {

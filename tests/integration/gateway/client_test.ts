@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { decode, encode } from "../../../client/wire.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
 import { Child, rootPath, startDeno, tempFolder } from "../../harness/processes.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
 import { openShop, type shop, token } from "./shop.ts";
 
 Deno.test("a client calls, streams and uploads with the types of the definition", async () => {
@@ -49,14 +50,12 @@ Deno.test("a signal cancels the call at the server", async () => {
   const abort = new AbortController();
   const waiting = client<typeof shop>(it.url, { token }).wait(undefined, {
     signal: abort.signal,
-    timeout: 60_000,
+    timeout: 2 * patienceMs, // So the deadline cannot be what cancels the handler.
   });
   await it.begun;
   abort.abort();
   await assert.rejects(waiting, { code: "aborted" });
-  const sinceMs = performance.now();
-  await it.cancelled;
-  assert.ok(performance.now() - sinceMs < 30_000, "it was the deadline that ended it");
+  await waitFor("the handler to be cancelled", () => it.cancelled, () => true);
 });
 
 Deno.test("leaving the loop ends the stream at the server", async () => {

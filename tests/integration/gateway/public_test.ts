@@ -3,10 +3,10 @@ import { exportJWK, generateKeyPair, SignJWT, UnsecuredJWT } from "jose";
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
-import { setTimeout as sleep } from "node:timers/promises";
 import { networkOf } from "../../../core/kit/address.ts";
 import plugin from "../../../plugins/gateways/public.ts";
 import { tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { openShop, type shop, token } from "./shop.ts";
 
 const as = (url: string, options: ClientOptions = { token }) =>
@@ -24,15 +24,9 @@ async function raw(url: string, ...lines: string[]): Promise<string> {
   return new TextDecoder().decode(status);
 }
 
-/** Waits for what follows from a file that is looked at now and then. */
-async function soon(check: () => unknown): Promise<void> {
-  for (const until = Date.now() + 30_000;; await sleep(50)) {
-    try {
-      return void await check();
-    } catch (error) {
-      if (Date.now() > until) throw error;
-    }
-  }
+/** Waits until a check no longer throws. */
+async function passes(check: () => unknown): Promise<void> {
+  await waitFor(`${check}`, check, () => true);
 }
 
 Deno.test("nothing is public unless it is named: not in calls, lists or hints, and no node is", async () => {
@@ -101,7 +95,7 @@ Deno.test("a token's file is made for its owner alone, and a changed one counts"
   const first = as(it.url, { token: (await Deno.readTextFile(tokenPath)).trim() });
   await first.who();
   await Deno.writeTextFile(tokenPath, token);
-  await soon(() => as(it.url).who());
+  await passes(() => as(it.url).who());
   await assert.rejects(first.who(), { code: "unauthenticated" });
 });
 
@@ -231,7 +225,7 @@ Deno.test("of ten thousand streams of one client its share is opened, and others
   assert.equal(open.length, 100);
   assert.equal(await as(it.url, { token: other }).echo(1), 1);
   await Promise.all(open.map(({ body }) => body!.cancel()));
-  await soon(() => as(it.url).echo(1));
+  await passes(() => as(it.url).echo(1));
 });
 
 Deno.test("the gateway speaks TLS, and takes a renewed certificate over once its key is there too", async () => {
@@ -252,7 +246,7 @@ Deno.test("the gateway speaks TLS, and takes a renewed certificate over once its
   };
   await assert.rejects(trusting(second.cert), { code: "unreachable" });
   await Deno.copyFile(second.tls.certPath, first.tls.certPath);
-  await soon(() =>
+  await passes(() =>
     assert.match(it.front.health().reasons.join(), /key does not match the certificate/)
   );
   await trusting(first.cert);
@@ -263,7 +257,7 @@ Deno.test("the gateway speaks TLS, and takes a renewed certificate over once its
   );
   await stalled.read(new Uint8Array(1000));
   await Deno.copyFile(second.tls.keyPath, first.tls.keyPath);
-  await soon(() => trusting(second.cert));
+  await passes(() => trusting(second.cert));
   await it.front.stop(); // Though the server of the first certificate cannot end.
 });
 
@@ -312,11 +306,11 @@ Deno.test("silent connections beyond the limit cost no stream, no other address 
   const all = [await from("127.0.0.2")];
   while (all.length <= 20) all.push(await from("127.0.0.1"));
   const open = () => all.flatMap((it, at) => it.closed ? [] : at);
-  await soon(() => assert.deepEqual(open(), [0, 17, 18, 19, 20]));
+  await passes(() => assert.deepEqual(open(), [0, 17, 18, 19, 20]));
   all[0].write("POST /services/shop/who HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n");
   let answer = "";
   all[0].on("data", (bytes) => answer += bytes);
-  await soon(() => assert.match(answer, /anonymous:127\.0\.0\.2/));
+  await passes(() => assert.match(answer, /anonymous:127\.0\.0\.2/));
   assert.equal(await as(it.url).echo(1), 1);
   assert.equal(await Promise.race([rest, "goes on"]), "goes on");
   await it.front.stop();

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import type { VmStatus } from "../../../core/contracts/vm.ts";
 import { ask } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { assertUnbroken, chain, guestFolder, Lab, Shell, step } from "./vm_fixture.ts";
 
 /** Writes the time to the disk and reads it back later, past the cache: disk and memory must agree. */
@@ -29,7 +29,7 @@ const blows: Readonly<Record<string, (lab: Lab, before: VmStatus) => Promise<unk
   },
   "the primary is killed, and its QEMU dies with it": async (lab, { guest, primary, epoch }) => {
     await lab.take(primary).child.kill();
-    await until("the end of QEMU", () => isGone(guest!.pid!));
+    await waitFor("the end of QEMU", () => isGone(guest!.pid!));
     await lab.backed(epoch);
     await lab.start(primary);
   },
@@ -39,7 +39,7 @@ const blows: Readonly<Record<string, (lab: Lab, before: VmStatus) => Promise<unk
     await lab.backed(epoch);
     assert.ok(!await isGone(guest!.pid!));
     node.child.thaw();
-    await until("the end of the second guest", () => isGone(guest!.pid!));
+    await waitFor("the end of the second guest", () => isGone(guest!.pid!));
     lab.nodes.set(primary, node);
   },
   "a failover is ordered": async (lab, { backup }) => {

@@ -12,11 +12,11 @@ import {
   type RunningProcess,
   TestCluster,
 } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
 import { Child, nodeArguments, rootPath, taskPermissions } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 
-/** How long an emulated guest may take for anything, in ms. */
-export const guestMs = 240_000;
+/** The limit for waits on a guest, whose CPU is emulated. */
+export const guestWait = { timeoutMs: 240_000 };
 /** What the guest's disk boots its kernel with. */
 const kernelLine =
   "console=ttyS0 quiet tsc=unstable mitigations=off no_timer_check cryptomgr.notests";
@@ -148,11 +148,7 @@ export class Lab implements AsyncDisposable {
 
   /** Waits until the cluster could decide without one of its nodes. */
   async agreed(): Promise<void> {
-    await until(
-      "three voters",
-      async () => (await this.#get("/coordination")).spare === 1,
-      guestMs,
-    );
+    await waitFor("three voters", () => this.#get("/coordination"), (it) => it.spare === 1);
   }
 
   /** `mycnet vm`. */
@@ -169,13 +165,9 @@ export class Lab implements AsyncDisposable {
   }
 
   /** Waits until the primary answers, and this holds. */
-  async status(what: string, holds: (status: VmStatus) => boolean): Promise<VmStatus> {
-    let status!: VmStatus;
-    const look = async () =>
-      (status = await this.#get("/vms/web")).guest !== undefined && holds(status);
-    await until(what, look, guestMs)
-      .catch(() => assert.fail(`in vain: ${what}: ${JSON.stringify(status)}${this.#logs()}`));
-    return status;
+  status(what: string, holds: (status: VmStatus) => boolean): Promise<VmStatus> {
+    const read = () => this.#get("/vms/web");
+    return waitFor<VmStatus>(what, read, (it) => it.guest !== undefined && holds(it), guestWait);
   }
 
   /** Waits until it has a backup, and a later primary than that of an epoch. */
@@ -185,9 +177,9 @@ export class Lab implements AsyncDisposable {
 
   /** Waits until the guest has booted so many times. */
   async booted(times = 1): Promise<void> {
-    const look = async () =>
-      (await this.vm("console", "web")).out.split("The guest is up.").length > times;
-    await until("the guest", look, guestMs);
+    const read = async () => (await this.vm("console", "web")).out;
+    const hasBooted = (output: string) => output.split("The guest is up.").length > times;
+    await waitFor("the guest to boot", read, hasBooted, guestWait);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -216,10 +208,8 @@ export class Shell implements AsyncDisposable {
 
   /** Connects, over the bridge or to a published port, and has it run a script. */
   static async run(script: string, port?: number): Promise<Shell> {
-    let socket: Deno.Conn | undefined;
     const to = port === undefined ? { hostname: "10.0.2.15", port: 23 } : { port };
-    await until("the port", async () => !!(socket = await Deno.connect(to).catch(() => undefined)));
-    const shell = new Shell(socket!);
+    const shell = new Shell(await waitFor("the guest's port", () => Deno.connect(to)));
     await shell.type(script);
     return shell;
   }
@@ -244,7 +234,8 @@ export class Shell implements AsyncDisposable {
   /** Waits for so many further lines. */
   async more(count: number): Promise<void> {
     const wanted = this.lines.length + count;
-    await until("the guest's lines", () => this.lines.length >= wanted || !this.#isOpen, guestMs);
+    const isDone = (received: number) => received >= wanted || !this.#isOpen;
+    await waitFor(`${wanted} lines from the guest`, () => this.lines.length, isDone, guestWait);
     assert.ok(this.lines.length >= wanted, `the connection broke after ${this.lines.at(-1)}`);
   }
 

@@ -2,15 +2,15 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { ask } from "../../harness/cluster.ts";
-import { until } from "../../harness/gossip.ts";
 import { namespacesMissing } from "../../harness/namespaces.ts";
 import { freePort } from "../../harness/ports.ts";
 import { rootPath, tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import {
   besideBridge,
   guestFolder,
-  guestMs,
   guestTest,
+  guestWait,
   kernelOptions,
   Lab,
   run,
@@ -99,7 +99,7 @@ guestTest("a guest lives its life on nodes without privileges", async (t) => {
       const write = "dd if=block of=/dev/vda bs=1M seek=$at oflag=direct 2>/dev/null";
       await shell.type(`for at in $(seq 32 191); do ${write}; done; echo`);
       const waits = async () => /writes faster/.test((await lab.vm("status", "web")).out);
-      await until("the flood", async () => isAllWritten() || await waits(), guestMs);
+      await waitFor("the flood", async () => isAllWritten() || await waits(), Boolean, guestWait);
       assert.ok(!isAllWritten());
     } finally {
       Deno.kill(pid, "SIGCONT");
@@ -212,7 +212,7 @@ guestTest("a node that is killed while QEMU starts clears up when it is back", a
   await Deno.writeTextFile(qemu, `#!/bin/sh\n${script}; exec sleep 600`, { mode: 0o700 });
   await using lab = await Lab.start({ plugins: { a: { vm: { qemu } } } });
   const starting = lab.vm("run", "web", "--memory=16M", "--image", qemu);
-  await until("QEMU", () => existsSync(`${qemu}.options`), guestMs);
+  await waitFor("QEMU", () => existsSync(`${qemu}.options`));
   await lab.take("a").child.kill();
   await starting;
   await lab.start("a");
