@@ -82,8 +82,10 @@ export class PeerTable implements Disposable {
    */
   #quickest: Peer | undefined;
   readonly #limits = (): PeerHealthLimits => {
-    const { health } = this.#setup;
-    return { ...health, maxLatencyMs: health.maxLatencyMs + (this.#quickest?.latencyMs ?? 0) };
+    // The fields are getters, and spreading those takes V8's slow path on every health check.
+    const { phiThreshold, intervalMs, maxLoss, failureThreshold } = this.#setup.health;
+    const maxLatencyMs = this.#setup.health.maxLatencyMs + (this.#quickest?.latencyMs ?? 0);
+    return { phiThreshold, intervalMs, maxLatencyMs, maxLoss, failureThreshold };
   };
 
   /** Empty at first. */
