@@ -72,7 +72,7 @@ export class Simulation {
   readonly #logs: SimLogLine[] = [];
   #watchers: Watcher[] = [];
   #failure: { readonly error: unknown } | undefined;
-  #lastCall = "";
+  #lastCall: { readonly what: string; readonly origin: Error } | undefined;
 
   /** Internal. Use `simulate()`. */
   constructor(options: SimulationOptions, trace: Trace) {
@@ -214,7 +214,7 @@ export class Simulation {
    * @throws `timeout` after `maxMs` (default 60 s).
    */
   until(condition: () => boolean, maxMs: number = defaultUntilMs): Promise<void> {
-    const place = this.#called("sim.until()");
+    const origin = this.#called("sim.until()");
     return new Promise((resolve, reject) => {
       if (condition()) return resolve();
       const forget = () => {
@@ -238,7 +238,7 @@ export class Simulation {
         failed(
           new MycnetError(
             "timeout",
-            `condition not met within ${maxMs} virtual ms: ${what}, at ${place}`,
+            `condition not met within ${maxMs} virtual ms: ${what}, at ${callSite(origin)}`,
           ),
         );
       });
@@ -286,8 +286,9 @@ export class Simulation {
 
   /** Internal. Describes each pending wait in one line. */
   waiting(): string[] {
-    const script = this.#lastCall === "" ? "the script" : `the script, after ${this.#lastCall}`;
-    return [...this.#waits.describe(), script];
+    const last = this.#lastCall;
+    const after = last === undefined ? "" : `, after ${last.what} at ${callSite(last.origin)}`;
+    return [...this.#waits.describe(), `the script${after}`];
   }
 
   /** Internal. Stops all running nodes, newest first. */
@@ -308,11 +309,11 @@ export class Simulation {
     return node;
   }
 
-  /** Remembers where the script stands. */
-  #called(what: string): string {
-    const place = callSite();
-    this.#lastCall = `${what} at ${place}`;
-    return place;
+  /** Records the script's call site. Formatting a stack is slow, so only a failure does that. */
+  #called(what: string): Error {
+    const origin = new Error();
+    this.#lastCall = { what, origin };
+    return origin;
   }
 }
 
@@ -344,9 +345,9 @@ export class Waits {
   }
 }
 
-/** Where the script stands that called into the simulator: `file:line:column`, or `unknown`. */
-export function callSite(): string {
-  for (const line of new Error().stack?.split("\n").slice(1) ?? []) {
+/** The first stack frame outside the simulator: `file:line:column`, or `unknown`. */
+function callSite(origin: Error): string {
+  for (const line of origin.stack?.split("\n").slice(1) ?? []) {
     const place = /\(?((?:file|https?):\/\/[^)\s]+)\)?$/.exec(line.trim())?.[1];
     if (place === undefined) continue;
     const inside = own.some((prefix) => place.startsWith(prefix)) && !place.includes("_test.ts");
