@@ -4,6 +4,10 @@ import { upkeep } from "../../core/contracts/node.ts";
 import { codeOf } from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { agree, clock, form, gossiping, key, names, states } from "./fakes.ts";
+import { areSeedsGiven } from "../../tests/harness/seeds.ts";
+
+/** The first three tests always run twice, to check that gossip is deterministic. */
+const runs = areSeedsGiven ? 2 : 1;
 
 Deno.test("five nodes find each other by gossip alone, and calls reach them where their tags say", async () => {
   await simulate({ seed: 1 }, async (sim) => {
@@ -115,7 +119,7 @@ Deno.test("who stops has left for everybody, and is no peer any more", async () 
 });
 
 Deno.test("who has drained has left for everybody, and still calls and answers", async () => {
-  await simulate({ seed: 3 }, async (sim) => {
+  await simulate({ seed: 3, runs }, async (sim) => {
     const nodes = await form(sim);
     const [a, b, ...rest] = nodes.map(({ value }) => value);
     a!.serve(clock, { zone: () => "UTC" });
@@ -130,7 +134,7 @@ Deno.test("who has drained has left for everybody, and still calls and answers",
 });
 
 Deno.test("a partition heals, however long it lasted and although both sides had forgotten the other", async () => {
-  await simulate({ seed: 4 }, async (sim) => {
+  await simulate({ seed: 4, runs }, async (sim) => {
     const start = gossiping({ reconnectInterval: "5s", reconnectTimeout: "1m" });
     const nodes = await form(sim, start);
     const [left, right] = [nodes.slice(0, 3), nodes.slice(3)];
@@ -145,7 +149,7 @@ Deno.test("a partition heals, however long it lasted and although both sides had
 });
 
 Deno.test("a seed is tried for as long as it takes, and health says why a node is alone", async () => {
-  await simulate({ seed: 6 }, async (sim) => {
+  await simulate({ seed: 6, runs }, async (sim) => {
     const b = await sim.node("b", gossiping());
     await sim.run(600_000);
     assert.match(b.value.health().reports.swim!.reason!, /failed to join any member; a:7946/);
@@ -156,7 +160,7 @@ Deno.test("a seed is tried for as long as it takes, and health says why a node i
 });
 
 Deno.test("static seeds lead to members too, at the usual port of their hosts", async () => {
-  await simulate({ seed: 7 }, async (sim) => {
+  await simulate({ seed: 7, runs }, async (sim) => {
     const start = simulatedNode({
       plugins: {
         sockets: {},
@@ -170,7 +174,7 @@ Deno.test("static seeds lead to members too, at the usual port of their hosts", 
 });
 
 Deno.test("whoever is linked, by whatever way, becomes a member", async () => {
-  await simulate({ seed: 16 }, async (sim) => {
+  await simulate({ seed: 16, runs }, async (sim) => {
     const start = gossiping({ join: [] });
     const nodes = [await sim.node("a", start), await sim.node("b", start)];
     await sim.run(60_000);
@@ -181,7 +185,7 @@ Deno.test("whoever is linked, by whatever way, becomes a member", async () => {
 });
 
 Deno.test("whoever is linked says where it gossips, so that ports may be anywhere", async () => {
-  await simulate({ seed: 17 }, async (sim) => {
+  await simulate({ seed: 17, runs }, async (sim) => {
     const at = (bindAddress: string) => gossiping({ join: [], bindAddress });
     const nodes = [
       await sim.node("a", at("0.0.0.0:0")),
@@ -201,7 +205,7 @@ Deno.test("whoever is linked says where it gossips, so that ports may be anywher
 });
 
 Deno.test("a linked node that does not gossip is no trouble, one that says it does and cannot be reached is", async () => {
-  await simulate({ seed: 18 }, async (sim) => {
+  await simulate({ seed: 18, runs }, async (sim) => {
     const a = await sim.node("a", gossiping({ join: [] }));
     const silent = await sim.node("silent", simulatedNode());
     await a.value.cluster.join(["silent:7000"]);
@@ -225,7 +229,7 @@ Deno.test("a linked node that does not gossip is no trouble, one that says it do
 });
 
 Deno.test("a hyphae does not gossip, and no key or another cluster keeps out", async () => {
-  await simulate({ seed: 8 }, async (sim) => {
+  await simulate({ seed: 8, runs }, async (sim) => {
     const nodes = await form(sim, gossiping(), ["a", "b"]);
     const hyphae = await sim.node("h", gossiping({}, { type: "hyphae" }));
     assert.deepEqual(hyphae.value.membership!.members(), []);
@@ -246,7 +250,7 @@ Deno.test("a hyphae does not gossip, and no key or another cluster keeps out", a
 });
 
 Deno.test("a member that missed a change of the keys says so, and how to get the new one", async () => {
-  await simulate({ seed: 21 }, async (sim) => {
+  await simulate({ seed: 21, runs }, async (sim) => {
     const next = new Uint8Array(32).fill(8).toBase64();
     const [a, b] = await form(sim, gossiping(), ["a", "b"]);
     for (const [operation, of] of [["install", next], ["use", next], ["remove", key]] as const) {
@@ -265,7 +269,7 @@ Deno.test("a member that missed a change of the keys says so, and how to get the
 });
 
 Deno.test("a node that nobody reaches where it says that it is says so, and what helps", async () => {
-  await simulate({ seed: 22 }, async (sim) => {
+  await simulate({ seed: 22, runs }, async (sim) => {
     await form(sim, gossiping(), ["a", "b", "c"]);
     const lost = await sim.node("d", gossiping({ advertiseAddress: "10.9.9.9:7946" }));
     await sim.until(() => lost.value.health().status === "degraded", 120_000);
@@ -280,7 +284,7 @@ Deno.test("a node that nobody reaches where it says that it is says so, and what
 });
 
 Deno.test("time that a process stood still is held against nobody", async () => {
-  await simulate({ seed: 9 }, async (sim) => {
+  await simulate({ seed: 9, runs }, async (sim) => {
     const nodes = await form(sim);
     const [a, b] = nodes;
     const told: string[] = [];
@@ -301,7 +305,7 @@ Deno.test("time that a process stood still is held against nobody", async () => 
 });
 
 Deno.test("a changed configuration restarts gossip without anybody noticing, and changed tags not even that", async () => {
-  await simulate({ seed: 10 }, async (sim) => {
+  await simulate({ seed: 10, runs }, async (sim) => {
     const nodes = await form(sim, gossiping(), ["a", "c"]);
     const [a] = nodes;
     const b = await sim.node("b", simulatedNode());
@@ -325,7 +329,7 @@ Deno.test("a changed configuration restarts gossip without anybody noticing, and
 });
 
 Deno.test("memberlist mode tracks members, refuses Serf's features and does not mix with Serf mode", async () => {
-  await simulate({ seed: 12 }, async (sim) => {
+  await simulate({ seed: 12, runs }, async (sim) => {
     const nodes = await form(sim, gossiping({ interop: "memberlist" }), ["a", "b", "c"]);
     const [a, b, c] = nodes;
     const membership = a!.value.membership!;

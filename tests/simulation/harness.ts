@@ -2,12 +2,13 @@
  * What the whole-node simulations share: a cluster of servers and callers in
  * virtual time, a service that writes down each execution, load, and faults.
  *
- * How many seeds: what each scenario says, chosen so that all of them together
- * take half a minute. `deno task sim --seeds 500` gives 500 to those that have
- * 10 and to the others in proportion; `--from 1000` begins elsewhere.
+ * `deno task sim --seeds 500` runs 500 seeds of a scenario that declares 10, and of the others in
+ * proportion, rounded up. Each seed runs twice to check determinism, unless the scenario sets
+ * `runs: 1`. `--from 1000` sets the first seed.
+ *
+ * Without `--seeds` the number is 3, and only the first seed of a short scenario runs twice.
  */
 import assert from "node:assert/strict";
-import { parseArgs } from "node:util";
 import { z } from "zod";
 import { type CallError, type Client, codeOf, defineService, type Node } from "../../mod.ts";
 import {
@@ -19,30 +20,30 @@ import {
   type SimulateOptions,
   type Simulation,
 } from "../../simulation.ts";
+import { areSeedsGiven, seedsFor } from "../harness/seeds.ts";
 
-const { values: given } = parseArgs({
-  args: Deno.args,
-  strict: false,
-  options: { seeds: { type: "string" }, from: { type: "string" } },
-});
+/** Without `--seeds`, a run of more events than this is not repeated. */
+const maxRepeatedEvents = 10_000;
 
-/** What `--seeds` is the number for. */
-const usualSeeds = 10;
-
-/** A scenario over many seeds, each run twice. */
+/** Declares a test that runs a script under several seeds. */
 export function scenario(
   sentence: string,
   options: Omit<SimulateOptions, "seed"> & { readonly seeds: number },
   script: (sim: Simulation) => Promise<void>,
 ): void {
-  const { seeds, ...simulation } = options;
-  const count = given.seeds === undefined
-    ? seeds
-    : Math.ceil(Number(given.seeds) * seeds / usualSeeds);
-  const from = Number(given.from ?? 1);
-  Deno.test(`${sentence} (${count} seeds from ${from})`, async () => {
-    for (let seed = from; seed < from + count; seed++) {
-      await simulate({ ...simulation, seed }, script);
+  const { seeds: declared, ...simulation } = options;
+  const seeds = seedsFor(declared);
+  Deno.test(`${sentence} (${seeds.length} seeds from ${seeds[0]})`, async () => {
+    for (const seed of seeds) {
+      if (areSeedsGiven || simulation.runs === 1) {
+        await simulate({ ...simulation, seed }, script);
+        continue;
+      }
+      const runOnce = () => simulate({ ...simulation, seed, runs: 1 }, script);
+      const { events, hash } = await runOnce();
+      if (seed !== seeds[0] || events > maxRepeatedEvents) continue;
+      const problem = `two runs of seed ${seed} differ; \`-- --seeds 1\` shows where`;
+      assert.equal((await runOnce()).hash, hash, problem);
     }
   });
 }
@@ -181,7 +182,13 @@ export class World {
 
   /** Lets time pass until every running node has one link to every running server, and knows what it serves. */
   async whole(maxMs = 60_000): Promise<void> {
-    await this.sim.until(() => this.isWhole(), maxMs);
+    // The check costs more than an event, so it is not made after each one.
+    let dueMs = 0;
+    await this.sim.until(() => {
+      if (this.sim.now < dueMs) return false;
+      dueMs = this.sim.now + 50;
+      return this.isWhole();
+    }, maxMs);
   }
 
   /** See {@linkcode World.whole}. */

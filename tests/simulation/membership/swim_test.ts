@@ -1,6 +1,5 @@
 /** Clusters of bare SWIM machines: what holds for all of them together. */
 import assert from "node:assert/strict";
-import { parseArgs } from "node:util";
 import {
   type SwimConfig,
   type SwimEvent,
@@ -9,6 +8,7 @@ import {
 } from "@mycnet/protocols/swim";
 import { SwimCluster, type SwimClusterOptions } from "../../harness/swim/cluster.ts";
 import type { Site } from "../../harness/swim/site.ts";
+import { seedsFor } from "../../harness/seeds.ts";
 
 /** How a cluster is made. */
 interface ClusterOptions extends Pick<SwimClusterOptions, "conditions"> {
@@ -79,21 +79,14 @@ function nameOf(index: number): string {
   return `n${index}`;
 }
 
-/** As in harness.ts: `--seeds 500` runs fifty times as many, `--from 1000` others. */
-const { values: given } = parseArgs({
-  args: Deno.args,
-  strict: false,
-  options: { seeds: { type: "string" }, from: { type: "string" } },
-});
-const from = Number(given.from ?? 1);
-const seeds = Array.from({ length: Math.ceil(Number(given.seeds ?? 10) / 2) }, (_, i) => from + i);
+const seeds = seedsFor(5);
 
 function forSeeds(
   sentence: string,
   options: Omit<ClusterOptions, "seed">,
   script: (cluster: Cluster) => void,
 ): void {
-  Deno.test(`${sentence} (${seeds.length} seeds from ${from})`, () => {
+  Deno.test(`${sentence} (${seeds.length} seeds from ${seeds[0]})`, () => {
     for (const seed of seeds) {
       const cluster = new Cluster({ ...options, seed });
       try {

@@ -1,7 +1,8 @@
 // Calls stay in their datacenter while it has capacity. All settings are the defaults.
 import assert from "node:assert/strict";
 import { services } from "../../../core/contracts/services.ts";
-import { simulate, type Simulation } from "../../../simulation.ts";
+import type { Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
 import { RoutingWorld } from "./routing_fixture.ts";
 
 const local = ["east-1", "east-2"];
@@ -16,35 +17,33 @@ interface Datacenters {
 /** Runs a test without and with a rule. The rule leaves out an idle local server, `east-other`. */
 function test(name: string, body: (it: Datacenters) => Promise<void>): void {
   for (const isRuled of [false, true]) {
-    Deno.test(isRuled ? `${name}, under a routing rule` : name, async () => {
-      await simulate({ seed: 1 }, async (sim) => {
-        const world = new RoutingWorld(sim);
-        const caller = await world.add("caller", { datacenter: "east" });
-        for (const id of [...local, "west-1", "west-2", "north-1"]) {
-          const metadata = { pool: "a" };
-          await world.add(id, { datacenter: id.split("-")[0], metadata, serves: 1 });
-          world.behaviour[id].cpuMs = 10;
+    scenario(isRuled ? `${name}, under a routing rule` : name, { seeds: 1 }, async (sim) => {
+      const world = new RoutingWorld(sim);
+      const caller = await world.add("caller", { datacenter: "east" });
+      for (const id of [...local, "west-1", "west-2", "north-1"]) {
+        const metadata = { pool: "a" };
+        await world.add(id, { datacenter: id.split("-")[0], metadata, serves: 1 });
+        world.behaviour[id].cpuMs = 10;
+      }
+      if (isRuled) {
+        await world.add("east-other", { datacenter: "east", serves: 1 });
+        const rules = [{ name: "pin", to: [{ nodeMetadata: { pool: "a" } }] }];
+        caller.get(services).setRoute("shop", { rules });
+      }
+      await sim.run(3000);
+      const client = world.client("caller");
+      const remoteShare = async (perSecond: number, seconds: number) => {
+        const calls: Promise<string>[] = [];
+        for (let at = 0; at < perSecond * seconds; at++) {
+          calls.push(client.who().catch((error) => `failed: ${error.message}`));
+          await sim.run(1000 / perSecond);
         }
-        if (isRuled) {
-          await world.add("east-other", { datacenter: "east", serves: 1 });
-          const rules = [{ name: "pin", to: [{ nodeMetadata: { pool: "a" } }] }];
-          caller.get(services).setRoute("shop", { rules });
-        }
-        await sim.run(3000);
-        const client = world.client("caller");
-        const remoteShare = async (perSecond: number, seconds: number) => {
-          const calls: Promise<string>[] = [];
-          for (let at = 0; at < perSecond * seconds; at++) {
-            calls.push(client.who().catch((error) => `failed: ${error.message}`));
-            await sim.run(1000 / perSecond);
-          }
-          const answers = await Promise.all(calls);
-          assert.deepEqual(answers.filter((it) => /^(failed|east-other)/.test(it)).slice(0, 3), []);
-          return answers.filter((it) => !local.includes(it)).length / answers.length;
-        };
-        assert.equal(await remoteShare(50, 2), 0);
-        await body({ sim, world, remoteShare });
-      });
+        const answers = await Promise.all(calls);
+        assert.deepEqual(answers.filter((it) => /^(failed|east-other)/.test(it)).slice(0, 3), []);
+        return answers.filter((it) => !local.includes(it)).length / answers.length;
+      };
+      assert.equal(await remoteShare(50, 2), 0);
+      await body({ sim, world, remoteShare });
     });
   }
 }

@@ -1,0 +1,20 @@
+/** Selects the seeds of a simulation from the arguments `-- --seeds N --from FIRST` of `deno test`. */
+import { parseArgs } from "node:util";
+
+const { values: given } = parseArgs({
+  args: Deno.args,
+  strict: false,
+  options: { seeds: { type: "string" }, from: { type: "string" } },
+});
+
+/** The default of `--seeds`. */
+const defaultSeeds = 3;
+
+/** Whether `--seeds` was passed, which asks for a thorough run. */
+export const areSeedsGiven: boolean = given.seeds !== undefined;
+
+/** The seeds to run. `--seeds 10` gives `declared` of them, and other numbers are in proportion. */
+export function seedsFor(declared: number): number[] {
+  const length = Math.ceil(Number(given.seeds ?? defaultSeeds) * declared / 10);
+  return Array.from({ length }, (_, at) => Number(given.from ?? 1) + at);
+}
