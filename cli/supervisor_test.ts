@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { waitFor } from "../tests/harness/wait.ts";
 import { inFolder } from "./fakes.ts";
 import { isSupervised, supervise } from "./supervisor.ts";
 
@@ -64,15 +65,16 @@ Deno.test("a node that cannot live is given up, with what to do", async () => {
 });
 
 Deno.test("a request to stop is passed on, and nothing is started after it", async () => {
-  const stop = Promise.withResolvers<void>();
-  let requests = 0;
-  const asked = () => requests++ === 0 ? stop.promise : new Promise(() => {});
-  const began = run(`trap 'exit 75' TERM; while :; do sleep 0.01; done`, asked);
-  // The shell needs a moment until its trap stands; a signal before that ends it as well.
-  setTimeout(stop.resolve, 100);
-  const { result, notes } = await began;
-  assert.ok(result === 0 || result === 143, `${result}`);
-  assert.deepEqual(notes, []);
+  await inFolder(async (folder) => {
+    const ready = `${folder}/ready`;
+    const trapped = () => waitFor("the shell to set its trap", () => Deno.stat(ready));
+    let requests = 0;
+    const asked = () => requests++ === 0 ? trapped() : new Promise(() => {});
+    const script = `trap 'exit 75' TERM; : > "${ready}"; while :; do sleep 0.01; done`;
+    const { result, notes } = await run(script, asked);
+    assert.equal(result, 0);
+    assert.deepEqual(notes, []);
+  });
 });
 
 Deno.test("who supervises a process shows in its environment", () => {

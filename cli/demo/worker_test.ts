@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { clusterTest } from "../../tests/harness/leaks.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { TestNodes } from "../../core/node/node_fakes.ts";
 import type { LoadReport, Report } from "./children.ts";
@@ -13,21 +14,7 @@ clusterTest(
     const over = new AbortController();
     const clientOver = new AbortController();
     const reports: Report[] = [];
-    const waiting = new Set<() => void>();
-    const tell = (report: Report) => {
-      reports.push(report);
-      for (const check of waiting) check();
-    };
-    const until = (condition: () => boolean) =>
-      new Promise<void>((resolve) => {
-        const check = () => {
-          if (!condition()) return;
-          waiting.delete(check);
-          resolve();
-        };
-        waiting.add(check);
-        check();
-      });
+    const tell = (report: Report) => void reports.push(report);
     const load = () => reports.findLast((it): it is LoadReport => it.kind === "load");
     const answered = (why: string, about: string) =>
       reports.some((it) => it.kind === "answer" && it.why === why && it.about === about);
@@ -40,7 +27,7 @@ clusterTest(
       plugins: { static: { seeds: ["memory://oak", "memory://elm"] } },
     });
     const calling = callQuotes(client, createHost(), tell, clientOver.signal);
-    await until(() => (load()?.byNode.elm ?? 0) > 0 && (load()?.byNode.oak ?? 0) > 0);
+    await waitFor("answers from both servers", load, (it) => it!.byNode.elm && it!.byNode.oak);
     assert.ok(
       load()!.links.every((it) => it.transport === "memory" && it.profile === "lightweight"),
     );
@@ -51,7 +38,7 @@ clusterTest(
     elmOver = new AbortController();
     elm = serveQuotes(await nodes.start("elm"), () => {}, elmOver.signal);
     const before = load()!.byNode.elm;
-    await until(() => load()!.byNode.elm > before);
+    await waitFor("an answer from elm after its restart", load, (it) => it!.byNode.elm > before);
     assert.ok(!answered("back", "elm"));
 
     clientOver.abort();

@@ -1,3 +1,4 @@
+// Test weight: 0.25
 import assert from "node:assert/strict";
 import {
   discoveryConformance,
@@ -12,6 +13,7 @@ import { clusterTest } from "../../tests/harness/leaks.ts";
 import { tempFolder } from "../../tests/harness/processes.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import etcd from "./etcd.ts";
 
 for (const version of etcdVersions()) {
@@ -55,9 +57,7 @@ etcdTest("writes its key again after it was deleted", async (version) => {
   const { deleted } = await server.call("kv/deleterange", range);
   assert.equal(deleted, "1");
   // Asked of etcd: the key may be back before any list shows that it was gone.
-  for (const endMs = Date.now() + 30_000; (await server.call("kv/range", range)).count !== "1";) {
-    assert.ok(Date.now() < endMs, "it stays deleted");
-  }
+  await waitFor("the key", () => server.call("kv/range", range), ({ count }) => count === "1");
   await untilListed(a.value, "127.0.0.2:7000");
 });
 

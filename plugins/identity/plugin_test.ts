@@ -5,6 +5,7 @@ import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../../tests/harness/start_plugin.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
 import type { Credentials, Identity } from "../../core/contracts/identity.ts";
 import { runtimeVersion } from "../../core/contracts/node.ts";
 import type { HealthReport, HealthSource } from "../../core/contracts/telemetry.ts";
@@ -50,7 +51,7 @@ const nextCredentials = ({ value }: StartedPlugin<Identity>): Promise<Credential
 /** The problem in the warning of that number, awaited. */
 async function warning(started: StartedPlugin<Identity>, count: number): Promise<string> {
   const found = () => started.lines.filter((it) => it.level === "warn" && "problem" in it.fields);
-  while (found().length < count) await new Promise((resolve) => setTimeout(resolve, 1));
+  await waitFor(`warning ${count}`, found, (it) => it.length >= count);
   return String(found()[count - 1]!.fields.problem);
 }
 
@@ -297,7 +298,7 @@ clusterTest(
     assert.match(health().reason!, /cannot write to .*node-a/);
     await Deno.remove(path, { recursive: true });
     again();
-    while (health().status !== "healthy") await new Promise((resolve) => setTimeout(resolve, 1));
+    await waitFor("a healthy node", health, (it) => it.status === "healthy");
     assert.equal(Number(await Deno.readTextFile(path)), a.value.self.generation);
   },
 );

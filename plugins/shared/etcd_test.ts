@@ -1,8 +1,10 @@
+// Test weight: 0.25
 import assert from "node:assert/strict";
 import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { EtcdServer, etcdTest } from "../../tests/harness/etcd.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { freePorts } from "../../tests/harness/ports.ts";
+import { patienceMs } from "../../tests/harness/wait.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { EtcdClient, EtcdMirror, etcdPrefix, toEtcd } from "./etcd.ts";
 import { HttpClient } from "./http_client.ts";
@@ -21,10 +23,10 @@ async function open(...endpoints: readonly string[]) {
   };
 }
 
-/** Follows until the mirror says so, and no longer. */
-async function until(mirror: EtcdMirror, values: string): Promise<void> {
+/** Runs the mirror until it has these values, and stops it at that event. */
+async function followTo(mirror: EtcdMirror, values: string): Promise<void> {
   const stop = new AbortController();
-  const timer = setTimeout(() => stop.abort(new Error(`it stayed ${shown(mirror)}`)), 30_000);
+  const timer = setTimeout(() => stop.abort(new Error(`it stayed ${shown(mirror)}`)), patienceMs);
   const enough = new Error("enough");
   await assert.rejects(
     mirror.follow(() => shown(mirror) === values && stop.abort(enough), stop.signal),
@@ -42,12 +44,12 @@ etcdTest(
     using it = await open(server.endpoint);
     await server.put("/a/1", "x");
     await server.put("/b/1", "of others");
-    await until(it.mirror, "/a/1=x");
+    await followTo(it.mirror, "/a/1=x");
     await server.put("/a/1", "y");
     await server.put("/a/2", "z");
     const { header } = await server.call("kv/deleterange", { key: toEtcd("/a/1") });
     await server.call("kv/compaction", { revision: header.revision, physical: true });
-    await until(it.mirror, "/a/2=z");
+    await followTo(it.mirror, "/a/2=z");
   },
 );
 
@@ -57,11 +59,11 @@ etcdTest(
     await using server = await EtcdServer.start({ version });
     using it = await open(server.endpoint);
     await server.put("/a/1", "x");
-    await until(it.mirror, "/a/1=x");
+    await followTo(it.mirror, "/a/1=x");
     await server.child.kill();
     await server.restart({ empty: true });
     for (let i = 0; i < 5; i++) await server.put("/a/2", `${i}`);
-    await until(it.mirror, "/a/2=4");
+    await followTo(it.mirror, "/a/2=4");
   },
 );
 

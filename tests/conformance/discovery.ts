@@ -20,6 +20,7 @@ import { freePort } from "../harness/ports.ts";
 import { type Child, startDeno } from "../harness/processes.ts";
 import { testSettings } from "../harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
+import { patienceMs, showLogOnTimeout, waitFor } from "../harness/wait.ts";
 
 const greeter = defineService("greeter", {
   version: 1,
@@ -89,7 +90,7 @@ export const addressesOf = (nodes: readonly DiscoveredNode[]): string =>
 export async function untilListed(source: Discovery, wanted: string): Promise<void> {
   const seen: string[] = [];
   const patience = new AbortController();
-  const timer = setTimeout(() => patience.abort(), 30_000);
+  const timer = setTimeout(() => patience.abort(), patienceMs);
   try {
     for await (const nodes of source.watch(patience.signal)) {
       seen.push(addressesOf(nodes));
@@ -111,13 +112,14 @@ export async function untilHealth(
   started: StartedPlugin<unknown>,
   wanted: "healthy" | RegExp,
 ): Promise<void> {
-  const deadline = performance.now() + 30_000;
-  while (true) {
-    const { status, reason = status } = healthOf(started);
-    if (wanted === "healthy" ? status === wanted : wanted.test(reason)) return;
-    assert.ok(performance.now() < deadline, `it stayed "${reason}", not ${wanted}`);
-    await new Promise((resume) => setTimeout(resume, 5));
-  }
+  using _log = showLogOnTimeout("the plugin", () => started.lines);
+  await waitFor(
+    `the health ${wanted}`,
+    () => healthOf(started),
+    ({ status, reason = status }) => wanted === "healthy" ? status === wanted : wanted.test(reason),
+    // A passing state, such as one failed attempt, can be short under a hasty host.
+    { intervalMs: 10 },
+  );
 }
 
 /** Declares the suite's tests. */
@@ -213,9 +215,9 @@ export function discoveryConformance(subject: DiscoveryCase): void {
     await using _serving = a.serve(greeter, { hello: (name) => `Hello, ${name}` });
     await using b = await node("b", "127.0.0.3");
     const client = b.client(greeter);
-    assert.equal(await client.hello("Ada", { timeout: "30s" }), "Hello, Ada");
+    assert.equal(await client.hello("Ada", { timeout: patienceMs }), "Hello, Ada");
     await server.child.kill();
-    assert.equal(await client.hello("Bo"), "Hello, Bo");
+    assert.equal(await client.hello("Bo", { timeout: patienceMs }), "Hello, Bo");
   });
 
   if (subject.registers !== false) registrationTests(subject, test, start);

@@ -13,6 +13,7 @@ import type { Plugin } from "../../core/kernel/plugin.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { testSettings } from "../harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
+import { waitFor } from "../harness/wait.ts";
 import { assertSameBytes, echo, pattern, RecordingEnd } from "./connection_ends.ts";
 
 /** A transport under test. */
@@ -366,7 +367,7 @@ class Flood {
 
   /** Resolves when it has not come on for a while. There is no event for "nothing happens any more". */
   async stalled(): Promise<void> {
-    while (performance.now() - this.#lastMs < 150) await turn();
+    await waitFor("the writes to stall", () => performance.now() - this.#lastMs >= 150);
   }
 }
 

@@ -3,6 +3,7 @@ import type { DiscoveryServer } from "../conformance/discovery.ts";
 import { freePort } from "./ports.ts";
 import { Child, type TempFolder, tempFolder } from "./processes.ts";
 import { watched } from "./serf.ts";
+import { waitFor } from "./wait.ts";
 
 /** Why there can be no name server here; undefined if there can. */
 export function dnsmasqMissing(): string | undefined {
@@ -87,11 +88,7 @@ export class NameServer implements DiscoveryServer {
   }
 
   async #hasRead(times: number): Promise<void> {
-    const deadline = performance.now() + 30_000;
-    while (this.#reads < times) {
-      if (performance.now() > deadline) throw new Error(this.child.stderr.join("\n"));
-      await new Promise((resume) => setTimeout(resume, 5));
-    }
+    await waitFor("dnsmasq to read its hosts", () => this.#reads, (reads) => reads >= times);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -65,9 +65,10 @@ export async function withoutLeaks(
   } finally {
     globalThis.Worker = RealWorker;
   }
-  const deadline = performance.now() + settleMs;
   let left = surplus(before, census(workers));
-  while (left.length > 0 && performance.now() < deadline) {
+  // Not `waitFor`, whose own timer would be counted. The limit is a number of event loop turns, so
+  // that a stalled process does not use it up.
+  for (let look = 0; left.length > 0 && look < settleMs / lookEveryMs; look++) {
     await new Promise((resume) => setTimeout(resume, lookEveryMs));
     left = surplus(before, census(workers));
   }

@@ -4,7 +4,12 @@ import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import fc from "fast-check";
 import { defaultProfile } from "@mycnet/protocols/negotiation";
 import type { NegotiatedProfile, Profile } from "@mycnet/protocols/negotiation";
-import { compressionOf, LinkCompressor, newCompressionCounters } from "./compression.ts";
+import {
+  type CompressionLoad,
+  compressionOf,
+  LinkCompressor,
+  newCompressionCounters,
+} from "./compression.ts";
 
 const piece = 256 * 1024;
 
@@ -116,18 +121,19 @@ Deno.test("what does not shrink goes out as it is, is soon not tried, and is tri
 });
 
 Deno.test("rests grow to a bound, so that one body in about a thousand is tried", () => {
-  const zstd = new LinkCompressor("low");
+  // Each attempt reads the clock twice, so it adds 1 ms.
+  let nowMs = 0;
+  const zstd = new LinkCompressor("low", undefined, { now: () => nowMs++ } as CompressionLoad);
+  zstd.use("zstd", "low"); // Starts to measure.
   const body = noise(4096);
   let tried = 0;
-  const before = performance.now();
   for (let i = 0; i < 20_000; i++) zstd.compress(body);
-  const elapsed = performance.now() - before;
+  assert(zstd.cpuMs >= 20 && zstd.cpuMs < 40, `${zstd.cpuMs} attempts`);
   assert.equal(zstd.counters.leftAlone, 20_000);
   // The next success comes no later than a rest from now.
   const good = text(4096);
   while (zstd.compress(good) === undefined) tried++;
   assert(tried <= 1024, `${tried} were left alone`);
-  assert(elapsed < 2000, `${elapsed} ms for what should cost next to nothing`);
 });
 
 Deno.test("the number of types that are told apart is bounded", () => {
