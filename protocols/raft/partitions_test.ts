@@ -5,16 +5,14 @@ import { Simulation } from "./simulation.ts";
 function* partitions(size: number): Generator<readonly string[]> {
   const ids = Array.from({ length: size }, (_, at) => at + 1);
   const links = ids.flatMap((from) => ids.filter((to) => to !== from).map((to) => `${from}>${to}`));
-  const orders = permutations(ids);
+  // For each renaming of the members, the position that each link moves to.
+  const renamings = permutations(ids).map((order) =>
+    links.map((link) => links.indexOf(link.replace(/\d/g, (id) => `${order[Number(id) - 1]}`)))
+  );
   for (let set = 0; set < 2 ** links.length; set++) {
-    const isFirst = orders.every((order) => {
-      let same = 0;
-      links.forEach((link, at) => {
-        const [from, to] = link.split(">").map((id) => order[Number(id) - 1]);
-        if (set & 1 << at) same |= 1 << links.indexOf(`${from}>${to}`);
-      });
-      return same >= set;
-    });
+    const isFirst = renamings.every((moved) =>
+      moved.reduce((same, to, at) => set & 1 << at ? same | 1 << to : same, 0) >= set
+    );
     if (isFirst) yield links.filter((_, at) => set & 1 << at);
   }
 }

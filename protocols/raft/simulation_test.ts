@@ -1,6 +1,12 @@
 import assert from "node:assert/strict";
 import { type Fault, Simulation } from "./simulation.ts";
 
+/** The first seeds: `usual` of them, or `thorough` if `deno test` is given `-- --thorough`. */
+function seeds(usual: number, thorough: number): number[] {
+  const length = Deno.args.includes("--thorough") ? thorough : usual;
+  return Array.from({ length }, (_, at) => at + 1);
+}
+
 /** Trouble for a while, then none: the group takes commands again, and every member gets them. */
 function simulate(seed: number, hasBadDisk = false): void {
   const group = new Simulation(seed, 3 + seed % (hasBadDisk ? 3 : 5), undefined, hasBadDisk);
@@ -16,20 +22,18 @@ function simulate(seed: number, hasBadDisk = false): void {
   }
 }
 
-for (const first of [1, 11, 21, 31]) {
-  Deno.test(`seeds ${first} to ${first + 9}: no trouble breaks a property, and a group gets over it`, () => {
-    for (let seed = first; seed < first + 10; seed++) {
-      try {
-        simulate(seed);
-      } catch (error) {
-        throw new Error(`seed ${seed}`, { cause: error });
-      }
+Deno.test("no trouble breaks a property, and a group gets over it", () => {
+  for (const seed of seeds(15, 40)) {
+    try {
+      simulate(seed);
+    } catch (error) {
+      throw new Error(`seed ${seed}`, { cause: error });
     }
-  });
-}
+  }
+});
 
 Deno.test("one disk that loses entries and votes breaks no property, and its member catches up", () => {
-  for (let seed = 1; seed <= 60; seed++) {
+  for (const seed of seeds(18, 60)) {
     try {
       simulate(seed, true);
     } catch (error) {
@@ -38,9 +42,9 @@ Deno.test("one disk that loses entries and votes breaks no property, and its mem
   }
 });
 
-for (const property of [/election safety/, /completeness/]) {
+for (const [first, property] of [[21, /election safety/], [1, /completeness/]] as const) {
   Deno.test(`the simulation catches "truncate and carry on" by ${property.source}`, () => {
-    for (let seed = 1; seed < 5000; seed++) {
+    for (let seed: number = first; seed < 5000; seed++) {
       try {
         new Simulation(seed, 3, "truncate and carry on", true).run(5000);
       } catch (error) {
@@ -54,17 +58,17 @@ for (const property of [/election safety/, /completeness/]) {
 // Each is looked for from a seed that finds it, so that this takes a moment; when the machine changes it
 // may take some more.
 const plants: readonly (readonly [Fault, number, RegExp])[] = [
-  ["unsynced vote", 6, /safety|completeness|matching/],
-  ["learner counted", 8, /completeness|safety/],
-  ["old term committed", 107, /completeness|safety/],
+  ["unsynced vote", 12, /safety|completeness|matching/],
+  ["learner counted", 55, /completeness|safety/],
+  ["old term committed", 527, /completeness|safety/],
   ["read without quorum", 1, /linearizable reads/],
 ];
 for (const [fault, first, property] of plants) {
   Deno.test(`the simulation catches a planted fault: ${fault}`, () => {
+    let seed = first;
     assert.throws(() => {
-      for (let seed = first; seed < first + 2000; seed++) {
-        new Simulation(seed, 3 + seed % 5, fault).run(5000);
-      }
+      for (; seed < first + 2000; seed++) new Simulation(seed, 3 + seed % 5, fault).run(5000);
     }, property);
+    if (seed !== first) console.log(`Start "${fault}" from seed ${seed} to save time.`);
   });
 }

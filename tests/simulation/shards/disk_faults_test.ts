@@ -7,15 +7,20 @@ import { scenario } from "../harness.ts";
 
 scenario("one damaged disk loses nothing, and all heals", { ...options, seeds: 10 }, diskFaults);
 
+/** A seed that shows the planted fault. After a change to the runtime, a later one may be needed. */
+const firstSeed = 26;
+
 Deno.test("the check catches a copy that truncates its journal and carries on", async () => {
   const original = Object.getOwnPropertyDescriptor(ShardCopy.prototype, "isVerified")!;
   Object.defineProperty(ShardCopy.prototype, "isVerified", { get: () => true });
   try {
+    let seed = firstSeed;
     await assert.rejects(async () => {
-      for (let seed = 1; seed <= 100; seed++) {
+      for (; seed < firstSeed + 100; seed++) {
         await simulate({ ...options, seed }, (sim) => diskFaults(sim, ["shard journal"]));
       }
     }, /was lost|half applied/);
+    if (seed !== firstSeed) console.log(`Set firstSeed to ${seed} to save time.`);
   } finally {
     Object.defineProperty(ShardCopy.prototype, "isVerified", original);
   }
