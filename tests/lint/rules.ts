@@ -1,5 +1,5 @@
 /**
- * All rules of the house over a set of files, each as the sentence that must
+ * All repository rules over a set of files, each as the sentence that must
  * hold. The workspace's own deno.json files are among the files.
  */
 import { checkCoreSize, checkCycles, checkLayers, type Member } from "./layers.ts";
@@ -15,8 +15,14 @@ interface Config {
   readonly workspace?: readonly string[];
 }
 
-/** The rules, by the sentences that they check. */
-export function repositoryRules(files: readonly SourceFile[]): Record<string, () => Finding[]> {
+/**
+ * The rules, by the sentences that they check.
+ * @param needsPlugin selects the files to run the lint plugin on. Default: all.
+ */
+export function repositoryRules(
+  files: readonly SourceFile[],
+  needsPlugin: (file: SourceFile) => boolean = () => true,
+): Record<string, () => Finding[]> {
   const config = (folder: string): Config =>
     JSON.parse(files.find(({ path }) => path === `${folder}deno.json`)!.text);
   const folders = ["", ...(config("").workspace ?? []).map((it) => `${it.replace(/^\.\//, "")}/`)];
@@ -29,7 +35,7 @@ export function repositoryRules(files: readonly SourceFile[]): Record<string, ()
     "core stays within its size limit": () => checkCoreSize(code),
     "nothing imports in a circle": () => checkCycles(code, members),
     "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
-      code.flatMap(({ path, text }) =>
+      code.filter(needsPlugin).flatMap(({ path, text }) =>
         Deno.lint.runPlugin(house, path, text).map(({ message, range }) => ({
           path,
           line: lineAt(text, range[0]),
