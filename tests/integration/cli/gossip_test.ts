@@ -1,4 +1,5 @@
 /** The commands about membership, against two nodes that gossip on loopback. */
+// Test weight: 0.25
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
 import { cli, type FakeIo, FakeIo as Terminal, type Ran } from "../../../cli/fakes.ts";

@@ -1,0 +1,35 @@
+// Each drill of the demo runs to its end, and leaves nothing behind.
+// Test weight: 1.5
+import assert from "node:assert/strict";
+import { startMycnet, tempFolder } from "../../harness/processes.ts";
+import { assertNothingLeft } from "./demo_fixture.ts";
+
+const drills: readonly [flag: string, name: string, verdict: RegExp][] = [
+  [
+    "disaster",
+    "a cluster is recovered from a rhizomorph, a seed, a key and a backup",
+    /^Recovered: /,
+  ],
+  [
+    "memory",
+    "a region continues from its last commit, over two kills",
+    /^Nothing committed was lost/,
+  ],
+  ["sessions", "transfers keep their total, over four kills", /^The total is still 8000, /],
+  ["partition", "the leader's side is cut off, and only the majority continues", /^Consistent: /],
+  ["network", "one of two networks is cut, and no call fails", /^No call failed: /],
+];
+
+for (const [flag, name, verdict] of drills) {
+  Deno.test(`demo --${flag}: ${name}`, async () => {
+    await using folder = await tempFolder();
+    await using demo = startMycnet(["demo", `--${flag}`, "--json"], {
+      env: { TMPDIR: folder.path },
+      patienceMs: 240_000,
+    });
+    const { text } = await demo.event<{ text: string }>("verdict");
+    assert.match(text, verdict);
+    assert.equal((await demo.ended()).code, 0);
+    await assertNothingLeft(folder.path);
+  });
+}
