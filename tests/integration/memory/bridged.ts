@@ -1,6 +1,6 @@
 /**
  * A guest on a bridge, watched from outside over connections that must never break, while all that
- * can fail does. vm_test.ts runs this in a network namespace.
+ * can fail does. vm_bridge_test.ts runs this in a network namespace.
  */
 import assert from "node:assert/strict";
 import type { VmStatus } from "../../../core/contracts/vm.ts";
