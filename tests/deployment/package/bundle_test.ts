@@ -31,6 +31,7 @@ clusterTest("the executable embeds every built-in plugin and command", async () 
   const [deno, ...args] = taskWords("compile");
   assert.equal(deno, "deno");
   args[args.indexOf("--output") + 1] = `${folder.path}/mycnet`;
+  args.splice(1, 0, "--no-check"); // `deno task check` does that.
   // The runtime that executables are made from is downloaded on first use. This Deno in its place
   // builds the same file; it just does not run it.
   await using compiling = startDeno(args, {

@@ -58,7 +58,14 @@ export async function nodeOnlyShell(folder: string): Promise<Shell> {
     assert.ok(found, `${tool} is not installed`);
     await Deno.symlink(found, join(bin, tool));
   }
-  return new Shell({ PATH: bin, DENO_DIR: join(folder, "deno-cache") });
+  return new Shell({
+    PATH: bin,
+    DENO_DIR: join(folder, "deno-cache"),
+    NODE_COMPILE_CACHE: join(folder, "node-cache"),
+    npm_config_audit: "false",
+    npm_config_fund: "false",
+    npm_config_update_notifier: "false",
+  });
 }
 
 /** Commits the files of the working tree to a new repository in `into`. */

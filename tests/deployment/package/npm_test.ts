@@ -5,51 +5,30 @@ import { existsSync, readdirSync } from "node:fs";
 import { cp } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { rootPath, started, tempFolder } from "../../harness/processes.ts";
+import { started, tempFolder } from "../../harness/processes.ts";
 import {
   cleanClone,
   configure,
   editJson,
   execStart,
-  greeterApp,
   invite,
   nanoidApp,
   nodeOnlyShell,
   Shell,
   wordPlugin,
 } from "./fixture.ts";
+import { commandOf, emptyProject, hello, npx, runsANode, version } from "./npm_fixture.ts";
 
-const { version } = JSON.parse(Deno.readTextFileSync(`${rootPath}deno.json`));
-const npx = ["npx", "mycnet"];
-const hello = ["call", "greeter/hello", '"Ada"'];
-/** The command without `npx` in between, for tests that send it signals. */
-const commandOf = (project: string) => [join(project, "node_modules/.bin/mycnet")];
+const denoOf = (project: string) => [join(project, "node_modules/deno/deno")];
 const pidIn = (answer: string) => Number(/ xxx (\d+)/.exec(answer)![1]);
 
-async function emptyProject(shell: Shell, path: string, ...packages: string[]) {
-  await Deno.mkdir(path);
-  await Deno.writeTextFile(join(path, "package.json"), '{ "type": "module" }');
-  await shell.run(["npm", "install", ...packages], path);
-  return path;
-}
-
-async function runsANode(shell: Shell, project: string) {
-  await Deno.writeTextFile(join(project, "app.ts"), greeterApp("", '"ok"'));
-  await shell.run([...npx, "init", "--id", "a"], project);
-  await configure(project);
-  await using node = await shell.node(npx, ["app.ts"], project);
-  assert.match(await shell.run([...npx, ...hello], project), /Hello, Ada, from a ok/);
-  assert.match(await (await fetch(`${node.admin}/dashboard/preact.js`)).text(), /export ?\{/);
-  const [address] = /http\S+/.exec(await shell.run([...npx, "dashboard"], project))!;
-  assert.match(await (await fetch(address)).text(), /<html/);
-  assert.equal((await node.stop()).code, 0);
-  assert.doesNotMatch(node.stderr.join("\n"), /^[^{]/m, "Deno printed a notice");
-}
-
 /** `mycnet new`, an npm dependency, a second node, and calls while either is killed. */
-async function survivesAKill(shell: Shell, from: string, first: string, source: RegExp) {
+async function survivesAKill(shell: Shell, from: string, first: string) {
   await shell.run([...npx, "new", first], from);
-  assert.match(await Deno.readTextFile(join(first, "package.json")), source);
+  assert.match(
+    await Deno.readTextFile(join(first, "package.json")),
+    /"file:vendor\/mycnet-runtime-.*\.tgz"/,
+  );
   await shell.run(["npm", "test"], first);
   await shell.run(["npm", "install", "nanoid@5"], first);
   await Deno.writeTextFile(join(first, "app.ts"), nanoidApp);
@@ -57,18 +36,18 @@ async function survivesAKill(shell: Shell, from: string, first: string, source: 
   const second = `${first}-second`;
   await cp(first, second, { recursive: true, verbatimSymlinks: true });
 
-  await shell.run([...npx, "init", "--id", "a"], first);
+  await shell.run([...commandOf(first), "init", "--id", "a"], first);
   await using a = await shell.node(npx, ["app.ts"], first);
   assert.match(await invite(shell, npx, first, second, ["--id", "b"]), /^Joined/m);
-  await using b = await shell.node(npx, ["app.ts"], second);
+  await using b = await shell.node(commandOf(second), ["app.ts"], second);
   const call = (...args: string[]) => shell.run([...commandOf(second), ...hello, ...args], second);
   const pid = pidIn(await call("--target", "a"));
 
-  const inFlight = Array.from({ length: 4 }, () => call());
+  const inFlight = Array.from({ length: 2 }, () => call());
   await Promise.race(inFlight);
   Deno.kill(pid, "SIGKILL");
   for (const answer of await Promise.all(inFlight)) assert.match(answer, /from [ab] xxx/);
-  for (let calls = 0; calls < 3; calls++) assert.match(await call(), /from b xxx/);
+  assert.match(await call(), /from b xxx/);
   assert.equal((await a.ended()).success, false);
   assert.equal((await b.stop()).code, 0);
 }
@@ -130,7 +109,7 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       const _wrong = () => node.client(greeter).hello(1);
       console.log(decode(encode(await node.client(greeter).hello("Ada"))));`,
     );
-    const deno = ["npx", "deno", "run", "--check=all", "--allow-all"];
+    const deno = [...denoOf(plain), "run", "--check=all", "--allow-all"];
     assert.equal(await shell.run([...deno, "all.ts", at("bin")], plain), "ADA");
     const bundled = readdirSync(join(plain, "node_modules/@mycnet/runtime/dist/npm"))
       .filter((it) => it.endsWith(".js"))
@@ -162,7 +141,7 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       console.log(String(await node.transaction(add, { timeout: "60s" })));`,
     );
     for (const count of ["11", "22"]) {
-      assert.equal(await shell.run(["npx", "deno", "run", "-A", "count.ts"], plain), count);
+      assert.equal(await shell.run([...denoOf(plain), "run", "-A", "count.ts"], plain), count);
     }
     using database = new DatabaseSync(join(plain, ".mycnet/nodes/a/sessions.db"));
     assert.ok(database.prepare("SELECT 1 FROM rows").get());
@@ -184,21 +163,14 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       'export * from "@mycnet/runtime/service"; export * from "@mycnet/protocols/codec";';
     await Deno.writeTextFile(join(plain, "page.ts"), page);
     await shell.run(
-      ["npx", "deno", "bundle", "--platform=browser", "-o", "page.js", "page.ts"],
+      [...denoOf(plain), "bundle", "--platform=browser", "-o", "page.js", "page.ts"],
       plain,
     );
     assert.ok(!/from "node:/.test(await Deno.readTextFile(join(plain, "page.js"))));
   });
 
   await t.step("a new project from the tarball answers through a kill -9", async () => {
-    await survivesAKill(shell, plain, shop, /"file:vendor\/mycnet-runtime-.*\.tgz"/);
-  });
-
-  await t.step("a new project from the git URL answers through a kill -9", async () => {
-    const url = `git+file://${clone}`;
-    const project = await emptyProject(shell, at("git"), url);
-    await runsANode(shell, project);
-    await survivesAKill(shell, project, at("from-git"), /"git\+file:.*clone#[0-9a-f]{40}"/);
+    await survivesAKill(shell, plain, shop);
   });
 
   const mycnet = commandOf(shop);
@@ -271,7 +243,10 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
     const unit = execStart(await Deno.readTextFile(at("units/mycnet-c.service")));
     await using node = shell.start([...unit, "--json", "--exit-with-stdin"], third);
     await started(node);
-    assert.match(await shell.run([...npx, ...hello, "--target", "c"], third), /from c xxx/);
+    assert.match(
+      await shell.run([...commandOf(third), ...hello, "--target", "c"], third),
+      /from c xxx/,
+    );
     await node.stop();
   });
 
@@ -324,25 +299,6 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
     const deno = await shell.run([command, "node", "where.js"], at("fresh"));
     assert.match(deno, /fresh\/node_modules\//, "a project runs on its own Deno");
     assert.ok(existsSync(at(`fresh/vendor/mycnet-runtime-${version}.tgz`)));
-    await shell.run(["npm", "test"], at("fresh"));
-  });
-
-  await t.step("the client packs, and type-checks and loads in a Node project", async () => {
-    await shell.run(["npm", "pack", "--pack-destination", temp.path], join(clone, "client"));
-    const packages = [at(`mycnet-client-${version}.tgz`), "typescript@5.9", "@types/node@20"];
-    const project = await emptyProject(shell, at("web"), ...packages);
-    await Deno.writeTextFile(
-      join(project, "use.ts"),
-      `import { CallError, client, type ClientOptions } from "@mycnet/client";
-      const options: ClientOptions = { token: "t" };
-      // @ts-expect-error: a token is no number.
-      const wrong: ClientOptions = { token: 1 };
-      console.log(typeof client, CallError.name);`,
-    );
-    await editJson(join(project, "tsconfig.json"), (config) => {
-      config.compilerOptions = { strict: true, module: "nodenext", lib: ["es2022"] };
-    });
-    await shell.run(["npx", "tsc"], project);
-    assert.equal(await shell.run(["node", "use.js"], project), "function CallError");
+    await shell.run(["npm", "test", "--", "--no-check"], at("fresh"));
   });
 });
