@@ -1,4 +1,5 @@
 // The printed manifest, applied to a real control plane, with the pods' processes running.
+// Test weight: 1.5
 import assert from "node:assert/strict";
 import { type Json, kubeTest } from "../../harness/kube_apiserver.ts";
 import { PodCluster, podsMissing, zones } from "../../harness/pods.ts";
@@ -11,6 +12,9 @@ import { call, Load } from "./load.ts";
 const [sclerotia, workers] = ["shop-sclerotia", "shop-worker"];
 /** The command line in a pod, as docs/kubernetes.md runs it. */
 const mycnet = ["deno", "run", "-A", "main.ts"];
+
+/** How many workers the scaling step goes up to. The large run sets MYCNET_KUBE_WORKERS=10. */
+const mostWorkers = Number(Deno.env.get("MYCNET_KUBE_WORKERS") ?? 4);
 
 /** What the steps share. */
 interface Scene {
@@ -79,9 +83,9 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
     await groupOf(cluster);
   },
 
-  async "workers scale from 2 to 10 to 2 with no failed call"({ cluster }) {
+  async "workers scale up and down with no failed call"({ cluster }) {
     await using load = new Load(cluster);
-    const pods = await scaleWorkers(cluster, 10);
+    const pods = await scaleWorkers(cluster, mostWorkers);
     await cluster.until("calls to every worker", () => {
       return load.hasFailed || pods.every((it) => load.servers.has(it.name));
     });

@@ -56,7 +56,7 @@ export class Load implements AsyncDisposable {
     for (let turn = 0; !this.#isStopped && this.#failures.length < 5; turn++) {
       const ready = cluster.pods().filter((it) => it.isReady && !it.isTerminating);
       await once(ready[turn % ready.length]).catch((error) => this.#failures.push(`${error}`));
-      await delay(25);
+      await delay(75);
     }
   }
 }

@@ -103,19 +103,20 @@ kubeTest("the API server accepts the manifest", kubeMissing(), async (t) => {
       assert.deepEqual(allowed, expected, JSON.stringify(attributes));
     }
   });
+
+  await t.step("the guide's backup of the CA survives an uninstall", () => restoresTheCa(server));
+  await t.step("sclerotia can be scaled down only one at a time", () => limitsScaling(server));
 });
 
-/** Starts an API server with the manifest of the guide's cluster, which `apply` applies again. */
-async function installed(stack: AsyncDisposableStack, ...flags: string[]) {
-  const { path: cwd } = stack.use(await tempFolder());
-  const server = stack.use(await KubeApiServer.start());
+/** Applies the manifest of the guide's cluster, which `apply` applies again with other flags. */
+async function install(server: KubeApiServer, cwd: string, namespace: string, ...flags: string[]) {
   const apply = async (...flags: string[]) => {
-    const args = ["manifest", "kubernetes", "--image", "shop:1", "--name", "shop", ...flags];
-    const manifest = await outputOf(startMycnet(args, { cwd }));
+    const args = ["manifest", "kubernetes", "--image", "shop:1", "--name", "shop"];
+    const manifest = await outputOf(startMycnet([...args, "-n", namespace, ...flags], { cwd }));
     await server.kubectl(["apply", "--filename=-"], manifest);
     return manifest;
   };
-  return { server, apply, cwd, manifest: await apply(...flags) };
+  return { apply, manifest: await apply(...flags) };
 }
 
 /** The arguments of the kubectl command in the guide that starts with these words. */
@@ -125,9 +126,10 @@ async function guideCommand(start: string): Promise<string[]> {
   return line.trim().split(" ").map((it) => it.replaceAll("'", ""));
 }
 
-kubeTest("the guide's backup of the CA survives an uninstall", kubeMissing(), async () => {
-  await using stack = new AsyncDisposableStack();
-  const { server, apply, cwd, manifest } = await installed(stack);
+async function restoresTheCa(server: KubeApiServer): Promise<void> {
+  await using folder = await tempFolder();
+  const cwd = folder.path;
+  const { apply, manifest } = await install(server, cwd, "default");
   const secret = "/api/v1/namespaces/default/secrets/shop-ca";
   const data = { "ca.key": "a2V5", "ca.pem": "cGVt" };
   await server.request("PATCH", secret, { data });
@@ -139,12 +141,13 @@ kubeTest("the guide's backup of the CA survives an uninstall", kubeMissing(), as
   await server.kubectl(restore.with(-1, `${cwd}/${restore.at(-1)}`));
   await apply();
   assert.deepEqual((await server.request("GET", secret)).data, data);
-});
+}
 
-kubeTest("sclerotia can be scaled down only one at a time", kubeMissing(), async () => {
-  await using stack = new AsyncDisposableStack();
-  const { server, apply } = await installed(stack, "--sclerotia", "7");
-  const path = "/apis/apps/v1/namespaces/default/statefulsets/shop-sclerotia";
+async function limitsScaling(server: KubeApiServer): Promise<void> {
+  await using folder = await tempFolder();
+  await server.createNamespace("seven");
+  const { apply } = await install(server, folder.path, "seven", "--sclerotia", "7");
+  const path = "/apis/apps/v1/namespaces/seven/statefulsets/shop-sclerotia";
   const scale = (replicas: number, query = "") =>
     server.request("PATCH", `${path}/scale${query}`, { spec: { replicas } });
   const running = (replicas: number) =>
@@ -162,4 +165,4 @@ kubeTest("sclerotia can be scaled down only one at a time", kubeMissing(), async
   await assert.rejects(scale(5), refusal, "the seventh pod is still stopping");
   await running(6);
   for (const replicas of [5, 9, 0, 9]) await scale(replicas);
-});
+}
