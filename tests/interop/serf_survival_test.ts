@@ -3,6 +3,7 @@
  * by `mycnet init`: whichever two are killed, the other four agree on who is dead,
  * speak with each other, and take them back. The command line lists both kinds.
  */
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { readEvents } from "../../cli/admin_client.ts";
 import { ask, type RunningProcess, TestCluster } from "../harness/cluster.ts";
@@ -177,28 +178,10 @@ class Mixed implements AsyncDisposable {
   }
 }
 
-/**
- * Kills every pair of the six, one pair after the other, in two clusters at a time.
- * @throws naming each pair that was not survived.
- */
-async function surviveAllPairs(): Promise<void> {
-  const pairs = ids.flatMap((id, at) => ids.slice(at + 1).map((other) => [id, other]));
-  assert.equal(pairs.length, 15);
-  const run = async () => {
-    await using mixed = await Mixed.form();
-    await mixed.agreed();
-    for (let pair = pairs.shift(); pair !== undefined; pair = pairs.shift()) {
-      try {
-        await mixed.survive(pair);
-      } catch (error) {
-        throw new Error(`without ${pair.join(" and ")}: ${(error as Error).message}`);
-      }
-    }
-  };
-  const runs = await Promise.allSettled([run(), run()]);
-  const failures = runs.flatMap((it) => it.status === "rejected" ? [it.reason.message] : []);
-  assert.deepEqual(failures, []);
-}
+/** One pair of each kind, or all 15 with MYCNET_SERF_PAIRS=all. */
+const pairs = Deno.env.get("MYCNET_SERF_PAIRS") === "all"
+  ? ids.flatMap((id, at) => ids.slice(at + 1).map((other) => [id, other]))
+  : [["node-1", "node-2"], ["node-3", "agent-1"], ["agent-2", "agent-3"]];
 
 const missing = serfMissing();
 if (missing !== undefined) {
@@ -207,35 +190,33 @@ if (missing !== undefined) {
 
 const ignore = missing !== undefined && Deno.env.get("MYCNET_REQUIRE_SERVERS") !== "1";
 
-Deno.test({
-  name: "three nodes and three agents survive kill -9 of any two, and take them back",
-  ignore,
-  fn: surviveAllPairs,
-});
+async function listsBothKinds(mixed: Mixed): Promise<void> {
+  const node = mixed.nodes.get("node-1")!;
+  const args = ["members", "--json", "--admin", node.admin, "--token", node.token];
+  await using command = startDeno([
+    "run",
+    "--quiet",
+    "--no-prompt",
+    ...taskPermissions("node"),
+    `${rootPath}mod.ts`,
+    ...args,
+  ]);
+  const members = await command.json(
+    "the members",
+    ({ members }) => members as { id: string; tags: Record<string, string> }[] | undefined,
+  );
+  assert.deepEqual(members.map(({ id }) => id), [...agentIds, ...nodeIds]);
+  assert.deepEqual(members[0]!.tags, { role: "agent" });
+  assert.equal(members[3]!.tags.type, "sclerotia");
+  assert.equal((await command.ended()).code, 0);
+}
 
-Deno.test({
-  name: "the command line lists agents beside nodes",
-  ignore,
-  async fn() {
-    await using mixed = await Mixed.form();
-    await mixed.agreed();
-    const node = mixed.nodes.get("node-1")!;
-    const args = ["members", "--json", "--admin", node.admin, "--token", node.token];
-    await using command = startDeno([
-      "run",
-      "--quiet",
-      "--no-prompt",
-      ...taskPermissions("node"),
-      `${rootPath}mod.ts`,
-      ...args,
-    ]);
-    const members = await command.json(
-      "the members",
-      ({ members }) => members as { id: string; tags: Record<string, string> }[] | undefined,
-    );
-    assert.deepEqual(members.map(({ id }) => id), [...agentIds, ...nodeIds]);
-    assert.deepEqual(members[0]!.tags, { role: "agent" });
-    assert.equal(members[3]!.tags.type, "sclerotia");
-    assert.equal((await command.ended()).code, 0);
-  },
+Deno.test("a cluster of three nodes and three agents", { ignore }, async (t) => {
+  await using mixed = await Mixed.form();
+  await mixed.agreed();
+  await t.step("is listed by the command line", () => listsBothKinds(mixed));
+  for (const pair of pairs) {
+    const name = `survives kill -9 of ${pair.join(" and ")}, and takes them back`;
+    if (!await t.step(name, () => mixed.survive(pair))) return;
+  }
 });

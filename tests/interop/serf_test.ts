@@ -2,6 +2,7 @@
  * Serf agents from Debian and nodes of this runtime in one cluster: each is an
  * ordinary member to the other, in both directions, in plain text and encrypted.
  */
+// Test weight: 0.25
 import assert from "node:assert/strict";
 import type { GossipMessage } from "../../mod.ts";
 import { tempFolder } from "../harness/processes.ts";
