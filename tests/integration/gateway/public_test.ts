@@ -1,3 +1,4 @@
+// Test weight: 0.5
 import { type CallError, client, type ClientOptions } from "@mycnet/client";
 import { exportJWK, generateKeyPair, SignJWT, UnsecuredJWT } from "jose";
 import assert from "node:assert/strict";
