@@ -6,6 +6,7 @@
  * running files never exceed the cores. With `--all`, simulations fill the idle time at low priority.
  *
  * - `--all` adds the slow set and the examples in the documentation.
+ * - `--install` first installs the programs that those need. See install.sh.
  * - `--skip-quick` leaves out the quick set.
  * - Other arguments select test files by the start of their path.
  * - `MYCNET_PROPERTY_SEED` is the seed of property tests, or `random`. Default 1.
@@ -18,6 +19,7 @@ import { readTree, root } from "../lint/tree.ts";
 import { runWeighted } from "./schedule.ts";
 import { resultOf, type TestCounts, warningsIn } from "./steps.ts";
 import { isSimulation, longTests, testSets, weightOf } from "./suites.ts";
+import { environmentWithTools, installTools } from "./tools.ts";
 
 /** One `deno test` process. */
 interface Job {
@@ -40,9 +42,10 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   const child = spawn(program, rest, {
     cwd: root,
     env: {
-      ...Deno.env.toObject(),
+      ...env,
       NO_COLOR: "1",
       DENO_NO_UPDATE_CHECK: "1",
+      MYCNET_TEST_SHARED: sharedFolder,
       MYCNET_TEST_WORKER: `${slot}`, // Selects the ports of tests/harness/ports.ts.
     },
     stdio: ["ignore", "pipe", "pipe"],
@@ -71,8 +74,14 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
 
 const { values: options, positionals: prefixes } = parseArgs({
   allowPositionals: true,
-  options: { "all": { type: "boolean" }, "skip-quick": { type: "boolean" } },
+  options: {
+    "all": { type: "boolean" },
+    "install": { type: "boolean" },
+    "skip-quick": { type: "boolean" },
+  },
 });
+if (options.install && !await installTools()) Deno.exit(1);
+const env = environmentWithTools();
 const { quick, slow } = testSets(readTree());
 const files = [...options.all ? slow : [], ...options["skip-quick"] ? [] : quick]
   .filter((path) => prefixes.length === 0 || prefixes.some((it) => path.startsWith(it)));
@@ -119,12 +128,15 @@ async function runAndCount(job: Job, slot: number): Promise<void> {
 const cacheArgs = ["test", "--no-run", "--no-check", "--quiet", ...files];
 await new Deno.Command(Deno.execPath(), { args: cacheArgs, cwd: root }).spawn().status;
 
+/** For what several test files need and is costly to make, such as an unpacked release. */
+const sharedFolder = Deno.makeTempDirSync({ prefix: "mycnet-test-" });
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all([
   runWeighted(jobs.filter((it) => !it.lowPriority), cores, runAndCount),
   runWeighted(jobs.filter((it) => it.lowPriority), cores, runAndCount), // These open no port.
 ]);
 
+Deno.removeSync(sharedFolder, { recursive: true });
 for (const name of failures) console.log(`Failed: ${name}`);
 console.log(
   `\n${total.failed === 0 ? "ok" : "FAILED"} | ${total.passed} passed | ${total.failed} failed | ` +
