@@ -29,6 +29,7 @@ const statePlugins: Declaration = {
   "replication-log": {},
   "transactions": {},
   "sessions": {},
+  "upgrade": {},
 };
 
 /**

@@ -60,6 +60,7 @@ export const builtIns: BuiltIns = {
   "raft": () => import("./coordination/raft.ts"),
   "etcd-coordination": () => import("./coordination/etcd.ts"),
   "sessions": () => import("./sessions/plugin.ts"),
+  "upgrade": () => import("./upgrade/plugin.ts"),
   "failovers": () => import("./failovers/plugin.ts"),
   "primary": () => import("./spores/primary.ts"),
   "seed": () => import("./spores/seed.ts"),

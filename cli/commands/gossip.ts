@@ -6,6 +6,8 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions, readEvents } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, keyValue } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../output.ts";
+import { releaseOfTags } from "../../plugins/shared/release.ts";
+import { type NodeRelease, withReleases } from "../releases.ts";
 
 const stateStyles: Readonly<Record<NodeState, Style>> = {
   alive: "green",
@@ -20,9 +22,10 @@ function tagsText(tags: Member["tags"]): string {
     .map(([key, value]) => `${key}=${value}`).join(",");
 }
 
-function row(member: Member, detailed: boolean): readonly Cell[] {
+function row(member: Member & NodeRelease, detailed: boolean): readonly Cell[] {
   const { id, address, state, tags, incarnation, phi, distanceMs, since } = member;
-  const common: readonly Cell[] = [id, address, [stateStyles[state], state]];
+  const release = member.node === undefined ? "-" : `${member.release ?? "?"}`;
+  const common: readonly Cell[] = [id, address, [stateStyles[state], state], release];
   if (!detailed) return [...common, tagsText(tags)];
   return [
     ...common,
@@ -60,14 +63,16 @@ export const members: Command = defineCommand({
       return exitCodes.ok;
     }
     const found = await client.get<{ members: readonly Member[] }>("/api/v1/network/members");
-    const shown = found.members
+    const listed = found.members
       .filter((it) => options.state === undefined || it.state === options.state)
-      .toSorted((a, b) => a.id < b.id ? -1 : 1);
+      .toSorted((a, b) => a.id < b.id ? -1 : 1)
+      .map((it) => ({ ...it, release: it.node && releaseOfTags(it.tags) }));
+    const shown = await withReleases(client, listed, (it) => !!it.node && it.state === "alive");
     if (out.json) out.value({ members: shown });
     else {
       const more = options.detailed ? ["INCARNATION", "SINCE", "PHI", "DISTANCE"] : [];
       out.table(
-        ["MEMBER", "ADDRESS", "STATE", ...more, "TAGS"],
+        ["MEMBER", "ADDRESS", "STATE", "RELEASE", ...more, "TAGS"],
         shown.map((it) => row(it, options.detailed)),
       );
     }

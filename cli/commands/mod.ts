@@ -44,6 +44,7 @@ export const builtInCommands: Commands = {
   "force-leave": () => import("./gossip.ts").then((it) => it.forceLeave),
   "drain": () => import("./drain.ts").then((it) => it.drain),
   "rolling-restart": () => import("./rolling_restart.ts").then((it) => it.rollingRestart),
+  "upgrade": () => import("./upgrade.ts").then((it) => it.upgrade),
   "leave": () => import("./leave.ts").then((it) => it.leave),
   "remove": () => import("./remove.ts").then((it) => it.remove),
   "policy": () => import("./policy.ts").then((it) => it.policy),

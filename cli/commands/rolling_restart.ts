@@ -11,6 +11,8 @@ import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { type Output, printable } from "../output.ts";
 import { upkeepPath } from "./drain.ts";
+import { askRelease } from "../releases.ts";
+import { currentRelease } from "../../plugins/shared/release.ts";
 
 const options = {
   ...adminOptions,
@@ -34,12 +36,32 @@ const options = {
 
 type Context = CommandContext<typeof options>;
 
-/** Works through the admin endpoint of a full node. */
-async function adminChannel(context: Context): Promise<RestartChannel> {
+/** A node's release before and after its restart. Undefined if the node did not answer. */
+interface ReleaseChange {
+  before?: number | undefined;
+  after?: number | undefined;
+}
+
+/** Works through the admin endpoint of a full node, and notes the nodes' releases on the way. */
+async function adminChannel(
+  context: Context,
+  releases: Map<string, ReleaseChange>,
+): Promise<RestartChannel> {
   let client = await AdminClient.open(context);
+  const firstGenerations = new Map<string, number>();
   return {
-    nodes: () => client.get(upkeepPath),
-    report: (id) => client.get<NodeReport>(`${upkeepPath}/${encodeURIComponent(id)}`),
+    async nodes() {
+      const found = await client.get<Awaited<ReturnType<RestartChannel["nodes"]>>>(upkeepPath);
+      for (const { id, generation } of found.nodes) firstGenerations.set(id, generation);
+      return found;
+    },
+    async report(id) {
+      const report = await client.get<NodeReport>(`${upkeepPath}/${encodeURIComponent(id)}`);
+      const isFirst = firstGenerations.get(id) === report.generation;
+      // An older node would drop a new field from the reports that it relays.
+      releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??= await askRelease(client, id);
+      return report;
+    },
     restart: async (id, turn) => void await client.post(`${upkeepPath}/restart`, { id, turn }),
     hold: async (turn, ms) => void await client.post(`${upkeepPath}/hold`, { turn, ms }),
     services: async () =>
@@ -53,27 +75,47 @@ async function adminChannel(context: Context): Promise<RestartChannel> {
   };
 }
 
-function tell(out: Output, { id, waitingFor, tookMs }: RollingRestartProgress): void {
-  if (out.json) out.value({ event: waitingFor ? "waiting" : "back", id, waitingFor, tookMs });
-  else if (waitingFor === undefined) {
-    out.line(`${out.style("green", "back")}  ${id}, after ${(tookMs / 1000).toFixed(1)} s`);
-  } else out.line(`      ${id} still has ${printable(waitingFor)}`);
+function releaseText({ before, after }: ReleaseChange): string {
+  if (before !== undefined && before === after) return `release ${before}, unchanged`;
+  return `release ${before ?? "?"} -> ${after ?? "?"}`;
+}
+
+function tell(out: Output, progress: RollingRestartProgress, release: ReleaseChange = {}): void {
+  const { id, waitingFor, tookMs } = progress;
+  if (waitingFor !== undefined) {
+    if (out.json) out.value({ event: "waiting", id, waitingFor, tookMs });
+    else out.line(`      ${id} still has ${printable(waitingFor)}`);
+  } else if (out.json) out.value({ event: "back", id, tookMs, release });
+  else {
+    const seconds = (tookMs / 1000).toFixed(1);
+    out.line(`${out.style("green", "back")}  ${id}, after ${seconds} s (${releaseText(release)})`);
+  }
 }
 
 async function run(context: Context): Promise<number> {
   const { out, signal, runtime, options: { only, type, delay, timeout } } = context;
-  const restart = new RollingRestart(await adminChannel(context), runtime.host, {
+  const releases = new Map<string, ReleaseChange>();
+  const restart = new RollingRestart(await adminChannel(context, releases), runtime.host, {
     only: only?.split(",").map((it) => it.trim()).filter((it) => it !== ""),
     type: type as NodeType | undefined, // No node has an unknown type, which is reported.
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
     signal,
-    onProgress: (progress) => tell(out, progress),
+    onProgress: (progress) => tell(out, progress, releases.get(progress.id)),
   });
   await restart.prepare();
   const { restarted } = await restart.run();
   if (out.json) out.value({ event: "done", nodes: restarted });
   else out.line(`Rolling restart complete. Restarted: ${restarted.map(printable).join(", ")}`);
+  const behind = restarted.filter((id) => (releases.get(id)?.after ?? Infinity) < currentRelease);
+  if (behind.length > 0) {
+    out.note(
+      `Still older than this command's release ${currentRelease}: ${
+        behind.map(printable).join(", ")
+      }. ` +
+        "Check which files their supervisors start.",
+    );
+  }
   return exitCodes.ok;
 }
 

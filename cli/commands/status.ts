@@ -7,6 +7,9 @@ import type { HealthStatus } from "../../core/contracts/telemetry.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, printable, type Style } from "../output.ts";
+import type { UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
+import { currentRelease, releaseOfStats } from "../../plugins/shared/release.ts";
+import { upgradePath } from "./upgrade.ts";
 
 /** What the command reads of the endpoint's statistics. */
 interface Stats {
@@ -14,6 +17,8 @@ interface Stats {
   readonly type: string;
   readonly cluster: string;
   readonly version: string;
+  /** Absent from releases 1 to 3. */
+  readonly release?: number;
   readonly uptimeMs: number;
   readonly addresses: readonly string[];
   readonly encryptedAtRest: boolean;
@@ -61,6 +66,13 @@ function stallReason({ stalledMs, longestMs }: StallSummary): string | undefined
     "a CPU limit or a paused process";
 }
 
+function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined): string {
+  const release = releaseOfStats(stats);
+  if (upgrade?.finalized !== false) return release > 2 ? `${release}` : "1 or 2";
+  return `${release}, not finalized: when \`mycnet upgrade\` shows all nodes done, ` +
+    "run `mycnet upgrade finalize`";
+}
+
 /** `mycnet status`. */
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
@@ -70,13 +82,15 @@ export const status: Command = defineCommand({
   async run(context) {
     const { out } = context;
     const client = await AdminClient.open(context);
-    const [health, stats] = await Promise.all([
+    const [health, stats, upgrade] = await Promise.all([
       client.get<NetworkHealth>("/api/v1/network/health"),
       client.get<Stats>("/api/v1/network/stats"),
+      // An older node lacks the route, and without a quorum it has no answer.
+      client.get<UpgradeStatus>(upgradePath, 1000).catch(() => undefined),
     ]);
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
-      out.value({ admin: client.address, health, stats });
+      out.value({ admin: client.address, health, stats, upgrade });
       return code;
     }
     const { links } = stats;
@@ -88,6 +102,7 @@ export const status: Command = defineCommand({
       ["ready", health.node.ready ? "yes" : "no"],
       ["uptime", spanText(stats.uptimeMs)],
       ["version", stats.version],
+      ["release", releaseText(stats, upgrade)],
       ["addresses", stats.addresses.join(", ") || "none (outbound links only)"],
       ["admin", client.address],
       [
@@ -214,13 +229,15 @@ export const services: Command = defineCommand({
 
 /** `mycnet version`, also `--version` and `-V`. */
 export const version: Command = defineCommand({
-  summary: "Print the version.",
+  summary: "Print the version and the release.",
   usage: ["version [options]"],
   options: {},
   run({ out, runtime }) {
     const { os, arch } = Deno.build;
-    if (out.json) out.value({ version: runtime.version, deno: Deno.version.deno, os, arch });
-    else out.line(`mycnet ${runtime.version} (deno ${Deno.version.deno}, ${os} ${arch})`);
+    const { version } = runtime;
+    const { deno } = Deno.version;
+    if (out.json) out.value({ version, release: currentRelease, deno, os, arch });
+    else out.line(`mycnet ${version} (deno ${deno}, ${os} ${arch}), release ${currentRelease}`);
     return Promise.resolve(exitCodes.ok);
   },
 });

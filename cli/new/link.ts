@@ -28,7 +28,7 @@ export function linkKeys(link: string): LinkKeys {
   return {
     links: [link, `${link}/protocols`],
     imports: {
-      "@mycnet/runtime": `jsr:@mycnet/runtime@${runtimeVersion}`,
+      "@mycnet/runtime": `jsr:@mycnet/runtime@^${runtimeVersion}`,
       "zod": `npm:zod@${zodVersion}`,
     },
   };

@@ -34,9 +34,7 @@ export interface Member {
   readonly linkAddresses: readonly string[];
   /** The wall-clock time of the last state change, in ms. */
   readonly since: number;
-  /**
-   * The advisory phi accrual suspicion level (Hayashibara 2004). Undefined with too few samples.
-   */
+  /** The advisory phi accrual suspicion level (Hayashibara 2004); undefined with few samples. */
   readonly phi: number | undefined;
   /** Estimated round trip by network coordinates (Vivaldi), in ms; undefined until both have one. */
   readonly distanceMs: number | undefined;

@@ -39,9 +39,7 @@ export interface Settings {
   readonly maxConnections: number;
   /** The timeout for dialling and for the handshake, in ms. Default 5000. */
   readonly connectionTimeoutMs: number;
-  /**
-   * The absolute path of the folder for keys and state. Default: `.mycnet` by the configuration.
-   */
+  /** The absolute path of the keys and state folder. Default: `.mycnet` by the configuration. */
   readonly stateDir: string;
   /** Whether a supervisor restarts this process when it exits. Undefined if not configured. */
   readonly supervised: boolean | undefined;

@@ -145,6 +145,8 @@ export interface PathInfo {
 
 /** The status of one peer. */
 export interface PeerInfo extends NodeDescription {
+  /** The number of the peer's release at its last handshake. Absent if it was never linked. */
+  readonly release?: number | undefined;
   /** The peer's membership state. */
   readonly state: NodeState;
   /** The peer's health status, derived from `vitals`. */
@@ -330,9 +332,7 @@ export interface PeerHint {
   >;
   /** The source of the hint, e.g. `"static"`. A hint stays until its source withdraws it. */
   readonly source: string;
-  /**
-   * Keeps a permanent link to the node, as for a static seed. Otherwise it is dialled on demand.
-   */
+  /** Keeps a permanent link to the node, as for a static seed, instead of dialling on demand. */
   readonly keep: boolean;
 }
 

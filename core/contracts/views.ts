@@ -59,6 +59,8 @@ export interface ClusterNode {
   readonly rack?: string | undefined;
   /** The node's runtime version. */
   readonly version: string;
+  /** The number of the node's release. Absent if it is not known. */
+  readonly release?: number | undefined;
   /** Self-reported details. Absent for hyphae, and for unresponsive or not yet polled nodes. */
   readonly own?: {
     /** When the node reported this. */

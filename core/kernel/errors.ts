@@ -73,6 +73,7 @@ export const errorCodes = {
   no_quorum: "Too few nodes responded. The message names the missing ones.",
   lock_held: "Wait longer for the lock, or check why its holder has not released it.",
   lease_lost: "Stop the work that the lease protected: another node may have taken it over.",
+  not_finalized: "Upgrade the nodes that `mycnet upgrade` lists, then finalize the upgrade.",
   conflict: "Another write came first. Read the value again and retry.",
   duplicate_handler: "A name can have only one handler. Dispose of the existing one first.",
   closed: "The node is stopping or has stopped.",

@@ -11,6 +11,7 @@ import type { LinkInfo, PeerInfo, Peers } from "../../core/contracts/peers.ts";
 import type { Services } from "../../core/contracts/services.ts";
 import type { Views } from "../../core/contracts/views.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
+import { currentRelease } from "../shared/release.ts";
 
 /** What the routes ask. Parts that may come and go are read anew each time. */
 export interface NodeView {
@@ -194,6 +195,7 @@ export function stats(view: NodeView): Record<string, unknown> {
     type: settings.type,
     cluster: settings.cluster,
     version: control.runtimeVersion,
+    release: currentRelease,
     startedAt: control.startedAt,
     uptimeMs: Math.max(0, view.wallTime() - control.startedAt),
     addresses: view.addresses(),

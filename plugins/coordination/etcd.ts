@@ -47,6 +47,7 @@ import {
   etcdRemoteFields,
   toEtcd,
 } from "../shared/etcd.ts";
+import { encodeFormat, formatRecord } from "../shared/cluster_format.ts";
 import { isFinal, isNoSpace } from "../shared/etcd_errors.ts";
 import { anySignal, orAborted, within } from "../../core/kit/within.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
@@ -128,6 +129,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   readonly #closing = new AbortController();
   #lease: Promise<EtcdLease> | undefined;
   #holding: Promise<void> | undefined;
+  #isFormatChecked = false;
 
   constructor(setup: Setup) {
     this.id = setup.id;
@@ -166,6 +168,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
         success: operations(then),
         failure: operations(other),
       };
+      await this.#finalizeIfNew(signal);
       await this.#shutOut(lease, signal);
       const { header, succeeded = false } = [...then, ...other].some((it) => it.bound)
         ? await this.#guarded(request, lease, signal)
@@ -179,7 +182,10 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   }
 
   async read(table: string, options: CoordinationOptions & TableQuery = {}): Promise<TableView> {
-    return await this.#within(options, (signal) => this.#tables.read(table, options, signal));
+    return await this.#within(options, async (signal) => {
+      if (table === formatRecord.table) await this.#finalizeIfNew(signal);
+      return await this.#tables.read(table, options, signal);
+    });
   }
 
   watch(table: string, signal: AbortSignal, range: TableRange = {}): AsyncIterable<TableChanges> {
@@ -219,6 +225,21 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     // Before etcd may give its locks to others.
     await this.#lease?.then((it) => it.end("this node is stopping"), () => {});
     await this.#holding;
+  }
+
+  /** A cluster that has stored nothing in etcd is new, and starts finalized. */
+  async #finalizeIfNew(signal: AbortSignal): Promise<void> {
+    if (this.#isFormatChecked) return;
+    const { client, prefix } = this.#setup;
+    const key = toEtcd(this.#tables.keyOf(formatRecord.table, formatRecord.key));
+    await client.call("kv/txn", {
+      compare: [{ ...etcdPrefix(prefix), target: "CREATE", create_revision: "0" }],
+      success: [{ request_put: { key, value: encodeFormat().toBase64() } }],
+    }, signal).catch((error) => {
+      // A full or restricted etcd may still take the request that follows.
+      if (!isNoSpace(error) && codeOf(error) !== "permission_denied") throw error;
+    });
+    this.#isFormatChecked = true;
   }
 
   /** Makes a transaction that binds nothing to a lease. */

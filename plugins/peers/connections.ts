@@ -44,6 +44,7 @@ import type { LinkBounds } from "./config.ts";
 import type { ErrorCounts, NetworkMeasures } from "./metrics.ts";
 import type { Paths } from "./paths/paths.ts";
 import type { ResumableConnection } from "./paths/resumable.ts";
+import { currentRelease } from "../shared/release.ts";
 
 /** What connections are turned into links with. */
 interface ConnectionsSetup {
@@ -326,7 +327,7 @@ export class Connections {
         seeds: this.#setup.seeds?.(),
         seen: seenAt(connection.remoteAddress),
         proofs: this.proofs(),
-        extensions: resumable && paths.extensions,
+        extensions: { ...resumable && paths.extensions, release: `${currentRelease}` },
         nonce,
         digest: sha256,
         limits,

@@ -1,8 +1,9 @@
 /** What the links of a node have carried, in numbers, and the metrics that are made of them. */
 import type { TypeCounters } from "@mycnet/protocols/link";
-import type { HealthStatistics } from "../../core/contracts/peers.ts";
+import type { HealthStatistics, PeerInfo } from "../../core/contracts/peers.ts";
 import type { MetricFamily, MetricSample } from "../../core/contracts/telemetry.ts";
 import type { LatencyMeter } from "../shared/latency.ts";
+import { currentRelease } from "../shared/release.ts";
 
 /** The counters of the category `communication`. */
 export interface CommunicationMetrics extends Readonly<Record<string, number>> {
@@ -177,4 +178,21 @@ export function networkFamilies(measures: NetworkMeasures): readonly MetricFamil
       read: () => one(measures.failedChecks()),
     },
   ];
+}
+
+/** This node's release, and that of each linked peer with another one: older ones report none. */
+export function releaseFamily(node_id: string, peers: () => readonly PeerInfo[]): MetricFamily {
+  return {
+    name: "mycnet_release",
+    help: "The release of this node, and of each linked member that runs another release.",
+    type: "gauge",
+    read: () => [
+      { labels: { node_id, member: node_id }, value: currentRelease },
+      ...peers().flatMap(({ id: member, links, release = currentRelease }) =>
+        links.length > 0 && release !== currentRelease
+          ? { labels: { node_id, member }, value: release }
+          : []
+      ),
+    ],
+  };
 }

@@ -31,6 +31,8 @@ export class Peer {
   description: NodeDescription;
   /** Where its last hello said it listens: checked, at most 16. */
   announced: readonly string[];
+  /** Its release, according to its last hello. */
+  release: number | undefined;
   /** Where its last hello said that it gossips. */
   gossip: string | undefined;
   /** The ids of the seeds that its last hello named. */
@@ -205,6 +207,7 @@ export class Peer {
     const vitals = this.vitals(state, phiOf);
     return {
       ...this.description,
+      release: this.release,
       state: refuted ? "alive" : state,
       health: vitals.health,
       vitals,

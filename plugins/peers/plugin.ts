@@ -28,7 +28,7 @@ import { ownNames } from "../shared/removed_nodes.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
 import { judges } from "./connections.ts";
-import { healthGauges, networkFamilies } from "./metrics.ts";
+import { healthGauges, networkFamilies, releaseFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
@@ -198,6 +198,7 @@ const plugin: Plugin<Peers> = definePlugin({
       read: () => node.healthMetrics(),
     });
     for (const family of networkFamilies(node.measures)) scope.contribute(metricFamilies, family);
+    scope.contribute(metricFamilies, releaseFamily(self.id, () => node.list()));
     if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
     // Only at boot: a reload must not fail because the cluster is briefly out of reach.
     const boot = scope.lasting("boot", () => ({ isOver: false }));

@@ -36,6 +36,7 @@ import { isFullAddress } from "../../core/kit/address.ts";
 import type { PeerHealthLimits } from "./config.ts";
 import { namesOf } from "./connections.ts";
 import { Peer } from "./peer.ts";
+import { releaseOfHello } from "../shared/release.ts";
 
 /** How long until the decider looks again at two links of which the better has not proven itself, in ms. */
 const settleMs = 100;
@@ -192,6 +193,7 @@ export class PeerTable implements Disposable {
     peer.name = name;
     peer.description = node;
     peer.announced = announced;
+    peer.release = releaseOfHello(hello);
     peer.gossip = hello.gossip;
     peer.seeds = hello.seeds;
     peer.state = "alive";

@@ -8,12 +8,14 @@ import {
 } from "@mycnet/protocols/replication";
 import type { Store } from "../../core/contracts/store.ts";
 import type { Host } from "../../core/kernel/host.ts";
+import { baseFormat } from "../shared/cluster_format.ts";
 import { keepDamaged } from "../shared/damaged_files.ts";
 import { checkFormat, formatVersions } from "../shared/formats.ts";
 import { Journal, maxWaitingBytes } from "../shared/journal/journal.ts";
 import { RecordCipher } from "../shared/record_cipher.ts";
 
-const version = formatVersions["shard journal"];
+/** Version 2 has the layout of version 1. It keeps release 3 from opening a finalized journal. */
+const finalizedVersion = formatVersions["shard journal"];
 /** A checkpoint is due once this many segments are full. */
 const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
@@ -35,6 +37,8 @@ export interface DiskContents {
 export class LogDisk implements AsyncDisposable {
   readonly #host: Host;
   readonly #journal: Journal;
+  /** The version of new records, which never falls. The journal's summaries use it too. */
+  readonly #written: { version: number };
   /** When each batch in flight was appended, by `#runningMs`. */
   readonly #startedMs: number[] = [];
   #firstSegment: number;
@@ -45,7 +49,13 @@ export class LogDisk implements AsyncDisposable {
   #tickMs: number;
   #runningAtTickMs = 0;
 
-  private constructor(host: Host, journal: Journal, firstSegment: number) {
+  private constructor(
+    host: Host,
+    journal: Journal,
+    firstSegment: number,
+    written: { version: number },
+  ) {
+    this.#written = written;
     this.#tickMs = host.now();
     this.#host = host;
     this.#journal = journal;
@@ -61,6 +71,7 @@ export class LogDisk implements AsyncDisposable {
   ): Promise<LogDisk> {
     const name = journalName(log);
     let first: number | undefined;
+    const written = { version: 1 };
     const journal = await Journal.open(store, host, {
       name,
       cipher: RecordCipher.of(host),
@@ -69,11 +80,12 @@ export class LogDisk implements AsyncDisposable {
       replay(record, segment) {
         first ??= segment;
         checkFormat("shard journal", store.locate(`${name}-*.journal`), record[0]);
+        written.version = Math.max(written.version, record[0]);
         for (const write of decodeCopyWrites(record)) contents.replay(write);
       },
-      summary: () => encodeCopyWrites(version, contents.summary()),
+      summary: () => encodeCopyWrites(written.version, contents.summary()),
     });
-    return new LogDisk(host, journal, first ?? 1);
+    return new LogDisk(host, journal, first ?? 1, written);
   }
 
   /**
@@ -119,7 +131,7 @@ export class LogDisk implements AsyncDisposable {
   /** Resolves once the writes are durable. Batches complete in order. A failure is final. */
   async write(writes: readonly CopyWrite[]): Promise<void> {
     const bytes = writes.reduce((sum, it) => sum + copyWriteBytes(it), 0);
-    this.#journal.append(encodeCopyWrites(version, writes));
+    this.#journal.append(encodeCopyWrites(this.#written.version, writes));
     this.#waitingBytes += bytes;
     this.#startedMs.push(this.#runningMs);
     try {
@@ -132,6 +144,14 @@ export class LogDisk implements AsyncDisposable {
       this.#slowMs = nowMs - startedMs < slowWriteMs ? 0 : this.#slowMs + addedMs;
       this.#finishedMs = nowMs;
     }
+  }
+
+  /** Raises the journal's version if the cluster's format calls for it. */
+  async useFormat(format: number): Promise<void> {
+    if (format === baseFormat || this.#written.version === finalizedVersion) return;
+    this.#written.version = finalizedVersion;
+    this.#journal.append(encodeCopyWrites(finalizedVersion, []));
+    await this.#journal.synced();
   }
 
   /** Runs `checkpoint`, which must store every shard's state, and removes the older segments. */

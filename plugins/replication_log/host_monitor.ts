@@ -12,6 +12,8 @@ import { z } from "zod";
 import type { Policy } from "../../core/contracts/identity.ts";
 import { dialUnanswered, peerDown, type PeerLink, peerUp } from "../../core/contracts/peers.ts";
 import type { Host } from "../../core/kernel/host.ts";
+import { baseFormat } from "../shared/cluster_format.ts";
+import { currentRelease } from "../shared/release.ts";
 import type { Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 
@@ -24,6 +26,7 @@ const interestMs = 5000;
 
 const statusSchema = z.object({
   ping: z.boolean(),
+  release: z.int().default(baseFormat),
   logs: z.array(z.tuple([z.string(), z.enum(["up", "stopping", "leaving"]).catch("up")])),
 });
 
@@ -34,6 +37,7 @@ interface Tracked {
   heardMs: number;
   /** Undefined before the first status. */
   logs: ReadonlyMap<string, OwnState> | undefined;
+  release?: number;
   isDown: boolean;
   /** When each log was first found not to work there. */
   readonly downSince: Map<string, number>;
@@ -90,6 +94,11 @@ export class HostMonitor implements Disposable {
     return nowMs - sinceMs < this.#parts.config.replaceAfter ? "away" : "gone";
   }
 
+  /** Returns the release that a host named in its last status. */
+  releaseOf(node: string): number | undefined {
+    return this.#tracked.get(node)?.release;
+  }
+
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
@@ -140,12 +149,12 @@ export class HostMonitor implements Disposable {
 
   #send(node: string, ping: boolean): void {
     const { channel, own } = this.#parts;
-    channel.send(node, type, undefined, encode({ ping, logs: own() }));
+    channel.send(node, type, undefined, encode({ ping, release: currentRelease, logs: own() }));
   }
 
   #receive({ peer }: PeerLink, body: Uint8Array): void {
     const { host, policy, own, changed } = this.#parts;
-    const { ping, logs } = statusSchema.parse(decode(body));
+    const { ping, release, logs } = statusSchema.parse(decode(body));
     const nowMs = host.now();
     const hosted = new Set(own().map(([name]) => name));
     if (hosted.size === 0 && !this.#tracked.has(peer.id)) {
@@ -154,10 +163,11 @@ export class HostMonitor implements Disposable {
     }
     const it = this.#track(peer.id, nowMs);
     const allowed = logs.filter(([name]) => policy.refusal(peer, "serve", name) === undefined);
-    const isSame = !it.isDown && it.logs?.size === allowed.length &&
+    const isSame = !it.isDown && it.release === release && it.logs?.size === allowed.length &&
       allowed.every(([name, state]) => it.logs!.get(name) === state);
     it.heardMs = nowMs;
     it.isDown = false;
+    it.release = release;
     it.logs = new Map(allowed);
     // A host that this node pings hears from it anyway.
     if (ping && (!isSame || nowMs - it.askedMs > interestMs)) this.#send(peer.id, false);

@@ -17,6 +17,8 @@ import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
 import { RareLog } from "../../core/kit/rare_log.ts";
 import { Condition } from "../../core/kit/within.ts";
+import { isOutdated } from "../shared/cluster_format.ts";
+import { currentRelease } from "../shared/release.ts";
 import type { Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import type { HostMonitor, OwnState } from "./host_monitor.ts";
@@ -89,15 +91,29 @@ export class LogHost implements HostedLog, PlacementContext {
     const { name, shards } = definition;
     const planLater = (shard?: Shard) => this.planLater(shard);
     const self = parts.self.node;
-    this.replicator = new Replicator({ host, self, name, shards, store, channel, planLater });
+    const canSend = (node: string) => channel.canSend(node) && !this.#isOutdated(node);
+    this.replicator = new Replicator({
+      host,
+      self,
+      name,
+      shards,
+      store,
+      channel,
+      canSend,
+      planLater,
+    });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
     this.#following = records.onChange(() => this.#schedulePlan());
-    records.watchRecovery(this.signal);
+    records.watchAsWriter(this.signal);
     this.#opening = this.#open();
   }
 
   /** Why this node cannot host the log for now, if it cannot. */
   get problem(): string | undefined {
+    const { format } = this.records;
+    if (format > currentRelease) {
+      return `the cluster is finalized at release ${format}; upgrade this node`;
+    }
     return this.#openProblem ?? this.#mismatch ?? this.replicator.problem;
   }
 
@@ -306,7 +322,9 @@ export class LogHost implements HostedLog, PlacementContext {
       const self = this.#parts.self.node;
       const works = this.state !== undefined;
       const { records } = this;
-      const inputs = [this.state, records.hosts, records.recovery, records.get(0) === undefined];
+      if (works) this.replicator.useFormat(records.format);
+      const isEmpty = records.get(0) === undefined;
+      const inputs = [this.state, records.hosts, records.recovery, records.format, isEmpty];
       if (isTick || inputs.some((it, at) => it !== this.#planInputs[at])) this.#stepped.clear();
       this.#planInputs = inputs;
       this.#rankings().forEach((ranked, shard) => {
@@ -325,8 +343,19 @@ export class LogHost implements HostedLog, PlacementContext {
   #hostStates(nowMs: number): (node: string) => HostState {
     const { self, monitor } = this.#parts;
     const states = new Map<string, HostState>([[self.node, this.#offer]]);
-    const lookUp = (node: string) => monitor.stateOf(node, this.definition.name, nowMs);
+    const lookUp = (node: string) => {
+      const state = monitor.stateOf(node, this.definition.name, nowMs);
+      return this.#isOutdated(node) ? "gone" : state;
+    };
     return (node) => states.getOrInsertComputed(node, lookUp);
+  }
+
+  /**
+   * An outdated host counts as gone, and gets no entries. Its own entries are still accepted, so that
+   * a shard that it has created in an engine without write checks can be taken over.
+   */
+  #isOutdated(node: string): boolean {
+    return isOutdated(this.#parts.monitor.releaseOf(node), this.records.format);
   }
 
   #rankings(): ShardHost[][] {
@@ -351,6 +380,8 @@ export class LogHost implements HostedLog, PlacementContext {
       // Only a working primary removes hosts, since a node that is cut off sees all others gone.
       const gone = this.placers.filter((it) => it.shard.primary && it.health.problem === undefined)
         .map(({ shard }) => this.#rankings()[shard.number][0].node)
+        // An outdated host that runs would only register again.
+        .filter((it) => !(this.#isOutdated(it) && this.#parts.channel.isLinked(it)))
         .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it));
       if (gone !== undefined) change = records.setHost(gone, undefined, this.signal);
     }

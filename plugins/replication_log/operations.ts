@@ -12,6 +12,7 @@ import {
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
+import { formatRecord } from "../shared/cluster_format.ts";
 import type { Channel } from "./channel.ts";
 import type { LogHost } from "./hosted_log.ts";
 import { LogRecords } from "./records.ts";
@@ -36,14 +37,16 @@ export interface OperationParts {
 
 /** Reads the records of all logs. */
 async function readLogs({ host, coordination, signal }: OperationParts): Promise<LogRecords[]> {
-  const [view, marks] = await Promise.all([
+  const [view, marks, formats] = await Promise.all([
     coordination.read(shardsTable, { signal }),
     coordination.read(recoveryMark.table, { key: recoveryMark.key, signal }),
+    coordination.read(formatRecord.table, { signal }),
   ]);
   return [...Map.groupBy(view.entries, ({ key }) => key.split("/")[0])].map(([name, entries]) => {
     const records = new LogRecords(host, coordination, name);
     records.apply({ kind: "view", revision: view.revision, entries });
     records.setRecovery(marks.entries[0]?.revision ?? 0);
+    records.setFormat(formats.entries[0]);
     return records;
   }).filter((it) => it.shards !== undefined).sort((a, b) => a.name < b.name ? -1 : 1);
 }

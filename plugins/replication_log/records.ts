@@ -2,7 +2,8 @@
  * A log's records in the coordination store: one for each shard, and one for each host.
  *
  * Keys are `<log>/<shard>` and `<log>/@<node>`. A watch keeps this node's view current. Every write
- * compares the record's revision and the latest recovery, so a stale view changes nothing.
+ * compares the record's revision, the latest recovery and the cluster's format, so a stale view
+ * changes nothing.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
@@ -12,6 +13,7 @@ import type { Coordination, TableChanges, TableRange } from "../../core/contract
 import { logLimits, type LogRoutes, shardsTable } from "../../core/contracts/replication_log.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { backOff } from "../../core/kit/time.ts";
+import { baseFormat, decodeFormat, formatRecord } from "../shared/cluster_format.ts";
 import { describeShard } from "./status.ts";
 
 const table = shardsTable;
@@ -62,6 +64,7 @@ export class LogRecords implements LogRoutes {
   #count: number | undefined;
   #isLoaded = false;
   #recovery: number | undefined;
+  #format: { readonly value: number; readonly revision: number } | undefined;
 
   constructor(host: Host, engine: Coordination, name: string) {
     this.#host = host;
@@ -69,9 +72,14 @@ export class LogRecords implements LogRoutes {
     this.name = name;
   }
 
-  /** True once the records and the latest recovery are known. */
+  /** True once the records, the latest recovery and the cluster's format are known. */
   get isLoaded(): boolean {
-    return this.#isLoaded && this.#recovery !== undefined;
+    return this.#isLoaded && this.#recovery !== undefined && this.#format !== undefined;
+  }
+
+  /** The cluster's format. */
+  get format(): number {
+    return this.#format?.value ?? baseFormat;
   }
 
   /** The revision of the latest recovery of the store; 0 if there was none. */
@@ -127,8 +135,11 @@ export class LogRecords implements LogRoutes {
     void this.#follow(table, { prefix }, signal, (changes) => this.apply(changes));
   }
 
-  /** Follows recoveries of the store until the signal aborts. Only writers need this. */
-  watchRecovery(signal: AbortSignal): void {
+  /** Follows recoveries of the store and the cluster's format, which only writers need. */
+  watchAsWriter(signal: AbortSignal): void {
+    void this.#follow(formatRecord.table, {}, signal, ({ kind, entries: [entry] }) => {
+      if (kind === "view" || entry !== undefined) this.setFormat(entry);
+    });
     const { table, key } = recoveryMark;
     void this.#follow(table, { key }, signal, ({ entries }) => {
       this.setRecovery(entries.find((it) => it.key === key)?.revision ?? 0);
@@ -138,6 +149,13 @@ export class LogRecords implements LogRoutes {
   /** Notes a recovery. An answer from a Raft group that predates it changes nothing. */
   setRecovery(revision: number): void {
     this.#recovery = Math.max(this.recovery, revision);
+    this.#changed();
+  }
+
+  /** Notes the cluster's format record, or that there is none. */
+  setFormat(entry: TableChanges["entries"][number] | undefined): void {
+    const revision = entry?.value === undefined ? 0 : entry.revision;
+    this.#format = { value: decodeFormat(entry?.value), revision };
     this.#changed();
   }
 
@@ -175,6 +193,7 @@ export class LogRecords implements LogRoutes {
       if: [
         { table, key, revision: this.#shards.get(shard)?.revision ?? 0 },
         { ...recoveryMark, revision: recovery },
+        { ...formatRecord, revision: this.#format?.revision ?? 0 },
       ],
       then: [{ table, key, value: encodeRecord(record) }],
     }, { signal });
@@ -196,9 +215,10 @@ export class LogRecords implements LogRoutes {
     signal: AbortSignal,
   ): Promise<void> {
     const value = place && encode(defined(place));
-    await this.#engine.commit({ then: [{ table, key: `${this.name}/@${node}`, value }] }, {
-      signal,
-    });
+    const writes = [{ table, key: `${this.name}/@${node}`, value }];
+    // It is written in any format. The comparison only tells the Raft leader that this node is new.
+    const compared = [{ ...formatRecord, revision: 0 }];
+    await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
   }
 
   #set(shard: number, record: ShardRecord | undefined, revision: number, exists: boolean): void {

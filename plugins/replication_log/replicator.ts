@@ -31,6 +31,8 @@ export interface ReplicatorParts {
   /** Undefined for a memory-only log. */
   readonly store: Store | undefined;
   readonly channel: Channel;
+  /** True if entries may be sent to a node now. */
+  readonly canSend: (node: string) => boolean;
   /** Schedules a placement step for one shard, or for all. */
   planLater(shard?: Shard): void;
 }
@@ -107,6 +109,13 @@ export class Replicator implements ShardOwner, AsyncDisposable {
       this.host.log.error(line, { log: this.name, kept, ...errorFields(this.#damage) });
     }
     for (const shard of this.shards) this.flushLater(shard);
+  }
+
+  /** Writes the journal in the cluster's format from now on. */
+  useFormat(format: number): void {
+    this.#disk?.useFormat(format).catch((error) =>
+      this.#fail("its journal cannot be written", error)
+    );
   }
 
   refusal(): MycnetError | undefined {
@@ -230,8 +239,6 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     else messages.push(message);
   };
 
-  readonly #canSend = (node: string): boolean => this.#parts.channel.canSend(node);
-
   readonly #flush = (): void => {
     this.#isFlushDue = false;
     if (this.#stopped.signal.aborted) return;
@@ -241,7 +248,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();
       shard.term?.seal();
-      shard.leader?.takeAppends(this.#canSend, this.#queue);
+      shard.leader?.takeAppends(this.#parts.canSend, this.#queue);
       const ack = shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }

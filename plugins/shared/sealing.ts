@@ -27,7 +27,7 @@ import { readEnv, readTextSync } from "../../core/kit/text_input.ts";
 export const keyVariable = "MYCNET_STATE_KEY";
 /** The variable that names the file in which it is. */
 export const keyPathVariable = "MYCNET_STATE_KEY_PATH";
-/** The variable that limits encryption to secrets and messages, as release 97ee6de has it. */
+/** The variable that limits encryption to secrets and messages, as release 2 has it. */
 export const secretsOnlyVariable = "MYCNET_STATE_SECRETS_ONLY";
 /** What the key is called among systemd's credentials, whose folder {@linkcode credentialsVariable} names. */
 export const credentialName = "mycnet.key";

@@ -1,5 +1,5 @@
 /**
- * Recognizes peers of release 211eb4e, whose service directory uses the same frame type as spores
+ * Recognizes peers of release 1, whose service directory uses the same frame type as spores
  * in another format. Messages and requests pass between the two, but calls find no server, so
  * both nodes have to say why.
  */

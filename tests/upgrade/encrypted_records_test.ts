@@ -33,10 +33,10 @@ Deno.test("with a key, no stored value is readable in the state folder, seed fil
   ]);
 });
 
-Deno.test("a folder of 97ee6de is encrypted, gets a new key, and is rolled back", async () => {
+Deno.test("a folder of release 2 is encrypted, gets a new key, and is rolled back", async () => {
   await using folder = await tempFolder();
   const { path } = folder;
-  await unpackFixture("97ee6de", "encrypted", path);
+  await unpackFixture(2, "encrypted", path);
   const plain = await readableFiles(path);
   for (const kind of [".journal", ".snapshot", "/spores", "seed.json", ".1", ".at-a"]) {
     assert(plain.some((it) => it.endsWith(kind)), `${kind} in ${plain}`);
@@ -51,6 +51,6 @@ Deno.test("a folder of 97ee6de is encrypted, gets a new key, and is rolled back"
     assert.deepEqual(await readableFiles(path), ["coordination.backup"]);
   }
   await open(Runtime.current, secretsOnly);
-  await using release = await Runtime.of("97ee6de");
+  await using release = await Runtime.of(2);
   await open(release, { env: { MYCNET_STATE_KEY: newKey } });
 });

@@ -2,8 +2,14 @@
 // and runs them with the commands and permissions that their headers document.
 import assert from "node:assert/strict";
 import { clusterTest } from "../harness/leaks.ts";
-import { type Child, rootPath, startDeno, type TempFolder } from "../harness/processes.ts";
-import { type Release, releases, unpackRelease } from "./releases.ts";
+import {
+  type Child,
+  rootPath,
+  startDeno,
+  type TempFolder,
+  tempFolder,
+} from "../harness/processes.ts";
+import { previousRelease, type Release, releases, unpackInto } from "./releases.ts";
 
 /** Runs an example, given as a path below examples/, and asserts what it does. */
 type Scenario = (project: Project, path: string) => Promise<void>;
@@ -21,8 +27,7 @@ class Project {
   }
 
   start(args: readonly string[]): Child {
-    // A type check of all examples takes minutes beside other tests.
-    return startDeno(args, { cwd: this.path, patienceMs: 400_000 });
+    return startDeno(args, { cwd: this.path });
   }
 
   async run(args: readonly string[]): Promise<readonly string[]> {
@@ -41,7 +46,8 @@ async function outputOf(child: Child): Promise<readonly string[]> {
 
 /** Unpacks the examples, and points the release's deno.json at the current packages. */
 async function unpackProject(release: Release): Promise<TempFolder> {
-  const folder = await unpackRelease(release, "examples", "deno.json");
+  const folder = await tempFolder();
+  await unpackInto(folder.path, release, "examples", "deno.json");
   const read = (path: string) => JSON.parse(Deno.readTextFileSync(`${path}deno.json`));
   const { permissions, unstable } = read(`${folder.path}/`);
   const { zod, hono } = read(rootPath).imports;
@@ -168,9 +174,9 @@ const report = ["cleo spent 600", "tea earned 1800", "cake earned 2100"];
 
 /** A scenario for every example that documents a command. */
 const scenarios: Record<Release, Record<string, Scenario>> = {
-  "211eb4e": firstRelease,
-  "97ee6de": secondRelease,
-  "e3be77c8": {
+  1: firstRelease,
+  2: secondRelease,
+  3: {
     ...secondRelease,
     "chat/main.ts": chat,
     "distributed_query/main.ts": prints(...report, "stopping node-3", ...report),
@@ -184,20 +190,29 @@ function sourcesIn(folder: string): string[] {
   ).filter((it) => it.endsWith(".ts"));
 }
 
-for (const release of releases) {
-  clusterTest(`the examples of ${release} type-check, and each has a scenario`, async () => {
-    await using folder = await unpackProject(release);
-    const project = new Project(folder.path);
-    const sources = sourcesIn(`${folder.path}/examples`);
-    await project.run(["check", ...sources.map((it) => `examples/${it}`)]);
+clusterTest("the examples of all releases type-check, and each has a scenario", async () => {
+  // In one project, so that the runtime is checked once.
+  await using folder = await unpackProject(previousRelease);
+  const files: string[] = [];
+  for (const release of releases) {
+    const project = new Project(`${folder.path}/${release}`);
+    await unpackInto(project.path, release, "examples");
+    const sources = sourcesIn(`${project.path}/examples`);
+    files.push(...sources.map((it) => `${release}/examples/${it}`));
     const runnable = sources.filter((it) => project.commands(it).length > 0);
     assert.deepEqual(Object.keys(scenarios[release] ?? {}).sort(), runnable.sort());
-  });
+  }
+  await new Project(folder.path).run(["check", ...files]);
+});
 
+for (const release of releases) {
   for (const [path, scenario] of Object.entries(scenarios[release] ?? {})) {
-    clusterTest(`examples/${path} of ${release} runs against the current code`, async () => {
-      await using folder = await unpackProject(release);
-      await scenario(new Project(folder.path), path);
-    });
+    clusterTest(
+      `examples/${path} of release ${release} runs against the current code`,
+      async () => {
+        await using folder = await unpackProject(release);
+        await scenario(new Project(folder.path), path);
+      },
+    );
   }
 }

@@ -1,13 +1,14 @@
-// A cluster that release 211eb4e created, upgraded one node at a time.
+// A cluster that release 1 created, upgraded one node at a time.
 import assert from "node:assert/strict";
 import { clusterTest } from "../harness/leaks.ts";
 import { nodeArguments, rootPath, startDeno, started, tempFolder } from "../harness/processes.ts";
-import { unpackRelease } from "./releases.ts";
+import { Runtime } from "./runtimes.ts";
+import { waitFor } from "../harness/wait.ts";
 
-clusterTest("nodes say what an upgrade from 211eb4e lacks, until it is complete", async () => {
-  await using release = await unpackRelease("211eb4e");
+clusterTest("nodes say what an upgrade from release 1 lacks, until it is complete", async () => {
+  await using release = await Runtime.of(1);
   await using folder = await tempFolder();
-  const [old, current] = [`${release.path}/mod.ts`, `${rootPath}mod.ts`];
+  const [old, current] = [`${release.path}mod.ts`, `${rootPath}mod.ts`];
   const start = (entry: string, ...args: string[]) =>
     startDeno(["run", "-qA", entry, ...args], { cwd: folder.path });
   const run = async (entry: string, line: string) => {
@@ -29,14 +30,12 @@ clusterTest("nodes say what an upgrade from 211eb4e lacks, until it is complete"
       "--admin=127.0.0.1:0",
       ...args,
     );
-  /** Health has no event, and each look takes a moment. */
-  const healthOfA = async (wanted: (text: string) => boolean) => {
-    for (let looks = 0;; looks++) {
-      const { text } = await run(current, "status --node a --json");
-      if (wanted(text)) return text;
-      assert.ok(looks < 100, text);
-    }
-  };
+  const healthOfA = (wanted: (text: string) => boolean) =>
+    waitFor(
+      "the health of a",
+      async () => (await run(current, "status --node a --json")).text,
+      wanted,
+    );
   const warning = (text: RegExp) => (line: object) => text.test(JSON.stringify(line)) || undefined;
   assert.equal((await run(old, "init --nodes a,b")).code, 0);
 

@@ -1,4 +1,4 @@
-// `mycnet leave` with real processes, starting from a Raft leader of 97ee6de.
+// `mycnet leave` with real processes, starting from a Raft leader of release 2.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { startMycnet } from "../harness/processes.ts";
@@ -6,8 +6,8 @@ import { Runtime } from "./runtimes.ts";
 
 const ids = ["a", "b", "c"];
 
-Deno.test("nodes leave a group whose leader runs 97ee6de", async () => {
-  await using release = await Runtime.of("97ee6de");
+Deno.test("nodes leave a group whose leader runs release 2", async () => {
+  await using release = await Runtime.of(2);
   await using cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   for (const id of ids) await cluster.declare(id, ids, { plugins: { greeter: undefined } });
   const mycnet = async (node: string, ...args: string[]) => {

@@ -18,7 +18,7 @@ import { createNode, type Node } from "../../mod.ts";
 import { packParts, unpackParts } from "../../plugins/coordination/raft/backup.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { tempFolder } from "../harness/processes.ts";
-import { until } from "./programs/fixture_node.ts";
+import { waitFor } from "../harness/wait.ts";
 
 const host = createHost({ log() {} });
 const text = (value: string) => new TextEncoder().encode(value);
@@ -62,10 +62,8 @@ function refusal(path: string, version: number): (error: Error) => boolean {
 }
 
 async function degraded(node: Node, path: string): Promise<void> {
-  const deadline = performance.now() + 30_000;
-  const isNamed = () => JSON.stringify(node.health()).includes(`${path} has format version`);
-  await until(() => isNamed() || performance.now() > deadline);
-  assert(isNamed(), JSON.stringify(node.health()));
+  const read = () => JSON.stringify(node.health());
+  await waitFor(`health to name ${path}`, read, (it) => it.includes(`${path} has format version`));
 }
 
 const identityFiles: Readonly<Record<string, Uint8Array>> = {

@@ -1,4 +1,4 @@
-// Configuration and calls as they were written for release 211eb4e.
+// Configuration and calls as they were written for release 1.
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { resolveEntries } from "../../core/node/create_node.ts";

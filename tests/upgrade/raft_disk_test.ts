@@ -5,9 +5,9 @@ import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { createNode, type Node } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";
-import { until } from "./programs/fixture_node.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
+import { waitFor } from "../harness/wait.ts";
 
 const ids = ["a", "b", "c"];
 const timeout = "60s";
@@ -17,7 +17,7 @@ async function writeEverywhere(node: Node, value: number): Promise<void> {
   const numbers = node.store("numbers", z.int());
   await numbers.set("x", value, { timeout });
   const engine = node.get(coordination);
-  await until(async () => {
+  await waitFor("three healthy voters", async () => {
     const { voters, spare } = await engine.status({ timeout });
     return voters.length === 3 && spare === 1 && node.health().status === "healthy";
   });

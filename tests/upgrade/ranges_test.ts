@@ -1,12 +1,12 @@
-// Store features that need no new Raft command, against a leader of 97ee6de.
+// Store features that need no new Raft command, against a leader of release 2.
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Runtime } from "./runtimes.ts";
 
-Deno.test("prefixes, pages and expiry work while 97ee6de leads", async () => {
-  await using release = await Runtime.of("97ee6de");
+Deno.test("prefixes, pages and expiry work while release 2 leads", async () => {
+  await using release = await Runtime.of(2);
   const ids = ["a", "b"];
   await using cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   for (const id of ids) await cluster.declare(id, ids, { plugins: { greeter: undefined } });

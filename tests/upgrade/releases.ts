@@ -1,36 +1,72 @@
 /** The releases that the current code must stay compatible with, unpacked from git history. */
+import { existsSync } from "node:fs";
+import { currentRelease } from "../../plugins/shared/release.ts";
 import { rootPath, type TempFolder, tempFolder } from "../harness/processes.ts";
 
-/** The commits of all releases, oldest first. CONTRIBUTING.md says how to add one. */
-export const releases = ["211eb4e", "97ee6de", "e3be77c8"] as const;
-
-/** A release's commit. */
-export type Release = typeof releases[number];
+/** A release's number. */
+export type Release = number;
 
 /** The release that must work in one cluster with the current code. */
-export const previousRelease: Release = releases[releases.length - 1];
+export const previousRelease: Release = currentRelease - 1;
+
+/** All earlier releases, oldest first. CONTRIBUTING.md says how to add one. */
+export const releases: readonly Release[] = Array.from(
+  { length: previousRelease },
+  (_, at) => at + 1,
+);
 
 /** Whether a release has sessions and transactions. */
 export function hasSessions(release: Release): boolean {
-  return releases.indexOf(release) >= releases.indexOf("e3be77c8");
+  return release >= 3;
+}
+
+/** Looks up a release's commit in the table of docs/upgrading.md. */
+function commitOf(release: Release): string {
+  const page = Deno.readTextFileSync(`${rootPath}docs/upgrading.md`);
+  const commit = new RegExp(`^\\| \\[${release}\\]\\S* +\\| \`([0-9a-f]+)\``, "m").exec(page)?.[1];
+  if (commit === undefined) {
+    throw new Error(`docs/upgrading.md has no commit for release ${release}`);
+  }
+  return commit;
+}
+
+/** Unpacks some files and folders of a release, or all of them, into a folder. */
+export async function unpackInto(
+  folder: string,
+  release: Release,
+  ...paths: string[]
+): Promise<void> {
+  const archive = `${folder}/release.tar`;
+  await Deno.mkdir(folder, { recursive: true });
+  await run("git", ["archive", "--output", archive, commitOf(release), ...paths], rootPath)
+    .catch((cause) => {
+      throw new Error(`Release ${release} cannot be unpacked; a shallow clone lacks it`, { cause });
+    });
+  await run("tar", ["-xf", archive], folder);
+  await Deno.remove(archive);
 }
 
 /**
- * Unpacks a release into a temporary folder. `deno run -A <path>/mod.ts` runs it.
- * @param paths only these files and folders. Default: all.
+ * Returns a folder with a whole release, which `deno run -A <path>/mod.ts` runs. Do not change it:
+ * the tests of a run share it, so that Deno transpiles the release only once.
+ * @param prepare changes the folder before it is shared.
  */
-export async function unpackRelease(release: Release, ...paths: string[]): Promise<TempFolder> {
-  const folder = await tempFolder();
-  const archive = `${folder.path}/release.tar`;
-  try {
-    await run("git", ["archive", "--output", archive, release, ...paths], rootPath);
-    await run("tar", ["-xf", archive], folder.path);
-    await Deno.remove(archive);
-    return folder;
-  } catch (cause) {
-    await folder[Symbol.asyncDispose]();
-    throw new Error(`Release ${release} cannot be unpacked; a shallow clone lacks it`, { cause });
+export async function sharedRelease(
+  release: Release,
+  prepare: (path: string) => Promise<void>,
+): Promise<TempFolder> {
+  const shared = Deno.env.get("MYCNET_TEST_SHARED");
+  const own = shared === undefined ? await tempFolder() : undefined;
+  const path = `${shared ?? own!.path}/release-${release}`;
+  if (!existsSync(path)) {
+    const draft = `${path}.${crypto.randomUUID()}`;
+    await unpackInto(draft, release);
+    await prepare(draft);
+    await Deno.rename(draft, path).catch((error) => {
+      if (!existsSync(path)) throw error; // Otherwise another test was faster.
+    });
   }
+  return { path, [Symbol.asyncDispose]: async () => await own?.[Symbol.asyncDispose]() };
 }
 
 async function run(program: string, args: string[], cwd: string): Promise<void> {

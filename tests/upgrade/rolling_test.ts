@@ -123,9 +123,9 @@ async function upgradeAndRollBack(release: Release): Promise<void> {
   assert.equal(new Set(runs).size, runs.length, "a scheduled time ran twice");
 }
 
-for (const release of ["97ee6de", previousRelease] as const) {
+for (const release of [2, previousRelease] as const) {
   Deno.test(
-    `a rolling upgrade from ${release} and a rollback under load fail no call and lose no write`,
+    `a rolling upgrade from release ${release} and a rollback under load fail no call and lose no write`,
     () => upgradeAndRollBack(release),
   );
 }

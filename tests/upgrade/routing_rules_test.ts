@@ -1,23 +1,23 @@
-// Release 97ee6de ignores routing rules, but stores them and passes them on.
+// Release 2 ignores routing rules, but stores them and passes them on.
 import assert from "node:assert/strict";
 import { ask, running, type RunningProcess, TestCluster } from "../harness/cluster.ts";
 import { nodeArguments, startDeno } from "../harness/processes.ts";
-import { unpackRelease } from "./releases.ts";
+import { Runtime } from "./runtimes.ts";
 
-Deno.test("97ee6de relays routing rules, and serves calls by its tags", async () => {
-  await using release = await unpackRelease("97ee6de");
+Deno.test("release 2 relays routing rules, and serves calls by its tags", async () => {
+  await using release = await Runtime.of(2);
   await using cluster = await TestCluster.create([
     { id: "old", type: "sclerotia", tags: { tenant: "acme" } },
     { id: "full", type: "sclerotia" },
     { id: "late", type: "rhizomorph" },
   ]);
-  const greeter = { use: `${release.path}/tests/harness/plugins/greeter.ts` };
+  const greeter = { use: `${release.path}tests/harness/plugins/greeter.ts` };
   await cluster.declare("old", [], { plugins: { greeter } });
   await cluster.declare("full", ["old"], { node: { metadata: { track: "stable" } } });
   await cluster.declare("late", ["old"], { plugins: { greeter: undefined } });
   const args = [...nodeArguments, "--config", cluster.configPath("old")];
   await using old = await running(
-    startDeno(["run", "--quiet", "-A", `${release.path}/mod.ts`, ...args]),
+    startDeno(["run", "--quiet", "-A", `${release.path}mod.ts`, ...args]),
     cluster.stateDir,
   );
   const post = async (node: RunningProcess, path: string, body: object, more = {}) => {

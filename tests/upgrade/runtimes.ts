@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { cp } from "node:fs/promises";
 import { nodePermissions } from "../integration/encryption/permissions.ts";
 import { type Child, type ChildOptions, rootPath, startDeno } from "../harness/processes.ts";
-import { type Release, unpackRelease } from "./releases.ts";
+import { type Release, sharedRelease } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
 
@@ -13,6 +13,19 @@ const movedModules: Readonly<Record<string, string>> = {
   "plugins/identity/authority.ts": "core/node/identity/authority.ts",
   "plugins/shared/state_files.ts": "core/kit/state_files.ts",
 };
+
+async function copyPrograms(root: string): Promise<void> {
+  await cp(`${rootPath}${programs}`, `${root}/${programs}`, { recursive: true });
+  await cp(`${rootPath}tests/harness/wait.ts`, `${root}/tests/harness/wait.ts`);
+  for await (const { name } of Deno.readDir(`${root}/${programs}`)) {
+    const path = `${root}/${programs}/${name}`;
+    const text = (await Deno.readTextFile(path)).replace(
+      /(?<="\.\.\/\.\.\/\.\.\/)[^"]+/g,
+      (module) => existsSync(`${root}/${module}`) ? module : movedModules[module] ?? module,
+    );
+    await Deno.writeTextFile(path, text);
+  }
+}
 
 /** One version of mycnet. */
 export class Runtime implements AsyncDisposable {
@@ -28,19 +41,9 @@ export class Runtime implements AsyncDisposable {
     this.#folder = folder;
   }
 
-  /** Unpacks a release, and copies the current programs into it. */
+  /** A release, with the current programs copied into it. */
   static async of(release: Release): Promise<Runtime> {
-    const folder = await unpackRelease(release);
-    await cp(`${rootPath}${programs}`, `${folder.path}/${programs}`, { recursive: true });
-    for await (const { name } of Deno.readDir(`${folder.path}/${programs}`)) {
-      const path = `${folder.path}/${programs}/${name}`;
-      const text = (await Deno.readTextFile(path)).replace(
-        /(?<="\.\.\/\.\.\/\.\.\/)[^"]+/g,
-        (module) =>
-          existsSync(`${folder.path}/${module}`) ? module : movedModules[module] ?? module,
-      );
-      await Deno.writeTextFile(path, text);
-    }
+    const folder = await sharedRelease(release, copyPrograms);
     return new Runtime(`${folder.path}/`, folder);
   }
 

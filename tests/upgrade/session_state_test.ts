@@ -19,7 +19,7 @@ async function contentsOf(runtime: Runtime, folder: string, variant: Variant): P
 
 for (const release of releases.filter(hasSessions)) {
   for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} sessions of ${release} open, and their transaction commits`, async () => {
+    Deno.test(`the ${variant} sessions of release ${release} open, and their transaction commits`, async () => {
       await using folder = await tempFolder();
       await unpackFixture(release, variant, folder.path, "sessions");
       assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), expected);
@@ -30,8 +30,9 @@ for (const release of releases.filter(hasSessions)) {
 for (const variant of variantsOf(previousRelease)) {
   Deno.test(`new ${variant} sessions survive a rollback and a second upgrade`, async () => {
     await using folder = await tempFolder();
-    await Runtime.current.run("write_sessions.ts", [folder.path], optionsFor(variant));
     await using previous = await Runtime.of(previousRelease);
+    await previous.run("bootstrap.ts", [folder.path], optionsFor(variant)); // So it is not finalized.
+    await Runtime.current.run("write_sessions.ts", [folder.path], optionsFor(variant));
     assert.deepEqual(await contentsOf(previous, folder.path, variant), expected);
     assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), recovered);
   });

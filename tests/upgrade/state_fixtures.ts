@@ -3,7 +3,7 @@
  * file modes and ignored names, and journals are megabytes of zeros, so each file is stored with its
  * mode, gzipped.
  *
- * To add those of a release: `deno run -A tests/upgrade/state_fixtures.ts <commit>`.
+ * To add those of a release: `deno run -A tests/upgrade/state_fixtures.ts <release>`.
  */
 import assert from "node:assert/strict";
 import { dirname, join, relative } from "node:path";
@@ -27,7 +27,7 @@ export const fixtureKey: string = new Uint8Array(32).fill(7).toBase64();
 
 /** The variants that a release can write. */
 export function variantsOf(release: Release): readonly Variant[] {
-  return release === "211eb4e" ? ["plain"] : ["plain", "encrypted"];
+  return release === 1 ? ["plain"] : ["plain", "encrypted"];
 }
 
 /** How to run a program on a variant. */
@@ -37,7 +37,7 @@ export function optionsFor(variant: Variant): ChildOptions {
 
 function archiveUrl(release: Release, variant: Variant, contents: Contents): URL {
   const suffix = contents === "state" ? "" : `-${contents}`;
-  return new URL(`state/${release}-${variant}${suffix}.json`, import.meta.url);
+  return new URL(`state/release${release}-${variant}${suffix}.json`, import.meta.url);
 }
 
 /** Writes a fixture's files into a folder. */
@@ -70,6 +70,9 @@ async function record(release: Release, contents: Contents): Promise<void> {
   await using runtime = await Runtime.of(release);
   for (const variant of variantsOf(release)) {
     await using folder = await tempFolder();
+    if (contents === "sessions") {
+      await runtime.run("bootstrap.ts", [folder.path], optionsFor(variant));
+    }
     await runtime.run(`write_${contents}.ts`, [folder.path], optionsFor(variant));
     const archive: Archive = {};
     for (const name of await stateFiles(folder.path)) {
@@ -88,7 +91,7 @@ async function record(release: Release, contents: Contents): Promise<void> {
 }
 
 if (import.meta.main) {
-  const release = releases.find((it) => it === Deno.args[0]);
+  const release = releases.find((it) => `${it}` === Deno.args[0]);
   assert(release !== undefined, `Name one of the releases: ${releases.join(", ")}`);
   await record(release, "state");
   if (hasSessions(release)) await record(release, "sessions");

@@ -34,26 +34,26 @@ async function contentsOf(runtime: Runtime, folder: string, variant: Variant): P
 
 for (const release of releases) {
   for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} state folder of ${release} opens with all its contents`, async () => {
+    Deno.test(`the ${variant} state folder of release ${release} opens with all its contents`, async () => {
       await using folder = await tempFolder();
       await unpackFixture(release, variant, folder.path);
-      const expected = release === "211eb4e" ? firstContents : allContents;
+      const expected = release === 1 ? firstContents : allContents;
       assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), expected);
     });
   }
 }
 
-const rollbacks = (["97ee6de", previousRelease] as const)
+const rollbacks = ([2, previousRelease] as const)
   .flatMap((release) => variantsOf(release).map((variant) => ({ release, variant })));
 
 for (const { release, variant } of rollbacks) {
-  Deno.test(`a new ${variant} state folder has the formats of ${release}, which opens it`, async () => {
+  Deno.test(`a new ${variant} state folder has the formats of release ${release}, which opens it`, async () => {
     await using folder = await tempFolder();
     const [before, now] = [`${folder.path}/before`, `${folder.path}/now`];
     await unpackFixture(release, variant, before);
     await Deno.mkdir(now);
-    // 97ee6de cannot read encrypted Raft files and spores.
-    const secretsOnly = release === "97ee6de" && { MYCNET_STATE_SECRETS_ONLY: "1" };
+    // Release 2 cannot read encrypted Raft files and spores.
+    const secretsOnly = release === 2 && { MYCNET_STATE_SECRETS_ONLY: "1" };
     const env = { ...optionsFor(variant).env, ...secretsOnly };
     await Runtime.current.run("write_state.ts", [now], { env });
     // If this fails, a format has changed: see "Changing a format" in docs/upgrading.md.
@@ -66,7 +66,7 @@ for (const { release, variant } of rollbacks) {
 Deno.test("a migration of delivery.db that is killed leaves the old schema or the new one", async () => {
   await using folder = await tempFolder();
   const fixture = `${folder.path}/fixture`;
-  await unpackFixture("211eb4e", "plain", fixture);
+  await unpackFixture(1, "plain", fixture);
   let copies = 0;
   // Of a copy, so that each start has to recover from the kill by itself.
   const layout = async () => {

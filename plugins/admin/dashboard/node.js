@@ -22,6 +22,7 @@ import {
   nodeLink,
   pairs,
   percent,
+  releaseOf,
   search,
   since,
   standing,
@@ -169,7 +170,7 @@ export function node(id) {
   return [
     heading(
       [id, badge(toneOf(node), standing(node))],
-      [type, where(node), address, version].filter(Boolean).join(" · "),
+      [type, where(node), address, version, releaseOf(node)].filter(Boolean).join(" · "),
       h("a", { href: `#/timeline?q=${id}` }, "Events"),
       actionButtons(node),
     ),

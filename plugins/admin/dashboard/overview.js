@@ -18,6 +18,7 @@ import {
   ofNodes,
   percent,
   plural,
+  releaseOf,
   search,
   standing,
   sum,
@@ -72,7 +73,7 @@ function tile(node) {
     `a.card.tile.${toneOf(node)}`,
     { key: id, href: `#/node/${id}` },
     h(".row", h("h3", id), badge(toneOf(node), standing(node))),
-    h(".row.quiet", [type, where(node)].filter(Boolean).join(" · ")),
+    h(".row.quiet", [type, where(node), releaseOf(node)].filter(Boolean).join(" · ")),
     h(".row.quiet", about),
     type !== "hyphae" && spark(`calls ${id}`),
   );
@@ -116,7 +117,7 @@ export function overview() {
   const states = [...byState].map(([name, all]) => [name, `${name} ${all.length}`]).sort();
   const shown = found(
     chosen("state") ? nodes.filter((it) => it.state === chosen("state")) : present,
-    (it) => `${it.id} ${it.type} ${where(it)} ${it.health}`,
+    (it) => `${it.id} ${it.type} ${where(it)} ${it.health} ${releaseOf(it)}`,
   );
   const isLarge = shown.length > maxTiles;
   const tiles = (isLarge ? shown.toSorted(worstFirst).slice(0, maxTiles) : shown).map(tile);

@@ -243,3 +243,6 @@ export function table(rows, columns, nothing = "None.") {
  */
 export const figure = (label, value, below = undefined, tone = "info") =>
   h(`.card.figure.${tone}`, h("span.quiet", label), h("strong", value), below);
+
+/** @param {{ release?: number }} node */
+export const releaseOf = ({ release }) => release === undefined ? "" : `release ${release}`;

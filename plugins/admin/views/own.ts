@@ -83,7 +83,13 @@ export function digest(parts: Parts, after: string | undefined): Digest {
     }),
     links: linked.map(linkTo),
     hyphae: linked.filter(({ type }) => type === "hyphae")
-      .map(({ id, version, datacenter, rack }) => ({ id, version, datacenter, rack })),
+      .map(({ id, version, release, datacenter, rack }) => ({
+        id,
+        version,
+        release,
+        datacenter,
+        rack,
+      })),
     misses: misses(parts, known),
     tables: [...parts.tables],
     events: { ...events, items: events.items.map(forTimeline) },

@@ -16,7 +16,7 @@ import { type Digest, maxListed } from "./wire.ts";
 export type NodeFacts =
   & Pick<
     PeerInfo,
-    "id" | "type" | "state" | "version" | "datacenter" | "rack" | "addresses" | "vitals"
+    "id" | "type" | "state" | "version" | "release" | "datacenter" | "rack" | "addresses" | "vitals"
   >
   & {
     /** It may be long gone: it is asked, and shown once anybody has a link to it. */
@@ -107,7 +107,7 @@ function nodeOf(
   told: NodeAnswers,
   apart: ReadonlySet<string> | undefined,
 ): ClusterNode {
-  const { id, type, version, datacenter, rack, addresses: [address] } = known;
+  const { id, type, version, release, datacenter, rack, addresses: [address] } = known;
   const latest = told.silence === undefined ? told.latest : undefined;
   const state = latest?.draining ? "draining" : known.state;
   const failing = state === "left"
@@ -116,7 +116,7 @@ function nodeOf(
       .sort((a, b) => Number(b.status === "unhealthy") - Number(a.status === "unhealthy"));
   const health = failing[0]?.status ?? "healthy";
   const own = latest && ownOf(latest, told.earlier);
-  return { id, type, state, health, failing, address, datacenter, rack, version, own };
+  return { id, type, state, health, failing, address, datacenter, rack, version, release, own };
 }
 
 /** What is wrong with a node as others see it. */

@@ -39,6 +39,7 @@ import {
   type Question,
   questionSchema,
 } from "./wire.ts";
+import { currentRelease } from "../../shared/release.ts";
 
 const name = "node.views";
 /** How long another node has to answer, in ms. */
@@ -238,7 +239,10 @@ class NodeViews implements Views {
   #members(): NodeFacts[] {
     const { identity: { self }, peers } = this.#parts;
     const others = peers.list().map((it) => ({ ...it, isHearsay: isHearsay(it) }));
-    return [{ ...self, state: "alive", addresses: peers.addresses }, ...others];
+    return [
+      { ...self, release: currentRelease, state: "alive", addresses: peers.addresses },
+      ...others,
+    ];
   }
 
   async #ask<T>(node: string, question: Question, schema: z.ZodType<T>): Promise<T> {

@@ -102,7 +102,13 @@ export const digestSchema = z.lazy(() =>
       bytes: figure,
     })).max(maxListed),
     hyphae: z.array(
-      z.object({ id: label, version: label, datacenter: label.optional(), rack: label.optional() }),
+      z.object({
+        id: label,
+        version: label,
+        release: z.int().optional(),
+        datacenter: label.optional(),
+        rack: label.optional(),
+      }),
     ).max(maxListed),
     misses: z.array(label).max(maxListed),
     tables: z.array(label).max(maxTables),

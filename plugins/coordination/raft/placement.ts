@@ -11,6 +11,7 @@ import type { Identity } from "../../../core/contracts/identity.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
 import type { Services } from "../../../core/contracts/services.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { isOutdatedNode } from "./format.ts";
 import type { Member } from "./member.ts";
 
 /** The dependencies of {@linkcode Placement}. */
@@ -53,6 +54,7 @@ export class Placement {
       const isReplaced = id !== member.id && members.findLast((it) => it.node === node)!.id !== id;
       // A removed node has no link, unless a new node has joined under its name.
       const isOut = id !== member.id && identity.removals.count(node) > 0 && !peers.link(node);
+      const isOutdated = id !== member.id && isOutdatedNode(member.state, peers, node);
       const { isCaughtUp, heardMs } = progress.get(id) ?? { isCaughtUp: true, heardMs: host.now() };
       return {
         id,
@@ -60,7 +62,7 @@ export class Placement {
         votes,
         isCaughtUp,
         silentMs: host.now() - heardMs,
-        isGone: this.#gone.has(id) || isReplaced || isOut,
+        isGone: this.#gone.has(id) || isReplaced || isOut || isOutdated,
         leads: id === member.id,
         ...this.#placeOf(node),
       };
@@ -73,8 +75,9 @@ export class Placement {
     return { datacenter, place: `${datacenter ?? ""}/${rack}` };
   }
 
-  /** Adds a node as a learner. Returns false if the group has no room, or is changing. */
+  /** Adds a node as a learner. Returns false if it is too old, or the group is full or changing. */
   admit(member: Member, id: number, node: string): boolean {
+    if (isOutdatedNode(member.state, this.#setup.peers, node)) return false;
     const placed = this.placed(member);
     if (placed.some((it) => it.id === id)) return true;
     // A late offer of this node's former member: the leader's own log is not lost.

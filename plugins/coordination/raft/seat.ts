@@ -38,6 +38,7 @@ import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";
 import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
+import { firstRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
 import { Handover, rolesOf } from "./handover.ts";
 import { Member, stateOn } from "./member.ts";
@@ -392,11 +393,9 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   async #beginGroup(): Promise<void> {
-    const { host, identity } = this.#setup;
-    await this.#begin((disk) => {
-      const empty = { group: host.id(), recoveries: 0, revision: 0, sessions: [], entries: [] };
-      return disk.begin(identity.self.id, encodeSnapshot(empty));
-    });
+    const { host, identity, peers } = this.#setup;
+    const first = { group: host.id(), recoveries: 0, sessions: [], ...firstRecords(peers) };
+    await this.#begin((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
     this.#searchingSinceMs = undefined;
     host.log.info("Bootstrapping the cluster's Raft group");
   }

@@ -36,6 +36,8 @@ import { codeOf } from "../../../core/kernel/errors.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { defineService } from "../../../core/kit/define_service.ts";
+import { formatRecord } from "../../shared/cluster_format.ts";
+import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
 
 /** How often whoever follows a quiet table is told how far it is, in ms. */
@@ -342,10 +344,12 @@ function refusal(
   { state }: Member,
   policy: Policy,
   writer: Principal,
-  { then, else: other = [] }: Transaction,
+  transaction: Transaction,
 ): CommandRefusal | undefined {
+  const { then, else: other = [] } = transaction;
   for (const { table, key, value } of other.length === 0 ? then : [...then, ...other]) {
     if (table === recoveryMark.table) return "reserved";
+    if (table === formatRecord.table && writer.type !== "sclerotia") return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
     if (isOfSpores && writer.type !== "sclerotia") return "reserved";
     if (table === "memory") {
@@ -357,6 +361,7 @@ function refusal(
       }
     }
     if (table === shardsTable) {
+      if (isOutdatedWrite(state, transaction)) return "reserved";
       const [name] = key.split("/");
       const reason = policy.refusal(writer, "serve", name);
       if (reason !== undefined) {

@@ -13,8 +13,10 @@
  * | `svc`     | a hash of the record of what it serves; none if nothing          |
  * | `gen`     | the generation of this start, in base 36                         |
  *
+ * The tag `mycnet.rel` holds the release. A user's tag of that name replaces it.
+ *
  * All of it, and the user's own tags, has to fit memberlist's 512 bytes of metadata. What does not fit
- * is left out, the least needed first: further link addresses, then capacity, version, the hash, rack,
+ * is left out, the least needed first: further link addresses, then capacity, release, version, the hash, rack,
  * datacenter, generation. Whatever arrives is a hint: anybody with the key may have written it, so what
  * does not parse is as if not there.
  */
@@ -22,6 +24,7 @@ import { isNodeId, isNodeType, type NodeCapacity, type NodeType } from "@mycnet/
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { currentRelease, releaseTag } from "../../shared/release.ts";
 
 /** Tags by name. */
 export type Tags = Readonly<Record<string, string>>;
@@ -93,6 +96,7 @@ export function nodeTags(facts: NodeFacts, users: Tags): Tags {
   if (rack !== undefined) own.rack = rack;
   if (capacity !== undefined) own.cap = formatCapacity(capacity);
   own.ver = version;
+  own[releaseTag] = `${currentRelease}`;
   if (services !== undefined) own.svc = services;
   if (generation !== undefined) own.gen = generation.toString(36);
   if (links.length > 0) own.link = links.join(" ");
@@ -101,7 +105,7 @@ export function nodeTags(facts: NodeFacts, users: Tags): Tags {
     links.pop();
     own.link = links.join(" ");
   }
-  for (const name of ["cap", "ver", "svc", "rack", "dc", "gen"]) {
+  for (const name of ["cap", releaseTag, "ver", "svc", "rack", "dc", "gen"]) {
     if (tagsBytes(all()) > maxMetaBytes) delete own[name];
   }
   if (tagsBytes(all()) > maxMetaBytes) {

@@ -16,6 +16,7 @@ const facts: NodeFacts = {
 Deno.test("a node's tags say what it is, and are read back the same", () => {
   const tags = nodeTags(facts, { role: "web" });
   assert.deepEqual({ ...tags }, {
+    "mycnet.rel": "4",
     type: "rhizomorph",
     cluster: "prod",
     dc: "ams",

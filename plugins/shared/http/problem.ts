@@ -55,6 +55,7 @@ const statuses: Readonly<Partial<Record<ErrorCode, number>>> = {
   method_not_allowed: 405,
   already_exists: 409,
   conflict: 409,
+  not_finalized: 409,
   lock_held: 409,
   unsupervised: 409,
   restart_running: 409,

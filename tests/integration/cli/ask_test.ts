@@ -64,6 +64,7 @@ Deno.test("status finds the running node by its state folder and tells how it is
       "status     degraded",
       "ready      yes",
       "version    0.1.0",
+      "release    4",
       "addresses  none (outbound links only)",
       "on disk    not encrypted; readable only by the file owner",
       "members    2 healthy, 0 degraded, 1 unhealthy",

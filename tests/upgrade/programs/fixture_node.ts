@@ -32,8 +32,3 @@ export function startNode(
     },
   });
 }
-
-/** Polls for a condition that no event announces. The parent process limits the wait. */
-export async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
-  while (!await holds()) await new Promise((resume) => setTimeout(resume, 20));
-}

@@ -11,7 +11,7 @@ import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { cronRecords } from "../../../core/node/coordination/cron.ts";
 import { createNode, defineService } from "../../../mod.ts";
-import { until } from "./fixture_node.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** What a process is. */
 export interface NodeRole {
@@ -129,7 +129,7 @@ const features: Features = {
 const rounds = new Map(Object.keys(features).map((name) => [name, 0]));
 
 async function repeat(name: string): Promise<void> {
-  const pauseMs = name === "region" ? 300 : 50;
+  const pauseMs = name === "region" ? 300 : 150;
   while (!stopping.signal.aborted) {
     await features[name]().catch((error) => log("failed", `${label} ${name}: ${error}`));
     rounds.set(name, rounds.get(name)! + 1);
@@ -139,16 +139,17 @@ async function repeat(name: string): Promise<void> {
 
 /** Waits until three voters and all processes are there, and none of them is still being dialled. */
 async function formed(labels: readonly string[]): Promise<void> {
-  await until(() =>
-    Promise.all(labels.map((it) => client.label(null, { node: it.split(".")[0] })))
-      .then((answers) => answers.join() === labels.join(), () => false)
+  await waitFor(
+    "answers from all processes",
+    () =>
+      Promise.all(labels.map((it) => client.label(null, { node: it.split(".")[0] })))
+        .then((answers) => answers.join() === labels.join(), () => false),
   );
-  await until(() =>
+  await waitFor("all voters", () =>
     node.get(coordination).status().then(
       ({ voters }) => voters.length === labels.length,
       () => false,
-    )
-  );
+    ));
 }
 
 async function check({ step, labels, manualRuns }: Check): Promise<void> {
@@ -159,11 +160,17 @@ async function check({ step, labels, manualRuns }: Check): Promise<void> {
     assert.equal(await client.label(null, to), other);
     assert.deepEqual(await Array.fromAsync(client.repeat(2, to)), [other, other]);
     for await (const { value } of presence.watch(other)) if (value === step) break;
-    await until(async () => (await runsOf(`only-${other}`)).some((it) => it.state === "done"));
+    await waitFor(
+      "a cron run on the other node",
+      async () => (await runsOf(`only-${other}`)).some((it) => it.state === "done"),
+    );
   }
   assert.equal((await runsOf("manual")).filter((it) => it.state === "done").length, manualRuns);
   assert.equal(await counters.get("manual") ?? 0, manualRuns);
-  await until(() => [...rounds].every(([name, count]) => count >= before.get(name)! + 2));
+  await waitFor(
+    "two rounds of each feature",
+    () => [...rounds].every(([name, count]) => count >= before.get(name)! + 2),
+  );
 }
 
 async function runsOf(job: string) {
@@ -175,7 +182,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   if (line === "finish") {
     stopping.abort();
     await load;
-    await until(() => node.metrics().communication.outbox_messages === 0);
+    await waitFor("an empty outbox", () => node.metrics().communication.outbox_messages === 0);
     console.log(JSON.stringify({ event: "finished" }));
     continue;
   }

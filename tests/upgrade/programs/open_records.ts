@@ -1,7 +1,8 @@
 /** Starts a fixture's full node, waits until it has written the seed file, and reports stored values. */
 import { z } from "zod";
 import { sporeExchange, spores } from "../../../core/contracts/spores.ts";
-import { setClock, startNode, until, writtenAt } from "./fixture_node.ts";
+import { setClock, startNode, writtenAt } from "./fixture_node.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const [folder] = Deno.args;
 const seedPath = `${folder}/seed/seed.json`;
@@ -15,7 +16,7 @@ const flags = node.store("flags", z.string(), { tier: "latent" });
 const values = [...await settings.list(), ...await flags.list()]
   .sort((a, b) => b.key.localeCompare(a.key)).map(({ value }) => value);
 
-await until(() => Deno.readTextFileSync(seedPath) !== seedBefore);
+await waitFor("a new seed file", () => Deno.readTextFileSync(seedPath) !== seedBefore);
 // Exchanges take turns, so the one that wrote the file has ended when this one has.
 const exchanged = Promise.withResolvers<unknown>();
 await using _exchanging = node.with(sporeExchange, (it) => {

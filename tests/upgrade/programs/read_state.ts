@@ -7,7 +7,8 @@ import { sporeExchange, spores } from "../../../core/contracts/spores.ts";
 import { cronRecords } from "../../../core/node/coordination/cron.ts";
 import type { Node } from "../../../mod.ts";
 import { askAdmin } from "./admin.ts";
-import { setClock, startNode, until, writtenAt } from "./fixture_node.ts";
+import { setClock, startNode, writtenAt } from "./fixture_node.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const [folder] = Deno.args;
 setClock(writtenAt + 3_600_000);
@@ -18,7 +19,7 @@ async function receive(sender: Node): Promise<object> {
   await using node = await startNode(folder, "b");
   node.handle("custom.note", (bytes) => void messages.push(new TextDecoder().decode(bytes)));
   await node.cluster.join(sender.addresses);
-  await until(() => sender.metrics().communication.outbox_messages === 0);
+  await waitFor("an empty outbox", () => sender.metrics().communication.outbox_messages === 0);
   await node.membership!.join([sender.gossipAddress!]);
   return { messages, gossipMembers: node.membership!.members().length };
 }

@@ -7,12 +7,12 @@ import { createInterface } from "node:readline";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { createNode } from "../../../mod.ts";
-import { until } from "./fixture_node.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 await using node = await createNode({ config: Deno.args[0] });
 const status = () => node.get(coordination).status();
 for await (const line of createInterface({ input: process.stdin })) {
-  await until(async () => (await status()).voters.length === Number(line));
+  await waitFor("the voters", async () => (await status()).voters.length === Number(line));
   await node.store("voters", z.string()).set("count", line);
   console.log(JSON.stringify({ event: `${line} voters`, leader: (await status()).leader }));
 }

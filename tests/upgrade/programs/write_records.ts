@@ -7,7 +7,7 @@ import { cronRecords } from "../../../core/node/coordination/cron.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { askAdmin } from "./admin.ts";
-import { until } from "./fixture_node.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 async function takeSnapshot(node: Node, folder: string): Promise<void> {
   const padding = node.store("padding", z.string());
@@ -16,7 +16,10 @@ async function takeSnapshot(node: Node, folder: string): Promise<void> {
     // Encrypted padding would make the fixture megabytes large. A recovery writes a snapshot too.
     await askAdmin(folder, node, "coordination/state/recover", { method: "POST" });
     // The recovery has ended this node's lease, which fails one write.
-    return await until(() => padding.delete("key").then(() => true, () => false));
+    return await waitFor(
+      "the Raft group",
+      () => padding.delete("key").then(() => true, () => false),
+    );
   }
   // Enough log for a snapshot. The values compress well.
   for (let count = 0; count < 10; count++) await padding.set("key", "0".repeat(1_000_000));
@@ -28,7 +31,10 @@ export async function writeRecords(node: Node, folder: string): Promise<void> {
   const settings = node.store("settings", z.string());
   await settings.set("in-snapshot", "one");
   await takeSnapshot(node, folder);
-  await until(() => !existsSync(`${folder}/state/nodes/a/store/raft-00000001.snapshot`));
+  await waitFor(
+    "a Raft snapshot",
+    () => !existsSync(`${folder}/state/nodes/a/store/raft-00000001.snapshot`),
+  );
 
   const backup = await askAdmin(folder, node, "coordination/state");
   await Deno.writeFile(`${folder}/coordination.backup`, await backup.bytes());
@@ -36,8 +42,10 @@ export async function writeRecords(node: Node, folder: string): Promise<void> {
   await node.store("flags", z.string(), { tier: "latent" }).set("colour", "green");
   {
     await using _job = node.cron("report", "* * * * * *", () => {});
-    await until(async () =>
-      (await cronRecords(node.get(coordination)))[0]?.runs.some((it) => it.state === "done")
+    await waitFor(
+      "a cron run",
+      async () =>
+        (await cronRecords(node.get(coordination)))[0]?.runs.some((it) => it.state === "done"),
     );
   }
 
@@ -48,5 +56,5 @@ export async function writeRecords(node: Node, folder: string): Promise<void> {
   }
   await node.cluster.remove("gone", { unknown: true });
   await node.get(invitations).invite({ node: "guest", lifeMs: 86_400_000, tags: { team: "blue" } });
-  await until(() => existsSync(`${folder}/seed/seed.json`));
+  await waitFor("the seed file", () => existsSync(`${folder}/seed/seed.json`));
 }

@@ -1,26 +1,13 @@
 /**
- * Fills the folder named by its argument with sessions, events and a timer. It then exits in the
+ * Fills a folder of bootstrap.ts with sessions, events and a timer. It then exits in the
  * middle of a transaction: the commit is decided, and the sessions have only prepared it.
  */
-import { createHost } from "../../../core/kernel/real_host.ts";
-import { initCluster } from "../../../plugins/identity/authority.ts";
 import type { Participant } from "../../../mod.ts";
 import { account, hostAccounts } from "./accounts.ts";
 import { setClock, startNode, writtenAt } from "./fixture_node.ts";
 
 const [folder] = Deno.args;
 setClock(writtenAt);
-// TLS checks certificates by the real clock.
-const days = 36_500;
-await initCluster({
-  stateDir: `${folder}/state`,
-  cluster: "fixture",
-  nodes: [{ id: "a", type: "sclerotia" }],
-  host: createHost(),
-  authorityDays: days,
-  intermediateDays: days,
-  nodeDays: days,
-});
 {
   await using node = await startNode(folder, "a");
   hostAccounts(node);

@@ -1,0 +1,90 @@
+/** `mycnet upgrade`: shows which nodes still need an upgrade, and finalizes it. */
+import type { ClusterView } from "../../core/contracts/views.ts";
+import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { didYouMean } from "../../core/kernel/nearest.ts";
+import type { UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
+import { currentRelease } from "../../plugins/shared/release.ts";
+import { AdminClient, adminOptions } from "../admin_client.ts";
+import { type Command, defineCommand } from "../command.ts";
+import { type Cell, exitCodes, type Output, printable } from "../output.ts";
+import { withReleases } from "../releases.ts";
+
+/** The admin route of the upgrade's status. */
+export const upgradePath = "/api/v1/upgrade";
+const finalizeMs = 45_000;
+
+/** The error for a node that does not have the route. */
+function explain(error: unknown): never {
+  if (codeOf(error) !== "not_found") throw error;
+  const message = "the connected node runs an older release, or has no `upgrade` plugin";
+  throw new MycnetError("not_found", message, {
+    remedy: "Run the command on a full node that has been upgraded.",
+  });
+}
+
+function nextStep(status: UpgradeStatus | Error, target: number, pending: number): string {
+  if (status instanceof Error) {
+    return `Whether the upgrade is finalized is unknown: ${printable(status.message)}.`;
+  }
+  if (status.format >= target) {
+    const limit = pending > 0 ? " Older nodes can call, but do not vote or host shards." : "";
+    return `Release ${target} is finalized, and cannot be rolled back.${limit}`;
+  }
+  return `Release ${target} is not finalized: you can roll back, and its new formats are off.\n` +
+    `${pending > 0 ? "After the upgrade" : "To finish"}, run \`mycnet upgrade finalize\`.`;
+}
+
+async function show(client: AdminClient, out: Output): Promise<void> {
+  const [view, status] = await Promise.all([
+    client.get<ClusterView>("/api/v1/cluster"),
+    // The list of nodes is useful without a quorum too.
+    client.get<UpgradeStatus>(upgradePath, 3000).catch(explain).catch((error: Error) => error),
+  ]);
+  const listed = view.nodes.filter((it) => it.state !== "left")
+    .map(({ id, type, state, release }) => ({ id, type, state, release }));
+  const nodes = await withReleases(client, listed, (it) => it.state !== "dead");
+  const target = nodes.reduce((most, it) => Math.max(most, it.release ?? 0), currentRelease);
+  const pending = nodes.filter((it) => it.release !== target).map((it) => it.id);
+  if (out.json) {
+    const format = status instanceof Error ? undefined : status.format;
+    const finalized = format === undefined ? undefined : format >= target;
+    return out.value({ release: target, format, finalized, pending, nodes });
+  }
+  const action = (release: number | undefined): Cell =>
+    release === target ? "done" : ["yellow", release === undefined ? "unknown" : "needed"];
+  out.table(
+    ["NODE", "TYPE", "STATE", "RELEASE", "UPGRADE"],
+    nodes.map((it) => [it.id, it.type, it.state, `${it.release ?? "?"}`, action(it.release)]),
+  );
+  out.line(`Nodes on release ${target}: ${nodes.length - pending.length} of ${nodes.length}.`);
+  out.line(nextStep(status, target, pending.length));
+}
+
+async function finalize(client: AdminClient, out: Output): Promise<void> {
+  const status = await client.post<UpgradeStatus>(`${upgradePath}/finalize`, {}, finalizeMs)
+    .catch(explain);
+  if (out.json) out.value(status);
+  else out.line(`Release ${status.format} is finalized, and cannot be rolled back.`);
+}
+
+/** `mycnet upgrade`. */
+export const upgrade: Command = defineCommand({
+  summary: "Show which nodes still need an upgrade, or finalize it.",
+  usage: ["upgrade [options]", "upgrade finalize [options]"],
+  details:
+    "Lists each node's release. This command installs nothing: see `mycnet rolling-restart`.\n\n" +
+    "`finalize` turns on the new release's storage and wire formats, and cannot be undone. It refuses\n" +
+    "while a Raft member or a host of shards runs an older release or is unreachable.",
+  maxPositionals: 1,
+  options: adminOptions,
+  async run(context) {
+    const { out, positionals: [operation] } = context;
+    if (operation !== undefined && operation !== "finalize") {
+      const hint = didYouMean(operation, ["finalize"]);
+      throw new MycnetError("usage", `upgrade ${operation}: expected finalize, or nothing${hint}`);
+    }
+    const client = await AdminClient.open(context);
+    await (operation === undefined ? show(client, out) : finalize(client, out));
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,176 @@
+// An upgrade from the previous release to its finalization, as an operator sees it.
+// Test weight: 0.75
+import assert from "node:assert/strict";
+import { TestCluster } from "../harness/cluster.ts";
+import { EtcdServer, etcdTest } from "../harness/etcd.ts";
+import { freePort } from "../harness/ports.ts";
+import { type Child, startMycnet } from "../harness/processes.ts";
+import { waitFor } from "../harness/wait.ts";
+import { previousRelease } from "./releases.ts";
+import { Runtime } from "./runtimes.ts";
+
+/** Full nodes that host accounts, each on the runtime that it was last started with. */
+class Nodes implements AsyncDisposable {
+  readonly #cluster: TestCluster;
+  readonly #stack = new AsyncDisposableStack();
+  readonly #running = new Map<string, Child>();
+  #balance = 0;
+
+  constructor(cluster: TestCluster) {
+    this.#cluster = cluster;
+  }
+
+  /** Stops a node if it runs, and starts it on a runtime. */
+  async start(id: string, runtime: Runtime): Promise<void> {
+    await this.#running.get(id)?.stop();
+    const child = this.#stack.use(runtime.start("account_node.ts", [this.#cluster.configPath(id)]));
+    this.#running.set(id, child);
+    await child.event("started");
+  }
+
+  /** Plays the supervisor for one restart. */
+  async supervise(id: string, runtime: Runtime): Promise<void> {
+    await this.#running.get(id)!.ended();
+    await this.start(id, runtime);
+  }
+
+  /** Calls every account from a node. No earlier call may be lost. */
+  async call(id: string): Promise<void> {
+    const child = this.#running.get(id)!;
+    await child.type(`round ${++this.#balance}`);
+    const { balances } = await child.event<{ balances: number[] }>(`round ${this.#balance}`);
+    assert.deepEqual(new Set(balances), new Set([this.#balance]));
+  }
+
+  /** Runs the current command line against a node, and returns all that it printed. */
+  async mycnet(id: string, line: string, code = 0): Promise<string> {
+    const where = ["--state-dir", this.#cluster.stateDir, "--node", id];
+    await using child = startMycnet([...line.split(" "), ...where]);
+    const status = await child.ended();
+    const text = [...child.stdout, ...child.stderr].join("\n");
+    assert.equal(status.code, code, text);
+    return text;
+  }
+
+  async get(id: string, path: string): Promise<string> {
+    const read = (name: string) =>
+      Deno.readTextFileSync(`${this.#cluster.stateDir}/nodes/${id}/${name}`).trim();
+    const headers = { authorization: `Bearer ${read("admin.token")}` };
+    const { address } = JSON.parse(read("admin.json"));
+    return await (await fetch(`${address}${path}`, { headers })).text();
+  }
+
+  /** Waits until the Raft members, as a node sees them, are these. */
+  async awaitMembers(id: string, members: string): Promise<void> {
+    const read = async () => JSON.parse(await this.get(id, "/api/v1/coordination"));
+    await waitFor(
+      `the Raft members ${members}`,
+      read,
+      ({ voters, learners }) => [...voters, ...learners].sort().join("") === members,
+    );
+  }
+
+  /** Waits until every shard has its copies on exactly these nodes. */
+  async awaitCopies(id: string, nodes: string): Promise<void> {
+    const read = async () =>
+      JSON.parse(await this.get(id, "/api/v1/shards")).logs[0].shards.map(({ copies }) =>
+        copies.map(({ node, role }) => role === "catching up" ? "?" : node).sort().join("")
+      );
+    await waitFor(`all copies on ${nodes}`, read, (all) => all.every((it) => it === nodes));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#stack.disposeAsync();
+  }
+}
+
+async function fullNodes(ids: string[], plugins: (at: number) => object): Promise<TestCluster> {
+  const cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
+  for (const [at, id] of ids.entries()) {
+    await cluster.declare(id, ids.slice(0, 2), {
+      node: { supervised: true },
+      plugins: { greeter: undefined, ...plugins(at) },
+    });
+  }
+  return cluster;
+}
+
+Deno.test("an upgrade shows each node's release, and finalizing shuts older hosts out", async () => {
+  await using old = await Runtime.of(previousRelease);
+  const gossip = [..."abcd"].map(() => `127.0.0.1:${freePort()}`);
+  await using cluster = await fullNodes([..."abcd"], (at) => ({
+    swim: { bindAddress: gossip[at], join: gossip.slice(0, 2) },
+  }));
+  await using nodes = new Nodes(cluster);
+  await Promise.all([..."abc"].map((id) => nodes.start(id, old)));
+  await nodes.call("a");
+  await nodes.awaitMembers("a", "abc");
+  await nodes.awaitCopies("a", "abc");
+  assert.match(await nodes.mycnet("a", "upgrade finalize", 1), /runs an older release/);
+
+  // Through a node that knows nothing of releases. The new code was not installed for c.
+  const [restarted] = await Promise.all([
+    nodes.mycnet("a", "rolling-restart --only b,c --delay 0s"),
+    nodes.supervise("b", Runtime.current),
+    nodes.supervise("c", old),
+  ]);
+  assert.match(restarted, /b, after .* \(release 3 -> 4\)/);
+  assert.match(restarted, /c, after .* \(release 3, unchanged\)/);
+  assert.match(restarted, /Still older than this command's release 4: c\./);
+  for (const id of ["a", "b"]) {
+    const listed = await nodes.mycnet(id, "upgrade");
+    assert.match(listed, /^a .* 3 +needed\nb .* 4 +done\nc .* 3 +needed\n.* 1 of 3/m);
+    assert.match(await nodes.mycnet(id, "members"), /^a .* alive +3 .*\nb .* alive +4 /m);
+  }
+  assert.match(await nodes.get("b", "/metrics"), /^mycnet_release\{node_id="b",member="a"\} 3$/m);
+  assert.match(await nodes.mycnet("b", "status"), /^release +4, not finalized: .* finalize`$/m);
+  assert.match(
+    await nodes.mycnet("b", "upgrade finalize", 1),
+    /"a" is a Raft member and runs release 3; "c" is a Raft member and runs release 3/,
+  );
+
+  for (const id of ["a", "c"]) {
+    await nodes.start(id, Runtime.current);
+    await nodes.call(id);
+    await nodes.awaitCopies(id, "abc");
+  }
+  assert.match(await nodes.mycnet("b", "upgrade finalize"), /Release 4 is finalized/);
+  assert.match(await nodes.mycnet("a", "status"), /^release +4$/m);
+
+  // A new node of release 3, and one that is rolled back in spite of the finalization.
+  await Promise.all([nodes.start("d", old), nodes.start("c", old)]);
+  await nodes.call("d");
+  await nodes.call("c");
+  const health = (id: string) => nodes.get(id, "/api/v1/network/health");
+  await waitFor("c to refuse its journal", () => health("c"), (it) => /format version 2/.test(it));
+  await nodes.awaitMembers("a", "ab");
+  await nodes.awaitCopies("a", "ab");
+  assert.doesNotMatch(await nodes.get("a", "/api/v1/shards"), /"d"/);
+
+  await nodes.start("c", Runtime.current);
+  await nodes.awaitMembers("a", "abc");
+  await nodes.awaitCopies("a", "abc");
+  await nodes.call("c");
+});
+
+etcdTest(
+  "a new cluster is finalized, and takes over the shards of an older host",
+  async (version) => {
+    await using old = await Runtime.of(previousRelease);
+    await using etcd = await EtcdServer.start({ version });
+    const plugins = { "raft": false, "etcd-coordination": { endpoints: [etcd.endpoint] } };
+    await using cluster = await fullNodes([..."abc"], () => plugins);
+    await using nodes = new Nodes(cluster);
+    {
+      await using first = await cluster.start("a"); // It hosts nothing.
+      assert.match(await nodes.mycnet(first.id, "upgrade"), /Release 4 is finalized/);
+      await first.child.stop();
+    }
+    // Unlike a Raft leader, etcd lets it create the shards.
+    await nodes.start("c", old);
+    await nodes.call("c");
+    await Promise.all([..."ab"].map((id) => nodes.start(id, Runtime.current)));
+    await nodes.awaitCopies("a", "ab");
+    await nodes.call("c");
+  },
+);
