@@ -3,16 +3,16 @@
  * of it real but the wire, the clock and the disk. It answers what it is asked, and writes down
  * what it was told.
  */
-import { NodeBulk } from "../../../plugins/bulk/transfer/plugin.ts";
-import { NodeDelivery } from "../../../plugins/messaging/delivery/delivery.ts";
-import { deliveryConfigOf, MemoryDatabases } from "../../../plugins/messaging/delivery/fakes.ts";
-import { type FakeNet, FakeNode } from "../../../plugins/shared/net_fakes.ts";
-import { NodeMessenger } from "../../../plugins/messaging/messenger/messenger.ts";
+import { NodeBulk } from "../../../../plugins/bulk/transfer/plugin.ts";
+import { NodeDelivery } from "../../../../plugins/messaging/delivery/delivery.ts";
+import { deliveryConfigOf, MemoryDatabases } from "../../../../plugins/messaging/delivery/fakes.ts";
+import { type FakeNet, FakeNode } from "../../../../plugins/shared/net_fakes.ts";
+import { NodeMessenger } from "../../../../plugins/messaging/messenger/messenger.ts";
 import type {
   Exchange,
   IncomingExchange,
   IncomingHandlers,
-} from "../../../core/contracts/peers.ts";
+} from "../../../../core/contracts/peers.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { nameOf, text } from "./bodies.ts";
 

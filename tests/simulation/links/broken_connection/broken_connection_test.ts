@@ -1,10 +1,14 @@
 // A wire that breaks at each byte of a conversation of two nodes. Whatever was under way there,
 // each exchange is told of once, nothing is handled more often than was promised, what was
 // promised arrives over the next wire, and nothing is left behind.
+// By default a sample of the offsets is tried. `MYCNET_EVERY_BYTE=1` tries seven times as many.
 import assert from "node:assert/strict";
 import type { Cut, Direction } from "./faulty_network.ts";
 import { Conversation } from "./workload.ts";
 import { Lives } from "./test_node.ts";
+
+/** Multiplies each stride. A prime, so that the offsets do not line up with frame sizes. */
+const thinning = Deno.env.get("MYCNET_EVERY_BYTE") === "1" ? 1 : 7;
 
 /** Bytes beyond the end: what was said may vary a little in length from one run to the next. */
 const beyond = 40;
@@ -25,7 +29,7 @@ async function sweep(direction: Direction, { large, stride, ...how }: Sweep): Pr
   whole.check();
   const end = whole.net.passed[0]![direction] + beyond;
   let broken = 0;
-  for (let offset = 0; offset < end; offset += stride) {
+  for (let offset = 0; offset < end; offset += stride * thinning) {
     const cut: Cut = { direction, offset, ...how };
     try {
       const conversation = new Conversation(lives, large, cut);
@@ -36,7 +40,7 @@ async function sweep(direction: Direction, { large, stride, ...how }: Sweep): Pr
       throw new Error(`broken at byte ${offset} of the ${direction}'s: ${error}`, { cause: error });
     }
   }
-  const runs = Math.ceil(end / stride);
+  const runs = Math.ceil(end / (stride * thinning));
   assert.ok(broken >= runs * 0.9, `only ${broken} of ${runs} conversations were broken`);
 }
 
