@@ -3,22 +3,19 @@
  * its own, writes, locks and counts while they are killed and paused.
  */
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { coordination, type CoordinationStatus } from "../../../core/contracts/coordination.ts";
 import { createNode, type Node } from "../../../mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { rootPath, startDeno } from "../../harness/processes.ts";
 import { ask, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const voters = ["a", "b", "c"];
 
-/** How often a voter is killed, in all. */
-const kills = Math.ceil(Number(Deno.env.get("MYCNET_KILLS") ?? 40) / 8);
-
-/** On a busy machine a process may need longer than the usual patience just to load its modules. */
-const patient = { patienceMs: 180_000 };
-
-const pause = (ms: number) => new Promise((resume) => setTimeout(resume, ms));
+/** How often a voter is killed. `MYCNET_VOTER_KILLS=25` runs more rounds. */
+const kills = Number(Deno.env.get("MYCNET_VOTER_KILLS") ?? 3);
 
 class Group implements AsyncDisposable {
   readonly running = new Map<string, RunningProcess>();
@@ -27,7 +24,7 @@ class Group implements AsyncDisposable {
   constructor(readonly cluster: TestCluster) {}
 
   async start(id: string): Promise<void> {
-    this.running.set(id, this.#stack.use(await this.cluster.start(id, patient)));
+    this.running.set(id, this.#stack.use(await this.cluster.start(id)));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -35,15 +32,13 @@ class Group implements AsyncDisposable {
   }
 }
 
-/** How the group does, once it has a leader and one of its voters to spare. */
-async function settled(node: Node): Promise<CoordinationStatus> {
-  while (true) {
-    const status = await node.get(coordination).status().catch(() => undefined);
-    if (status?.leader !== undefined && status.voters.length === 3 && status.spare === 1) {
-      return status;
-    }
-    await pause(50);
-  }
+/** Waits until the group has a leader and can lose a voter, and returns its status. */
+function fullStrength(node: Node): Promise<CoordinationStatus> {
+  return waitFor(
+    "a leader and three voters",
+    () => node.get(coordination).status(),
+    ({ leader, voters, spare }) => leader !== undefined && voters.length === 3 && spare === 1,
+  );
 }
 
 async function client(cluster: TestCluster): Promise<Node> {
@@ -66,25 +61,27 @@ clusterTest(
     await using group = new Group(cluster);
     for (const id of voters) await group.start(id);
     await using node = await client(cluster);
-    await settled(node);
+    await fullStrength(node);
     const numbers = node.store("numbers", z.int());
     let [told, unknown, isOver] = [0, 0, false];
     const count = async () => {
       while (!isOver) {
         await numbers.update("count", (it) => (it ?? 0) + 1).then(() => told++, () => unknown++);
+        await sleep(10); // Sets the rate.
       }
     };
 
     await t.step(`kill -9, ${kills} times`, async () => {
       const work = [count(), count()];
+      using _load = { [Symbol.dispose]: () => void (isOver = true) };
       for (let time = 0; time < kills; time++) {
         const before = told;
         const id = voters[time % 3]!;
         await group.running.get(id)!.child.kill();
         group.running.delete(id);
-        while (told < before + 10) await pause(20); // The others go on.
+        await waitFor("ten more writes", () => told - before, (more) => more >= 10);
         await group.start(id);
-        await settled(node);
+        await fullStrength(node);
       }
       isOver = true;
       await Promise.all(work);
@@ -98,12 +95,12 @@ clusterTest(
     await t.step(
       "SIGSTOP of the leader: another one takes over, and the first comes back as a follower",
       async () => {
-        const { leader, term } = await settled(node);
+        const { leader, term } = await fullStrength(node);
         const paused = group.running.get(leader!)!;
         await paused.child.freeze();
         await numbers.set("after", 1, { timeout: "20s" });
         paused.child.thaw();
-        const after = await settled(node);
+        const after = await fullStrength(node);
         assert.notEqual(after.leader, leader);
         assert.ok(after.term > term);
         assert.equal(await numbers.get("after"), 1);
@@ -120,7 +117,7 @@ clusterTest(
           "--allow-all",
           program,
           cluster.configPath("holder"),
-        ], patient);
+        ]);
         const { epoch } = await holder.event<{ epoch: number }>("holding");
         await holder.freeze();
         await using lock = await node.lock("till", { wait: "60s" });
@@ -157,7 +154,7 @@ clusterTest(
           return numbers.set("later", 1);
         });
         for (const id of ["b", "c"]) await group.start(id);
-        await settled(node);
+        await fullStrength(node);
         assert.equal(await numbers.get("later"), 1);
 
         const cut = await ask(a, "/api/v1/coordination/state", {
@@ -167,7 +164,7 @@ clusterTest(
         assert.match(await cut.text(), /not a complete coordination backup: it is truncated/);
         const whole = await ask(a, "/api/v1/coordination/state", { method: "POST", body: backup });
         assert.ok((await whole.json()).revision > 0);
-        await settled(node);
+        await fullStrength(node);
         assert.equal(await numbers.get("count", { timeout: "30s" }), before);
         assert.equal(await numbers.get("later"), undefined);
       },

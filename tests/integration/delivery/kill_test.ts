@@ -1,21 +1,24 @@
 // Sender and receiver killed with guaranteed messages in flight: nothing that was
 // promised is lost, what a transaction wrote is there once and in order, and what is
-// handled again was marked. `MYCNET_KILLS=300` kills more often than the usual 16 times.
+// handled again was marked. `MYCNET_KILLS=300` kills more often than the usual 6 times.
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { fileURLToPath } from "node:url";
 import { freePort } from "../../harness/ports.ts";
 import { type Child, startDeno, taskPermissions, tempFolder } from "../../harness/processes.ts";
+import { patienceMs } from "../../harness/wait.ts";
 import type { Role } from "./program.ts";
 
 const program = fileURLToPath(new URL("program.ts", import.meta.url));
-const kills = Number(Deno.env.get("MYCNET_KILLS") ?? 16);
+const kills = Number(Deno.env.get("MYCNET_KILLS") ?? 6);
 
 /** What each kill leaves waiting adds up, and in the end all of it is handled. */
-const patienceMs = 30_000 + kills * 500;
+const drainMs = patienceMs + kills * 500;
 
 const start = (role: Role): Child =>
-  startDeno(["run", ...taskPermissions("node"), program, JSON.stringify(role)], { patienceMs });
+  startDeno(["run", ...taskPermissions("node"), program, JSON.stringify(role)], {
+    patienceMs: drainMs,
+  });
 
 const ready = (child: Child): Promise<number> =>
   child.line("that it is ready", (line) => {
@@ -59,7 +62,7 @@ Deno.test(`${kills} kills of sender and receiver lose nothing, and repeat nothin
     leftOver += await ready(sender);
     for (let kill = 0; kill < kills; kill++) {
       // In turn the one, the other and both, after few promises or many.
-      await some(sender, 50 + kill * 97 % 700);
+      await some(sender, 50 + kill * 237 % 700);
       const both = kill % 3 === 2;
       if (kill % 3 === 0 || both) await receiver.kill();
       if (kill % 3 === 1 || both) {

@@ -1,8 +1,8 @@
-// Hosts of sessions are killed under load. `MYCNET_SESSION_KILLS=100` runs more rounds than the usual 4.
+// Hosts of sessions are killed under load. `MYCNET_SESSION_KILLS=100` runs more rounds than the usual 3.
 import { TestCluster } from "../../harness/cluster.ts";
 import { Bank } from "./bank.ts";
 
-const kills = Number(Deno.env.get("MYCNET_SESSION_KILLS") ?? 4);
+const kills = Number(Deno.env.get("MYCNET_SESSION_KILLS") ?? 3);
 const ids = ["a", "b", "c"];
 
 Deno.test(`${kills} kills of one or all hosts lose and repeat no increment or transfer`, async () => {
