@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
 import { FakeIo } from "../../../cli/fakes.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { FileNodes } from "./fixture.ts";
 
 const hashOf = (bytes: Uint8Array) => createHash("sha256").update(bytes).digest("hex");
@@ -252,7 +253,7 @@ clusterTest(
     } as RequestInit).then((it) => it.json(), (error) => error);
     await begun.promise;
     const have = async () => (await (await nodes.ask(`${route}&op=have`)).json()).bytes as number;
-    while (await have() < 100_000);
+    await waitFor("the first part to be stored", have, (bytes) => bytes >= 100_000);
     const rest = await nodes.ask(`${route}&offset=100000&end=${bytes.length}`, {
       method: "PUT",
       body: bytes.slice(100_000),

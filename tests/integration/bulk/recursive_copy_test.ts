@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { FakeIo } from "../../../cli/fakes.ts";
+import { pageNames } from "../../../plugins/bulk/files/protocol.ts";
 import { latin1File } from "../../harness/latin1.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { FileNodes } from "./fixture.ts";
@@ -222,17 +223,19 @@ clusterTest("what cannot be copied is counted and named, and the rest arrives", 
   assert.match(err, /^13 could not be copied:\n( {2}a\\\d+: .*\n){10} {2}and 3 more\n$/);
 });
 
-clusterTest("thousands of small files pass by pages, and again without being sent", async () => {
+clusterTest("more files than fit a page are copied, and again without being sent", async () => {
   await using nodes = await FileNodes.start();
-  const count = 1300;
+  const count = pageNames + 8;
   const bytes = Array.from({ length: count }, (_, i) => `${i}`.length)
     .reduce((sum, length) => sum + length);
   plant(nodes.shared, { "all/": "" });
   for (let i = 0; i < count; i++) Deno.writeTextFileSync(`${nodes.shared}/all/${i}`, `${i}`);
+  plant(nodes.shared, { "long/": "" });
+  for (let i = 0; i < 1300; i++) Deno.writeTextFileSync(`${nodes.shared}/long/${i}`, "");
   const pages = [];
   for (let after = ""; after !== undefined;) {
     const query = after === "" ? "" : `&after=${after}`;
-    const page = await (await nodes.ask(`/api/v1/files/bob?path=all&op=list${query}`)).json();
+    const page = await (await nodes.ask(`/api/v1/files/bob?path=long&op=list${query}`)).json();
     pages.push(page.entries.length);
     after = page.next;
   }
