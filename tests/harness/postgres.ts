@@ -37,8 +37,19 @@ export async function unprivilegedFolder(): Promise<TempFolder> {
 }
 
 async function complete(program: string, args: readonly string[], cwd: string): Promise<void> {
-  await using child = runUnprivileged(`${programs}/${program}`, args, cwd);
+  await using child = runUnprivileged(program, args, cwd);
   if (!(await child.ended()).success) throw new Error(child.stdout.join("\n"));
+}
+
+let template: Promise<string> | undefined;
+
+/** Runs `initdb` once per process, since a copy costs far less. Returns the data folder. */
+async function createTemplate(): Promise<string> {
+  const { path } = await unprivilegedFolder();
+  addEventListener("unload", () => Deno.removeSync(path, { recursive: true }));
+  const options = ["-D", "0", "-U", "test", "-A", "trust", "--no-sync", "--no-locale"];
+  await complete(`${programs}/initdb`, options, path);
+  return `${path}/0`;
 }
 
 /** A server with its own data folder. The user `test` needs no password. */
@@ -58,8 +69,7 @@ export class PostgresServer implements AsyncDisposable {
     const server = new PostgresServer(await unprivilegedFolder());
     const { path } = server.#folder;
     try {
-      const options = ["-D", "0", "-U", "test", "-A", "trust", "--no-sync", "--no-locale"];
-      await complete("initdb", options, path);
+      await complete("cp", ["-a", await (template ??= createTemplate()), "0"], path);
       await server.restart(maxPrepared);
       return server;
     } catch (error) {
@@ -76,7 +86,11 @@ export class PostgresServer implements AsyncDisposable {
   /** Creates a standby that receives nothing after this moment. */
   async createStandby(): Promise<void> {
     const options = ["-d", this.url("postgres"), "-D", `${this.#generation + 1}`, "-c", "fast"];
-    await complete("pg_basebackup", [...options, "--no-sync", "--no-manifest"], this.#folder.path);
+    await complete(
+      `${programs}/pg_basebackup`,
+      [...options, "--no-sync", "--no-manifest"],
+      this.#folder.path,
+    );
   }
 
   /** Crashes the server, and puts the standby at its address. @param promotes starts a timeline. */

@@ -21,7 +21,11 @@ function atCommit(node: Node, database: Database, before: (xid: string) => Promi
 const pending = (node: Node) => node.get(transactions).pending();
 
 async function untilInDoubt(node: Node): Promise<{ id: string; reason: string }> {
-  await waitFor("a doubt", () => /in doubt: 1/.test(node.health().reasons.join()));
+  await waitFor(
+    "a transaction in doubt",
+    () => node.health().reasons.join(),
+    (it) => /in doubt: 1/.test(it),
+  );
   const [found] = await pending(node);
   assert.equal(found.state, "in doubt");
   return found;
@@ -65,10 +69,7 @@ postgresTest("a commit that finds its work lost is reported", async (fixture) =>
       // Other transactions commit under the lost one's id.
       await admin("BEGIN; SELECT pg_current_xact_id(); COMMIT;".repeat(50));
     });
-    await waitFor(
-      "a new connection",
-      () => Promise.resolve(database.listPrepared()).then(() => true, () => false),
-    );
+    await waitFor("a new connection", () => database.listPrepared());
     await assert.rejects(node.transaction((tx) => add(tx, database, 1, 10), patient), {
       code: "transaction_incomplete",
       message: /failover may have lost it/,
@@ -105,7 +106,7 @@ postgresTest("recovery takes no reused transaction id for evidence", async (fixt
   await left.commit(xid);
   await server.failOver();
   await admin("BEGIN; SELECT pg_current_xact_id(); COMMIT;".repeat(50));
-  while (!await Promise.resolve(left.listPrepared()).catch(() => false));
+  await waitFor("a new connection", () => left.listPrepared());
   assert.equal(await left.hasCommitted!(xid, receipt), false);
   await assert.rejects(async () => await left.commit(xid), /failover may have lost it/);
 });

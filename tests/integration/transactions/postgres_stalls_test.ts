@@ -81,7 +81,7 @@ postgresTest("an abort ends the statement that is running", async (fixture) => {
       await (await tx.use(database)).query("SELECT pg_sleep(300)");
     }, { timeout: "5m", signal: stop.signal });
     const sleeping = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    await waitFor("the statement runs", async () => (await admin(sleeping)).length > 0);
+    await waitFor("the statement to run", async () => (await admin(sleeping)).length > 0);
     stop.abort();
     await assert.rejects(run, { code: "aborted" });
     await admin("SET lock_timeout = '30s'; UPDATE accounts SET id = id", ["one", "two"][i]);

@@ -6,6 +6,7 @@ import { z } from "zod";
 import { createNode, defineSession, type TransactionContext } from "../../../mod.ts";
 import { postgresParticipant } from "../../../postgres.ts";
 import { Child } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { add, type Database, patient, postgresTest, tcpNode } from "./postgres_fixture.ts";
 
 postgresTest("two databases commit together or not at all", async (fixture) => {
@@ -92,7 +93,7 @@ postgresTest("failures of the server", async ({ server, nodes: [node], databases
 
   await server.restart(0);
   for (const database of databases) {
-    while (!await Promise.resolve(database.listPrepared()).catch(() => false));
+    await waitFor("a new connection", () => database.listPrepared());
     await assert.rejects(node.transaction((tx) => tx.use(database), patient), {
       code: "config_invalid",
       remedy: /ALTER SYSTEM SET max_prepared_transactions/,
