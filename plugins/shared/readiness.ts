@@ -3,7 +3,7 @@ import type { NodeControl } from "../../core/contracts/node.ts";
 import type { Host } from "../../core/kernel/host.ts";
 
 /** The longest wait for the boot, in ms. A plugin's setup may itself be waiting for the cluster. */
-const longestBootMs = 3000;
+export const longestBootMs = 3000;
 
 /** True if both the node and its application are ready for work. */
 export function isReady(control: Pick<NodeControl, "ready" | "starting">): boolean {

@@ -9,6 +9,7 @@ import { type Census, takeCensus } from "../../../bench/lib/resource_usage.ts";
 import { Churn } from "../../../bench/lib/churn.ts";
 import { growthOf, type Sample } from "../../../bench/lib/growth.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const mebibyte = 1024 * 1024;
 /** Compiled code and bounded histories grow by about one. */
@@ -20,20 +21,21 @@ function heldBytes(): number {
   return takeCensus().held;
 }
 
-/** The same counts as `wanted`, which may take links a moment to come back to. */
-async function settled(wanted: Omit<Census, "resident" | "held">): Promise<Census> {
-  const endsAt = performance.now() + 10_000;
-  while (true) {
-    const now = takeCensus();
-    const { files, resources, timers } = now;
-    const same = files <= wanted.files && resources <= wanted.resources && timers <= wanted.timers;
-    if (same || performance.now() > endsAt) return now;
-    await new Promise((resume) => setTimeout(resume, 10));
-  }
+/** A census that counts the timer of `waitFor`, as those of {@linkcode backTo} do. */
+const baseline = (): Promise<Census> => waitFor("a census", takeCensus);
+
+/** Waits until no more is open than `limit` has. Links take a moment to close. */
+async function backTo(limit: Census): Promise<void> {
+  const kinds = ["files", "resources", "timers"] as const;
+  await waitFor(
+    `at most ${kinds.map((it) => `${limit[it]} ${it}`).join(", ")}`,
+    takeCensus,
+    (now) => kinds.every((it) => now[it] <= limit[it]),
+  );
 }
 
 clusterTest("churn and cut links leave no handle and no timer, and no more memory", async () => {
-  const atFirst = takeCensus();
+  const atFirst = await baseline();
   {
     await using churn = await Churn.start();
     const work = async (rounds: number) => {
@@ -44,12 +46,9 @@ clusterTest("churn and cut links leave no handle and no timer, and no more memor
     };
     await work(200);
     const heldBefore = heldBytes();
-    const before = takeCensus();
+    const before = await baseline();
     await work(600);
-    const after = await settled(before);
-    assert.ok(after.files <= before.files, `${after.files} files instead of ${before.files}`);
-    assert.ok(after.resources <= before.resources, `${after.resources} of ${before.resources}`);
-    assert.ok(after.timers <= before.timers, `${after.timers} timers instead of ${before.timers}`);
+    await backTo(before);
     const grown = heldBytes() - heldBefore;
     assert.ok(grown <= memoryAllowed, `${grown} bytes more are held`);
     const { rounds, cuts, calls, services } = churn.done;
@@ -57,10 +56,7 @@ clusterTest("churn and cut links leave no handle and no timer, and no more memor
     assert.ok(cuts >= 8, `${cuts} cuts`);
     assert.ok(calls >= rounds * 16 && services === rounds / 8);
   }
-  const atLast = await settled(atFirst);
-  assert.ok(atLast.resources <= atFirst.resources, `${atLast.resources} resources left`);
-  assert.ok(atLast.timers <= atFirst.timers, `${atLast.timers} timers left`);
-  assert.ok(atLast.files <= atFirst.files + 4, `${atLast.files} files left`);
+  await backTo({ ...atFirst, files: atFirst.files + 4 });
 });
 
 Deno.test("growth is seen against the first quarter, and noise within the tolerance is not", () => {

@@ -4,6 +4,7 @@ import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { createTestCluster, type TestCluster } from "../../../testing.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 async function votersOf({ nodes }: TestCluster): Promise<string[]> {
   return (await nodes.at(-1)!.get(coordination).status()).voters.toSorted();
@@ -69,14 +70,25 @@ clusterTest("a node that is told to bootstrap the group is the only one that doe
 });
 
 clusterTest("nothing is waited for where no group can form", async () => {
-  const startMs = performance.now();
-  for (
-    const raft of [false, { bootstrap: false }, { found: false }, { bootstrap: false, found: true }]
-  ) {
-    await using _ = await createTestCluster(3, { node: () => ({ plugins: { raft } }) });
-  }
-  await using cluster = await createTestCluster(2);
-  await cluster.remove(cluster.nodes[0]);
-  await cluster.add();
-  assert.ok(performance.now() - startMs < 10_000, "it waited until its timeout");
+  // This is also how long a cluster would wait for its group.
+  const linkTimeoutMs = 10 * patienceMs;
+  const form = async () => {
+    for (
+      const raft of [false, { bootstrap: false }, { found: false }, {
+        bootstrap: false,
+        found: true,
+      }]
+    ) {
+      await using _ = await createTestCluster(3, {
+        linkTimeoutMs,
+        node: () => ({ plugins: { raft } }),
+      });
+    }
+    await using cluster = await createTestCluster(2, { linkTimeoutMs });
+    await cluster.remove(cluster.nodes[0]);
+    await cluster.add();
+    return true;
+  };
+  const formed = form();
+  await waitFor("the clusters to be handed over", () => formed);
 });

@@ -17,6 +17,7 @@ import {
 import { type LinkCloseReason, LinkMachine, type LinkOptions } from "@mycnet/protocols/link";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
+import { waitFor } from "../../harness/wait.ts";
 
 /** Something to call over a link that must not suffer. */
 export const echo = defineService("echo", {
@@ -91,8 +92,12 @@ export class Guarded implements AsyncDisposable {
   async assertUnharmed(): Promise<void> {
     assert.equal(await this.node.client(echo).say("still there"), "still there");
     assert.equal(linkTo(this.node, this.friend.id), this.#link);
-    const { status, reasons } = this.node.health();
-    assert.deepEqual([status, reasons], ["healthy", []]);
+    // On a busy machine, a pause of this process degrades the node for a moment.
+    await waitFor(
+      "the node to be healthy",
+      () => this.node.health(),
+      ({ status, reasons }) => status === "healthy" && reasons.length === 0,
+    );
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

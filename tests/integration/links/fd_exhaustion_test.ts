@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
 import { clusterTest } from "../../harness/leaks.ts";
 import { ask, logged, TestCluster } from "../../harness/cluster.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 /** Connects so many times and says nothing. */
 function strangers(address: string, count: number): Disposable {
@@ -30,8 +31,11 @@ for (const [what, addressOf] of [["links", 0], ["admin", 1]] as const) {
       using _silent = strangers([a.addresses[0], a.admin][addressOf], 250);
       await logged(a, "Failed to accept connections; retrying.");
       await using b = await cluster.start("b");
-      // Nothing announces a link to the outside: look until it shows.
-      while (!(await (await ask(b, "/api/v1/network/peers")).text()).includes('"alive"'));
+      await waitFor(
+        "a link from b to a",
+        async () => await (await ask(b, "/api/v1/network/peers")).text(),
+        (peers) => peers.includes('"alive"'),
+      );
       assert.equal((await (await ask(a, "/api/v1/network/peers")).json()).peers.length, 1);
     },
   );

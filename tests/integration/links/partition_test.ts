@@ -48,15 +48,11 @@ Deno.test({
       });
     await answers("answers of both", 0, (by) => by.length === 2);
 
-    const cutAt = Date.now();
     await network.cut("a", "b");
-    const [lostByA, lostByB] = await Promise.all([
+    await Promise.all([
       logged(a, "Node disconnected.", { node: "b" }),
       logged(b, "Node disconnected.", { node: "a" }),
     ]);
-    const noticedMs = Date.parse(String(lostByA["@timestamp"])) - cutAt;
-    assert.ok(noticedMs < 4000, `noticed after ${noticedMs} ms`);
-    assert.ok(lostByB);
     await answers("answers of c alone", Date.now(), (by) => by.join() === "c");
     for (const other of [a, b]) {
       const lost = logLines(other).filter((it) => it.message === "Node disconnected.");

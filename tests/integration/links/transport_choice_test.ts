@@ -5,6 +5,7 @@ import { createNode, defineService, type Node, type NodeOptions } from "../../..
 import { TestAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const echo = defineService("echo", {
   version: 1,
@@ -57,11 +58,13 @@ const transportsOf = (node: Node) => node.members()[0].links.map(({ transport })
 
 /** Makes calls until the only link uses QUIC. */
 async function callUntilQuic({ b, client }: Awaited<ReturnType<typeof pair>>) {
-  const deadline = performance.now() + 90_000;
-  for (let i = 1; `${transportsOf(b)}` !== "quic"; i++) {
-    assert.equal(await client.say(i), i);
-    assert.ok(performance.now() < deadline, `the links stay ${transportsOf(b)}`);
-  }
+  // A failed call must fail the test, and `waitFor` would take its error for "not yet".
+  let isOver = false;
+  const calls = (async () => {
+    for (let i = 1; !isOver; i++) assert.equal(await client.say(i), i);
+  })();
+  const moved = waitFor("a QUIC link only", () => `${transportsOf(b)}`, (it) => it === "quic");
+  await Promise.all([calls, moved.finally(() => isOver = true)]);
 }
 
 clusterTest("links move to QUIC where both nodes have it, without a failed call", async () => {

@@ -71,8 +71,9 @@ Deno.test({
         for (const node of [a, b, c]) assert.deepEqual(failuresAt(node), [], node.id);
         // On a busy machine it really is slow now and then.
         await waitFor(
-          "b does not take itself for slow",
-          async () => (await gossipOf(b)).healthScore === 0,
+          "a local health score of 0 at b",
+          async () => (await gossipOf(b)).healthScore,
+          (score) => score === 0,
         );
       });
     }
@@ -90,10 +91,11 @@ Deno.test({
       for (const node of [a, b, c]) {
         await waitFor(
           `a newer incarnation at ${node.id}`,
-          async () => (await membersOf(node)).b!.incarnation > before,
+          async () => (await membersOf(node)).b!.incarnation,
+          (it) => it > before,
         );
       }
-      await waitFor("a newer generation of b at a", async () => await generation(a) > started);
+      await waitFor("a newer generation of b at a", () => generation(a), (it) => it > started);
     });
   },
 });

@@ -4,9 +4,10 @@
  *
  * Suspicion lasts two seconds here and nobody shortens it: of four members, two are
  * left to confirm one, and three would be needed. Clocks that jump are in
- * gossip_clock_test.ts, and in the simulator (tests/simulation/membership/clocks_test.ts).
+ * clock_test.ts, and in the simulator (tests/simulation/membership/clocks_test.ts).
  */
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Member } from "../../../core/contracts/membership.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { freePort } from "../../harness/ports.ts";
@@ -106,7 +107,8 @@ async function allSeeIncarnation(
   for (const node of nodes) {
     await waitFor(
       `incarnation ${least} of ${id} at ${node.id}`,
-      async () => (await membersOf(node))[id]!.incarnation >= least,
+      async () => (await membersOf(node))[id]!.incarnation,
+      (it) => it >= least,
     );
   }
 }
@@ -134,7 +136,12 @@ clusterTest(
       const since = Date.now();
       const before = await incarnation(a, "b");
       await b.child.freeze();
-      await waitFor("suspicion of b", async () => (await membersOf(a)).b!.state === "suspect");
+      await waitFor(
+        "suspicion of b",
+        async () => (await membersOf(a)).b!.state,
+        (state) => state === "suspect",
+        { intervalMs: 50 },
+      );
       b.child.thaw();
       await allSee(four.all, ids, "alive");
       // Long enough for any suspicion that was left over.
@@ -155,7 +162,8 @@ clusterTest(
           others.map((node) =>
             waitFor(
               `failure of b at ${node.id}`,
-              () => Promise.resolve(failuresAt(node, since).includes("b")),
+              () => failuresAt(node, since),
+              (ids) => ids.includes("b"),
             )
           ),
         );
@@ -188,7 +196,8 @@ clusterTest(
       for (const node of four.all) {
         await waitFor(
           `its word on c at ${node.id}`,
-          () => Promise.resolve(failuresAt(node, since).length > 0),
+          () => failuresAt(node, since),
+          (ids) => ids.length > 0,
         );
         assert.deepEqual(failuresAt(node, since), ["c"], node.id);
       }
@@ -225,6 +234,7 @@ clusterTest(
             assert.ok(generation >= (latest.get(node.id) ?? 0), `${node.id} went back`);
             latest.set(node.id, generation);
           }
+          await sleep(100); // Sets the rate.
         }
         await watched;
         assert.ok(

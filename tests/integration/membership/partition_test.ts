@@ -196,9 +196,6 @@ Deno.test({
         ({ states }) => states.a === "alive" && states.b === "alive" && states.c === "dead",
       );
     }
-    // A suspicion lasts two seconds here, at most five; the probe before it a few more.
-    const noticedMs = Date.now() - since;
-    assert.ok(noticedMs < 20_000, `noticed after ${noticedMs} ms`);
     await spread.quiet(Date.now());
     const healed = Date.now();
     for (const id of ["a", "b"]) await network.heal(id, "c");

@@ -5,6 +5,7 @@ import { createHost } from "../../../core/kernel/real_host.ts";
 import { initCluster } from "../../../plugins/identity/authority.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const ids = ["a", "b", "c"];
 
@@ -15,17 +16,6 @@ function start(id: string, stateDir: string): Promise<Node> {
     node: { id, stateDir, bindAddress: "127.0.0.1:0" },
     plugins: { admin: false, "http-gateway": false },
   });
-}
-
-/** Resolves once a node sees that many members alive. */
-async function seesAlive(node: Node, count: number): Promise<void> {
-  const alive = () =>
-    node.membership!.members().filter(({ state }) => state === "alive").length === count;
-  const seen = Promise.withResolvers<void>();
-  using _watching = node.membership!.onMember(() => {
-    if (alive()) seen.resolve();
-  });
-  if (!alive()) await seen.promise;
 }
 
 clusterTest("linked nodes become members of each other, whatever their ports", async () => {
@@ -43,8 +33,15 @@ clusterTest("linked nodes become members of each other, whatever their ports", a
   const [a, b, c] = nodes as [Node, Node, Node];
   await b.cluster.join(a.addresses);
   await c.cluster.join(b.addresses);
-  await Promise.all(nodes.map((node) => seesAlive(node, ids.length)));
-  for (const node of nodes) assert.deepEqual(node.health().reasons, []);
+  for (const node of nodes) {
+    await waitFor(
+      `all members alive at ${node.id}`,
+      () => node.membership!.members(),
+      (members) => members.filter(({ state }) => state === "alive").length === ids.length,
+    );
+    // A pause of this process raises the local health score until a few probes have succeeded.
+    await waitFor(`${node.id} to be healthy`, () => node.health().reasons, (it) => it.length === 0);
+  }
   const told = b.members().find(({ id }) => id === "c")!.gossipAddress;
   assert.equal(told, a.membership!.member("c")!.address);
 });

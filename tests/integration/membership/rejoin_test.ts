@@ -36,7 +36,7 @@ Deno.test({
       },
     });
     for (const node of [ada, bob]) {
-      await waitFor("two live members", async () => await node.ask<number>("alive") === 2);
+      await waitFor("two live members", () => node.ask<number>("alive"), (count) => count === 2);
     }
   },
 });

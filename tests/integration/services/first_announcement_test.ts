@@ -1,6 +1,7 @@
 // What the other nodes hear of a node that starts with an application.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { createNode, defineService, type Node, type NodeOptions } from "../../../mod.ts";
 import { definePlugin } from "../../../plugin.ts";
@@ -8,8 +9,10 @@ import { capability } from "../../../core/kernel/plugin.ts";
 import { membership } from "../../../core/contracts/membership.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { initCluster } from "../../../plugins/identity/authority.ts";
+import { longestBootMs } from "../../../plugins/shared/readiness.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
+import { patienceMs } from "../../harness/wait.ts";
 
 const names = defineService("names", {
   version: 1,
@@ -28,11 +31,24 @@ const slow = definePlugin({
   needs: { membership, services },
   config: z.strictObject({}),
   async setup({ host, needs }) {
-    assert.ok(await needs.services.appears(early.name, { timeoutMs: 2500 }));
+    assert.ok(await needs.services.appears(early.name, { timeoutMs: patienceMs }));
     await host.sleep(200);
     return {};
   },
 });
+
+/** A host on which announcements are held back for the whole boot, however slow the machine is. */
+function hostWithoutBootLimit(): Host {
+  const host = createHost();
+  const { after } = host;
+  return Object.assign(
+    host,
+    {
+      after: (ms, ...rest) =>
+        after.call(host, ms === longestBootMs ? 10 * patienceMs : ms, ...rest),
+    } satisfies Partial<Host>,
+  );
+}
 
 clusterTest("a node's first announcement already has its application's services", async () => {
   await using folder = await tempFolder();
@@ -56,6 +72,7 @@ clusterTest("a node's first announcement already has its application's services"
   const { promise: readyAfter, resolve: started } = Promise.withResolvers<void>();
   await using b = await start("b", {
     readyAfter,
+    host: hostWithoutBootLimit(),
     plugins: { slow, static: { seeds: [...a.addresses] } },
   });
   assert.deepEqual(a.get(services).records().map((it) => it.node), ["a"]);
