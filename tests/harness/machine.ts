@@ -7,6 +7,7 @@ import { nodePaths } from "../../plugins/shared/state_files.ts";
 import { parsePem } from "../../plugins/shared/certificates/credentials.ts";
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { TestAuthority } from "./test_ca.ts";
+import { showLogOnTimeout, waitFor } from "./wait.ts";
 
 /** A node on a machine of its own. */
 export class Machine implements AsyncDisposable {
@@ -14,11 +15,12 @@ export class Machine implements AsyncDisposable {
   readonly stateDir: string;
   readonly lines: { readonly message: string; readonly fields: Record<string, unknown> }[] = [];
   node: Node | undefined;
-  #heard = () => {};
+  readonly #shownLog: Disposable;
 
   private constructor(id: string, stateDir: string) {
     this.id = id;
     this.stateDir = stateDir;
+    this.#shownLog = showLogOnTimeout(id, () => this.lines);
   }
 
   /** Brings there what the node needs, and not the root's key. */
@@ -56,10 +58,7 @@ export class Machine implements AsyncDisposable {
     } = {},
   ): Promise<Node> {
     const host = createHost({
-      log: (_level, message, fields) => {
-        this.lines.push({ message, fields });
-        this.#heard();
-      },
+      log: (_level, message, fields) => void this.lines.push({ message, fields }),
     });
     const { wallTime, every } = host;
     Object.assign(
@@ -99,16 +98,16 @@ export class Machine implements AsyncDisposable {
 
   /** Waits for a line of its log, about a problem if one is given. */
   async said(message: string, problem = /(?:)/): Promise<Record<string, unknown>> {
-    while (true) {
-      const line = this.lines.find((it) =>
-        it.message === message && problem.test(String(it.fields.problem))
-      );
-      if (line !== undefined) return line.fields;
-      await new Promise<void>((resolve) => this.#heard = resolve);
-    }
+    const { fields } = await waitFor(
+      `${this.id} to log "${message}"`,
+      () =>
+        this.lines.find((it) => it.message === message && problem.test(String(it.fields.problem))),
+    );
+    return fields;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#shownLog[Symbol.dispose]();
     await this.node?.stop();
     await Deno.remove(this.stateDir, { recursive: true });
   }

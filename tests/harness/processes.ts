@@ -8,7 +8,7 @@
  * waits in vain.
  */
 import { fileURLToPath } from "node:url";
-import { logTails, patienceMs, showLogOnTimeout } from "./wait.ts";
+import { logTails, patienceMs, showLogOnTimeout, waitFor } from "./wait.ts";
 
 export { patienceMs };
 const keptLines = 2000;
@@ -157,9 +157,11 @@ export class Child implements AsyncDisposable {
     if (Deno.build.os !== "linux") return;
     // The signal is delivered a moment later, and nothing announces it: look until it shows.
     const stat = `/proc/${this.pid}/stat`;
-    while (!this.#ended && !/\) [TtZ] /.test(await Deno.readTextFile(stat).catch(() => ") T "))) {
-      await new Promise((resume) => setTimeout(resume, 1));
-    }
+    await waitFor(
+      `${this.#name} to be paused`,
+      () => Deno.readTextFile(stat).catch(() => ") T "),
+      (text) => this.#ended || /\) [TtZ] /.test(text),
+    );
   }
 
   /** Undoes {@linkcode freeze}. */

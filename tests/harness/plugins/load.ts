@@ -1,5 +1,5 @@
 /**
- * A plugin for nodes under test: calls `greeter/who` without a pause, and writes
+ * A plugin for nodes under test: calls `greeter/who` 100 times a second, and writes
  * into the node's log, ten times a second, what came of it and how its links do.
  * With `every` it makes calls of every other kind as well, of which none may be repeated.
  */
@@ -43,7 +43,7 @@ const plugin: Plugin<Services> = definePlugin({
       call.catch((error) => failures.push(`${error.code}: ${error.message}`))
         .finally(() => pending--);
     };
-    own(host.every(4, () => {
+    own(host.every(10, () => {
       track(client.who({}).then((from) => answers[from] = (answers[from] ?? 0) + 1));
     }));
     const count = async () => {
@@ -61,7 +61,7 @@ const plugin: Plugin<Services> = definePlugin({
       if (sum !== 190) throw new Error(`items that are 190 were ${sum}`);
     };
     if (config.every) {
-      own(host.every(40, () => {
+      own(host.every(80, () => {
         track(client.hold({ after: 50 }));
         track(count());
         track(sum());

@@ -42,7 +42,7 @@ Deno.test("containers form one cluster through shared volumes, and forget a work
     start("worker", { type: "rhizomorph" }, { privateDir: `${folder.path}/not-mounted` }),
     ...seeds.map((bindAddress, n) => start(`s${n}`, { bindAddress })),
   ]);
-  await waitFor("three vote", async () => (await worker.get(coordination).status()).spare === 1);
+  await waitFor("three voters", async () => (await worker.get(coordination).status()).spare === 1);
   assert.equal(log.filter((it) => it.startsWith("Bootstrapping")).length, 1);
 
   const stolen = `${folder.path}/other`;
@@ -56,9 +56,12 @@ Deno.test("containers form one cluster through shared volumes, and forget a work
   const knows = (node: Node) =>
     node.membership!.member("worker") !== undefined ||
     node.get(issuer).issued().some((it) => it.id === "worker");
-  await waitFor("it is a member", () => servers.every((it) => it.membership!.member("worker")));
+  await waitFor(
+    "the worker to be a member",
+    () => servers.every((it) => it.membership!.member("worker")),
+  );
   await worker.stop();
-  await waitFor("it is forgotten", () => !servers.some(knows));
+  await waitFor("the worker to be forgotten", () => !servers.some(knows));
 });
 
 Deno.test("the workers' secret makes no sclerotium, and a damaged root is not empty", async () => {

@@ -1,5 +1,6 @@
 // Everyday changes of a cluster of real processes behind nginx, under load from HTTP and node clients.
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import { client } from "@mycnet/client";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Client, createNode, type Node } from "../../../mod.ts";
@@ -7,11 +8,12 @@ import { startNginx, withoutNginx } from "../../harness/nginx.ts";
 import { freePort } from "../../harness/ports.ts";
 import { type Child, nodeArguments, started, startMycnet } from "../../harness/processes.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { mycnetAt } from "../../harness/cluster_cli.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { ordersOf, shop } from "./shop.ts";
 
 const [oldIds, newIds] = [["a", "b", "c"], ["d", "e", "f"]];
 const ids = [...oldIds, ...newIds];
-const patienceMs = 240_000;
 /**
  * Closing a port resets a connection that arrives in that millisecond, and nginx answers 502
  * (docs/restarts.md). The test closes eight busy ports. Such a request must not have run.
@@ -30,7 +32,6 @@ class Load implements AsyncDisposable {
   readonly #rounds = new Map<string, number>();
   readonly #loops: Promise<void>[] = [];
   #isOver = false;
-  #onRound = () => {};
 
   constructor(clients: Record<string, Client<typeof shop>>, node: Node) {
     for (const [name, { version, count, put }] of Object.entries(clients)) {
@@ -50,11 +51,11 @@ class Load implements AsyncDisposable {
   /** Waits until every loop has run three more times, and checks that nothing has failed. */
   async check(): Promise<void> {
     const before = new Map(this.#rounds);
-    await new Promise<void>((resolve) => {
-      this.#onRound = () => {
-        if ([...before].every(([name, rounds]) => this.#rounds.get(name)! >= rounds + 3)) resolve();
-      };
-    });
+    await waitFor(
+      "three more rounds of each loop",
+      () => this.#rounds,
+      (now) => [...before].every(([name, rounds]) => now.get(name)! >= rounds + 3),
+    );
     assert.deepEqual(this.failures.slice(0, 10), []);
   }
 
@@ -75,8 +76,7 @@ class Load implements AsyncDisposable {
           else this.failures.push(`${new Date().toISOString()} ${this.phase}, ${name}: ${error}`);
         });
         this.#rounds.set(name, round + 1);
-        this.#onRound();
-        await new Promise((resume) => setTimeout(resume, 20)); // Sets the rate.
+        await sleep(50); // Sets the rate.
       }
     })());
   }
@@ -124,19 +124,12 @@ Deno.test(
     });
     const start = async (id: string) => {
       const args = [...nodeArguments, app, "--supervise", "--config", cluster.configPath(id)];
-      const child = stack.use(startMycnet(args, { patienceMs }));
+      const child = stack.use(startMycnet(args));
       processes.set(id, child);
       await started(child);
     };
-    const mycnet = async (asked: string, ...args: string[]) => {
-      const where = ["--state-dir", cluster.stateDir, "--node", asked];
-      await using command = startMycnet([...args, ...where], { patienceMs });
-      assert.equal(
-        (await command.ended()).code,
-        0,
-        [...command.stdout, ...command.stderr].join("\n"),
-      );
-    };
+    const mycnet = async (asked: string, ...args: string[]) =>
+      assert.match(await mycnetAt(cluster, asked, ...args), /^0 /);
     const leave = async (id: string, asked: string) => {
       await mycnet(asked, "leave", id);
       assert.equal((await processes.get(id)!.ended()).code, 0);
@@ -150,14 +143,13 @@ Deno.test(
     await cluster.declare("client", oldIds, { plugins: { greeter: false, admin: false } });
     const node = stack.use(await createNode({ config: cluster.configPath("client"), log() {} }));
     /** Waits until these nodes are in the Raft group, and it tolerates a failure. */
-    const members = async (...wanted: string[]) => {
-      for (let looks = 0;; looks++) {
-        const { voters, learners, spare } = await node.get(coordination).status({ timeout: "60s" });
-        if (spare >= 1 && wanted.every((it) => [...voters, ...learners].includes(it))) return;
-        assert.ok(looks < 600, `voters ${voters}, learners ${learners}`);
-        await new Promise((resume) => setTimeout(resume, 100));
-      }
-    };
+    const members = (...wanted: string[]) =>
+      waitFor(
+        `${wanted} in the Raft group`,
+        () => node.get(coordination).status({ timeout: "60s" }),
+        ({ voters, learners, spare }) =>
+          spare >= 1 && wanted.every((it) => [...voters, ...learners].includes(it)),
+      );
     await members(...oldIds);
     const http = client<typeof shop>(`${nginx.url}/services/shop`, { attempts: 1 });
     const load = stack.use(new Load({ http, node: node.client(shop) } as never, node));

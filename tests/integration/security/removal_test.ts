@@ -45,7 +45,7 @@ async function start(machines: readonly Machine[]): Promise<Node[]> {
 /** Waits until a node has heard from others what they serve. */
 async function knows(node: Node, ids: readonly string[]): Promise<void> {
   const known = () => node.get(services).chains();
-  await waitFor(`${ids} are known`, () => Promise.resolve(ids.every((id) => known().has(id))));
+  await waitFor(`${ids} to be known`, known, (it) => ids.every((id) => it.has(id)));
 }
 
 const remove = (node: Node, id: string, options = {}) => node.get(nodeRemoval).remove(id, options);
@@ -80,7 +80,7 @@ clusterTest("a removed node is refused by all, also after everybody restarted", 
   await assert.rejects(b.node!.send("a", "custom.x", new Uint8Array(1)));
 
   await b.node!.stop();
-  await waitFor("b has left", () => Promise.resolve(nodeA.get(peers).get("b")?.state === "left"));
+  await waitFor("b to leave", () => nodeA.get(peers).get("b")?.state, (state) => state === "left");
   for (const { node } of [a, c]) await node!.stop();
   await c.start();
   await b.start();
@@ -124,7 +124,7 @@ clusterTest("a removed node is not found any more where others look for nodes", 
   await remove(nodeA, "b");
   const { remedy } = await b.said("This node was removed from the cluster.");
   assert.match(`${remedy}`, /`mycnet join` with a new token/);
-  await waitFor("only a is known", () => Promise.resolve(`${registered}` === "a"));
+  await waitFor("only a to be known", () => `${registered}`, (it) => it === "a");
   assert.match(b.node!.health().reasons.join(), /"b" was removed from the cluster/);
   await b.node!.stop();
   b.lines.length = 0;
@@ -200,9 +200,9 @@ clusterTest("a new machine may have the name of a removed one, which stays out",
   await assert.rejects(b.node!.cluster.join([address]), /"b" was removed from the cluster/);
   // It is removed like any other, once it is known by its own word.
   const isNew = () => !nodeA.get(nodeRemoval).plan("b").isRemoved;
-  await waitFor("the new machine is known", () => Promise.resolve(isNew()));
+  await waitFor("the new machine to be known", isNew);
   await remove(nodeA, "b");
-  await waitFor("its link is cut", () => Promise.resolve(node.get(peers).link("a") === undefined));
+  await waitFor("its link to close", () => node.get(peers).link("a") === undefined);
   await assert.rejects(node.cluster.join([address]), /"b" was removed from the cluster/);
 });
 
@@ -244,8 +244,9 @@ clusterTest("two full nodes that remove each other are both out", async () => {
   await Promise.all([remove(nodeA, "b"), remove(nodeB, "a")]);
   const out = (node: Node) => node.get(identity).removals.list.map(({ id }) => id);
   await waitFor(
-    "the others agree",
-    () => Promise.resolve(out(nodeC).length > 0 && `${out(nodeC)}` === `${out(nodeD)}`),
+    "the others to agree",
+    () => [`${out(nodeC)}`, `${out(nodeD)}`],
+    ([atC, atD]) => atC !== "" && atC === atD,
   );
 });
 
@@ -261,7 +262,7 @@ clusterTest("the gossip key changes over links, and the removed node does not ge
     JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring));
   const before = await keysOf(a);
   await remove(a.node!, "b");
-  await waitFor("c has the new key", async () => (await keysOf(c)).length === 2);
+  await waitFor("the new key at c", () => keysOf(c), (keys) => keys.length === 2);
   assert.deepEqual(await keysOf(c), await keysOf(a));
   assert.deepEqual(await keysOf(b), before);
 });
@@ -280,7 +281,7 @@ clusterTest("a change of the gossip key that a restart cut short is made after i
   await a.node!.stop();
   assert.equal(await firstOf(a), known, "the new key was not in use yet");
   await a.start([], 0, { plugins });
-  await waitFor("b cannot read what is gossiped", async () => await firstOf(a) !== known);
+  await waitFor("a gossip key that b lacks", async () => await firstOf(a) !== known);
 });
 
 clusterTest(
@@ -297,13 +298,14 @@ clusterTest(
     const keyOf = async ({ stateDir }: Machine): Promise<string> =>
       JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring))[0];
     await waitFor(
-      "both know all",
-      () => Promise.resolve(out(nodeA) === "x,y,z" && out(nodeB) === "x,y,z"),
+      "all removals at both nodes",
+      () => [out(nodeA), out(nodeB)],
+      (both) => both.every((it) => it === "x,y,z"),
     );
     const before =
       JSON.parse(await Deno.readTextFile(clusterPaths(own.authority.stateDir).gossipKeyring))[0];
     await waitFor(
-      "they gossip under one key",
+      "a common new gossip key",
       async () => await keyOf(a) === await keyOf(b) && await keyOf(a) !== before,
     );
   },
@@ -415,7 +417,7 @@ clusterTest(
     await using first = await certified(own.authority, nodeA, web);
     // Claims count seconds.
     const second = Math.floor(Date.now() / 1000);
-    await waitFor("a second has passed", () => Promise.resolve(Date.now() / 1000 >= second + 1));
+    await waitFor("the next second", () => Date.now() / 1000 >= second + 1);
     await using later = await certified(own.authority, nodeB, web);
     // Each begins where its name came from, and the one that came later is also the later start.
     const early = await first.start([a], 0, web);
@@ -424,7 +426,7 @@ clusterTest(
     await using _early = early.handle("custom.who", name("the first"));
     await using _late = late.handle("custom.who", name("the later"));
     const answers = (node: Node, who: string) =>
-      waitFor(`${who} answers`, async () => {
+      waitFor(`an answer from ${who}`, async () => {
         const answer = node.request("web", "custom.who", new Uint8Array(0));
         return await answer.then((it) => new TextDecoder().decode(it), String) === who;
       });
@@ -442,7 +444,7 @@ clusterTest(
     await assert.rejects(late.cluster.join([nodeB.addresses[0]!]), taken);
     assert.match(late.health().reasons.join(), taken);
     // What the other has said of itself does not stand in the way.
-    await waitFor("the first is found", async () => {
+    await waitFor("the service of the first", async () => {
       const answer = nodeB.client(greeter).who(null);
       return await answer.then((it) => it === "the first", () => false);
     });
@@ -464,8 +466,8 @@ clusterTest("a removed node closes its public gateway, also after a restart", as
   await knows(nodeA, ["b"]);
   assert.equal(await isClosed(), false);
   await remove(nodeA, "b");
-  await waitFor("the port is closed", isClosed);
+  await waitFor("the port to close", isClosed);
   await b.node!.stop();
   await b.start([a], 0, { plugins });
-  await waitFor("the port is closed again", isClosed);
+  await waitFor("the port to close again", isClosed);
 });

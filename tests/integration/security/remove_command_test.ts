@@ -1,7 +1,7 @@
 /** `mycnet remove` on real processes that gossip: what it says, what it does, and what a kill changes of it. */
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
-import { startMycnet } from "../../harness/processes.ts";
+import { mycnetAt } from "../../harness/cluster_cli.ts";
 import { ask, logged, served, TestCluster } from "../../harness/cluster.ts";
 import { allSee } from "../../harness/gossip.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -18,12 +18,7 @@ clusterTest(
     await using c = await cluster.start("c");
     await allSee([a, b, c], ids, "alive");
     await served(a, "greeter");
-    const mycnet = async (...args: string[]) => {
-      const state = ["--state-dir", cluster.stateDir, "--node", "a"];
-      await using child = startMycnet([...args, ...state], { cwd: cluster.folder });
-      const { code } = await child.ended();
-      return `${code} ${[...child.stdout, ...child.stderr].join("\n")}`;
-    };
+    const mycnet = (...args: string[]) => mycnetAt(cluster, "a", ...args);
     assert.match(await mycnet("remove", "bb", "--yes"), /^1 .*unknown node "bb", did you/);
     assert.match(await mycnet("remove", "b"), /^2 "b" \(sclerotia\) will be banned[^]*add --yes/);
 
@@ -53,14 +48,12 @@ clusterTest("a removed seed that still gossips under the old key degrades nobody
   await using b = await cluster.start("b");
   await using a = await cluster.start("a");
   await allSee([a, b], ids, "alive");
-  const args = ["remove", "b", "--yes", "--state-dir", cluster.stateDir, "--node", "a"];
-  await using child = startMycnet(args, { cwd: cluster.folder });
-  assert.equal((await child.ended()).code, 0);
+  assert.match(await mycnetAt(cluster, "a", "remove", "b", "--yes"), /^0 /);
   await allSee([a], ["b"], "dead");
   const read = async (path: string) => await (await ask(a, `/api/v1/network/${path}`)).json();
   const dials = async () => (await read("stats")).metrics.communication.connection_errors;
   // These dials take several of gossip's attempts to rejoin.
   const enough = await dials() + 10;
-  await waitFor("the seed is dialled again", async () => await dials() >= enough);
+  await waitFor(`${enough} failed dials`, dials, (count) => count >= enough);
   assert.deepEqual((await read("health")).reasons, []);
 });

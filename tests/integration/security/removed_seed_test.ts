@@ -11,7 +11,7 @@ import { waitFor } from "../../harness/wait.ts";
 async function untilRedialled({ node }: Machine): Promise<void> {
   const errors = () => node!.metrics().communication.connection_errors;
   const before = errors();
-  await waitFor("the seed is dialled again", () => Promise.resolve(errors() >= before + 3));
+  await waitFor("three more failed dials", errors, (count) => count >= before + 3);
 }
 
 clusterTest("a removed seed leaves health alone, running or not, and after a restart", async () => {

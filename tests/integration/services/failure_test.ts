@@ -155,7 +155,7 @@ clusterTest("a client's calls survive servers that are killed, paused and restar
         "calls that do not wait for b",
         at + after(at, down),
         (tally) =>
-          tally.pending < 20 && answered(tally, "a") !== undefined && !answered(tally, "b") ||
+          tally.pending < 8 && answered(tally, "a") !== undefined && !answered(tally, "b") ||
           undefined,
       );
       for (const id of ["a", "c"]) {

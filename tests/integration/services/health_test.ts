@@ -41,13 +41,19 @@ clusterTest(
     const nodes = await Promise.all(servers.map((id) => cluster.start(id)));
     for (const node of nodes) stack.use(node);
     const client = stack.use(await cluster.start("client"));
-    const usesB = (since: number, share: number) =>
-      tallies.next(client, `b with ${share} of the calls`, since, ({ answers }) => {
-        const counts = Object.entries(answers);
-        const all = counts.reduce((sum, [, count]) => sum + count, 0);
-        const its = counts.find(([id]) => id.startsWith("b@"))?.[1] ?? 0;
-        return all > 10 && (share === 0 ? its === 0 : its > share * all) || undefined;
+    /** Waits for a run of over 20 calls of which b has more than `share`, or none if that is 0. */
+    const usesB = (since: number, share: number) => {
+      let [all, its] = [0, 0];
+      return tallies.next(client, `b with ${share} of the calls`, since, ({ answers }) => {
+        for (const [id, count] of Object.entries(answers)) {
+          all += count;
+          if (id.startsWith("b@")) its += count;
+        }
+        if (all <= 20) return undefined;
+        if (share === 0 ? its === 0 : its > share * all) return true;
+        [all, its] = [0, 0];
       });
+    };
     /** Waits until b is said to be so, later than `since`; why. */
     const told = (health: string, since: number) =>
       client.child.log(`${health} b`, (line) => {

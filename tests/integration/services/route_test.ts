@@ -1,7 +1,7 @@
 /** `mycnet route` on real processes: what it changes holds for calls that come by HTTP as well. */
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
-import { startMycnet } from "../../harness/processes.ts";
+import { mycnetAt } from "../../harness/cluster_cli.ts";
 import { ask, TestCluster } from "../../harness/cluster.ts";
 
 clusterTest(
@@ -16,14 +16,7 @@ clusterTest(
     await cluster.declare("b", ["a"], { plugins: { peers } });
     await using a = await cluster.start("a");
     await using _b = await cluster.start("b");
-    const route = async (...args: string[]) => {
-      const state = ["--state-dir", cluster.stateDir, "--node", "a"];
-      await using child = startMycnet(["route", "greeter", ...args, ...state], {
-        cwd: cluster.folder,
-      });
-      const { code } = await child.ended();
-      return `${code} ${[...child.stdout, ...child.stderr].join("\n")}`;
-    };
+    const route = (...args: string[]) => mycnetAt(cluster, "a", "route", "greeter", ...args);
     /** The ids of those who answer six calls. */
     const answering = async (more: Record<string, string> = {}) => {
       const headers = { "content-type": "application/json", ...more };

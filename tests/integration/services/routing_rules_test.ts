@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
 import { freePort } from "../../harness/ports.ts";
-import { patienceMs, startMycnet } from "../../harness/processes.ts";
+import { mycnetAt } from "../../harness/cluster_cli.ts";
 import { ask, logged, TestCluster } from "../../harness/cluster.ts";
 
 const rules = [
@@ -37,21 +37,15 @@ clusterTest(
     const node = { metadata: { track: "canary", tenant: "acme" } };
     const plugins = { peers, "public-gateway": gateway };
     await cluster.declare("canary", ["full"], { node, plugins });
-    const route = async (node: string, ...args: string[]) => {
-      const state = ["--state-dir", cluster.stateDir, "--node", node];
-      await using child = startMycnet(["route", "greeter", ...args, ...state], {
-        cwd: cluster.folder,
-      });
-      const { code } = await child.ended();
-      return `${code} ${[...child.stdout, ...child.stderr].join("\n")}`;
-    };
+    const route = (node: string, ...args: string[]) =>
+      mycnetAt(cluster, node, "route", "greeter", ...args);
     const post = (client: keyof typeof tokens, headers: Record<string, string> = {}) =>
       fetch(`http://${bindAddress}/services/greeter/who`, {
         method: "POST",
         headers: {
           "authorization": `Bearer ${tokens[client].token}`,
           "content-type": "application/json",
-          "mycnet-timeout": `${Math.min(patienceMs, 60_000)}`,
+          "mycnet-timeout": "60s",
           ...headers,
         },
         body: "{}",

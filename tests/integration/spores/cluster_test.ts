@@ -44,7 +44,7 @@ const statusOf = (node: Node) => node.get(coordination).status().catch(() => und
 async function seedOf(cluster: string): Promise<string> {
   await using other = await site([{ id: "z" }], cluster);
   const z = await other.start("z", founder);
-  await waitFor("it is written", () => inSeed(z, "z"));
+  await waitFor("the seed file", () => inSeed(z, "z"));
   return await Deno.readTextFile(other.location);
 }
 
@@ -54,8 +54,8 @@ clusterTest(
     const ids = ["a", "b", "c"];
     await using it = await site(ids.map((id) => ({ id })));
     const before = await Promise.all(ids.map((id) => it.start(id, id === "a" ? founder : {})));
-    await waitFor("three vote", async () => (await statusOf(before[0]))?.spare === 1);
-    await waitFor("all are in the seed", () => ids.every((id) => inSeed(before[0], id)));
+    await waitFor("three voters", async () => (await statusOf(before[0]))?.spare === 1);
+    await waitFor("all nodes in the seed", () => ids.every((id) => inSeed(before[0], id)));
     await before[0].store("s", z.int()).set("x", 1);
     await Promise.all(before.map((node) => node.stop()));
     const after = await Promise.all(ids.map((id) => it.start(id)));
@@ -74,10 +74,10 @@ clusterTest(
     const [foreign, forged] = await Promise.all([seedOf("other"), seedOf("test")]);
     await using it = await site([{ id: "a" }, { id: "b", type: "rhizomorph" }]);
     let a = await it.start("a", founder);
-    await waitFor("it is written", () => inSeed(a, "a"));
+    await waitFor("the seed file", () => inSeed(a, "a"));
     const older = await Deno.readTextFile(it.location);
     let b = await it.start("b");
-    await waitFor("it is written anew", () => inSeed(b, "b"));
+    await waitFor("a newer seed file", () => inSeed(b, "b"));
     await a.stop();
     const good = await Deno.readTextFile(it.location);
     const parsed = JSON.parse(good);
@@ -107,8 +107,14 @@ clusterTest(
 
     await Deno.writeTextFile(it.location, "torn");
     a = await it.start("a");
-    await waitFor("the writer mends it", () => Deno.readTextFileSync(it.location) !== "torn");
-    await waitFor("it rests", async () => (await exchange(a, "seed")).sent === 0);
+    await waitFor(
+      "the writer to repair the file",
+      () => Deno.readTextFileSync(it.location) !== "torn",
+    );
+    await waitFor(
+      "an exchange that sends nothing",
+      async () => (await exchange(a, "seed")).sent === 0,
+    );
     await Deno.writeTextFile(`${it.location}~`, foreign);
     await Deno.rename(`${it.location}~`, it.location);
     await exchange(a, "seed");
@@ -126,11 +132,15 @@ clusterTest(
     await using it = await site([{ id: "a" }, { id: "b" }]);
     const plugins = { ...founder, primary: { interval: 200 } };
     let a = await it.start("a", plugins);
-    await waitFor("it is written", () => inSeed(a, "a"));
+    await waitFor("the seed file", () => inSeed(a, "a"));
     await a.stop();
     const written = await Deno.readTextFile(it.location);
     const b = await it.start("b", { ...plugins, admin: { bindAddress: "127.0.0.1:0" } });
-    await waitFor("b asks", () => /same recovery epoch 0: run/.test(reasonsOf(b)));
+    await waitFor(
+      "b to report the conflict",
+      () => reasonsOf(b),
+      (it) => /same recovery epoch 0: run/.test(it),
+    );
     assert.equal(await Deno.readTextFile(it.location), written);
     assert.equal(b.get(spores).table.tier("primary").size, 0);
 
@@ -140,10 +150,13 @@ clusterTest(
       method: "POST",
       headers,
     })).text();
-    await waitFor("b writes", () => inSeed(b, "b") && !/history/.test(reasonsOf(b)));
+    await waitFor(
+      "b to write the seed file",
+      () => inSeed(b, "b") && !/history/.test(reasonsOf(b)),
+    );
     const { id } = (await statusOf(b))!.history!;
     a = await it.start("a", { primary: plugins.primary });
-    await waitFor("a has given way", () => {
+    await waitFor("a to give way", () => {
       const keys = [...a.get(spores).table.tier("primary").keys()];
       return `${keys.filter((key) => key.startsWith("network/"))}` === `network/${id}`;
     });
@@ -172,7 +185,7 @@ clusterTest(
     const { table, merge } = a.get(spores);
     await flagsOf(b).set("x", "by b");
     await waitFor(
-      "a knows",
+      "the news at a",
       async () => table.about("node/b").length === 3 && await flagsOf(a).get("x"),
     );
     await a.cluster.remove("b");
@@ -185,9 +198,9 @@ clusterTest(
     const { refused: [{ check, isFault }] } = await merge("latent", [late.signed], "a friend");
     assert.deepEqual([check, isFault], ["cryptographic", false]);
     const c = await it.start("c");
-    await waitFor("c has it from a", async () => await flagsOf(c).get("x") === "by b");
+    await waitFor("b's flag at c", () => flagsOf(c).get("x"), (it) => it === "by b");
     await waitFor(
-      "b is out of the store",
+      "b to leave the store",
       async () =>
         (await a.get(coordination).read("spores")).entries.every(({ key }) => key !== "node/b"),
     );
@@ -212,7 +225,7 @@ clusterTest("balancers and policy go by the trust of certificates", async () => 
     methods: { open: { input: z.void(), output: z.void() } },
   });
   for (const node of [a, b]) node.serve(vault, { open() {} }, { allow: [{ minTrust: 21 }] });
-  await waitFor("both are candidates", () => a.route("vault") && seen.a && seen.b);
+  await waitFor("both candidates", () => a.route("vault") && seen.a && seen.b);
   assert.deepEqual(seen, { a: 100, b: 20 });
   await a.client(vault).open(undefined, { node: "b" });
   await assert.rejects(b.client(vault).open(undefined, { node: "a" }), {
@@ -246,12 +259,12 @@ clusterTest(
     const by = (id: string) =>
       table.range(1).filter(({ spore }) => spore.kind === "store" && spore.origin === id).length;
     for (let at = 0; at < 100; at++) await flagsOf(b).set(`${at}`, "junk");
-    await waitFor("a has them", () => by("b") === 100);
+    await waitFor("b's spores at a", () => by("b"), (count) => count === 100);
     const counts = (async () => {
       for await (const _ of flagsOf(a).watchAll()) if (by("a") > 0) return by("a");
     })();
     await a.cluster.remove("b");
-    await waitFor("all are adopted", () => by("a") === 100);
+    await waitFor("a to adopt all", () => by("a"), (count) => count === 100);
     await flagsOf(a).set("mine", "fits");
     assert.ok((await counts)! < 100);
   },
@@ -263,7 +276,7 @@ clusterTest("a full node adopts the values on its disk whose signers count no mo
   await flagsOf(await it.start("b")).write({ x: "by b", y: "to rot" });
   const path = `${it.machines.a.dir}/store/spores`;
   const kept = async () => Buffer.from(await Deno.readFile(path).catch(() => []));
-  await waitFor("they are on disk", async () => {
+  await waitFor("the spores on disk", async () => {
     const bytes = await kept();
     return bytes.includes("by b") && bytes.includes("to rot");
   });
@@ -282,7 +295,7 @@ clusterTest(
     await using it = await site([{ id: "a" }]);
     const a = await it.start("a", { ...founder, primary: { interval: 200 } });
     const { table } = a.get(spores);
-    await waitFor("it is everywhere", () => table.about("node/a").length === 3);
+    await waitFor("a spore in every tier", () => table.about("node/a").length === 3);
     const wrong = new Uint8Array(64);
     const left = JSON.parse(await Deno.readTextFile(`${it.location}.at-a`));
     left.spores[0][1] = wrong.toBase64();
@@ -308,7 +321,7 @@ clusterTest("a writer that cannot write the seed leaves that to another", async 
   await it.machines.a.said("This node was elected leader");
   const plugins = { seed: { location: it.location, interval: 200 } };
   const b = await it.machines.b.start([it.machines.a], 0, { plugins });
-  await waitFor("b has written", () => inSeed(b, "a"));
+  await waitFor("b to write the seed file", () => inSeed(b, "a"));
   assert.match(reasonsOf(a), /the seed file/);
 });
 
@@ -317,7 +330,7 @@ clusterTest(
   async () => {
     await using it = await site([{ id: "a" }, { id: "b", type: "rhizomorph" }]);
     const a = await it.start("a", founder);
-    await waitFor("it is written", () => inSeed(a, "a"));
+    await waitFor("the seed file", () => inSeed(a, "a"));
     await a.stop();
     let b = await it.start("b", {}, dayMs);
     await exchange(b, "seed");
