@@ -6,6 +6,7 @@
  * left to confirm one, and three would be needed. Clocks that jump are in
  * clock_test.ts, and in the simulator (tests/simulation/membership/clocks_test.ts).
  */
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Member } from "../../../core/contracts/membership.ts";
@@ -34,6 +35,7 @@ class Four implements AsyncDisposable {
     for (const [at, id] of ids.entries()) {
       await cluster.declare(id, [], {
         plugins: {
+          raft: false,
           swim: {
             bindAddress: gossip[at],
             probeInterval: "500ms",

@@ -8,6 +8,7 @@
  * project's quicker default did in a quarter of them, because three seconds of
  * suspicion are not always enough for a refutation to get through.
  */
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { lossMissing, Namespaces } from "../../harness/namespaces.ts";
 import { pluginPath, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
@@ -56,6 +57,7 @@ class Spread implements AsyncDisposable {
         await startInside(network, cluster, id, {
           plugins: {
             greeter: false,
+            raft: false,
             watch: { use: pluginPath("watch") },
             swim: { join: ids.map((it) => `${network.address(it)}:7946`), ...swim },
           },

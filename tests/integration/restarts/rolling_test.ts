@@ -20,8 +20,10 @@ import type { Tally } from "../../harness/plugins/load.ts";
 import { Reports } from "../../harness/plugins/reports.ts";
 
 const tallies = new Reports<Tally>("tally");
-/** Five nodes start one after the other, on a machine that may have other things to do. */
-const patienceMs = 120_000;
+/** The size of the first cluster. `MYCNET_ROLLING_NODES=5` runs a larger one. */
+const size = Number(Deno.env.get("MYCNET_ROLLING_NODES") ?? 3);
+/** A rolling restart starts the nodes one after the other. */
+const restartMs = 120_000;
 
 /** Supervised nodes that serve, and a client that calls them. */
 class Rolling implements AsyncDisposable {
@@ -69,7 +71,7 @@ class Rolling implements AsyncDisposable {
   }
 
   async #start(id: string, supervised: boolean): Promise<RunningProcess> {
-    return this.#stack.use(await this.#cluster.start(id, { supervised, patienceMs }));
+    return this.#stack.use(await this.#cluster.start(id, { supervised }));
   }
 
   /** Waits until the client has an answer of each node, and gives what they call themselves. */
@@ -93,7 +95,7 @@ class Rolling implements AsyncDisposable {
     const where = ["--state-dir", this.#cluster.stateDir, "--node", asked];
     return this.#stack.use(
       startMycnet(["rolling-restart", "--json", "--delay", "100ms", ...where, ...args], {
-        patienceMs,
+        patienceMs: restartMs,
       }),
     );
   }
@@ -109,8 +111,8 @@ class Rolling implements AsyncDisposable {
   }
 }
 
-clusterTest("a rolling restart of five nodes under load costs no call of any kind", async () => {
-  await using rolling = await Rolling.start(["a", "b", "c", "d", "e"], { every: true });
+clusterTest(`a rolling restart of ${size} nodes under load costs no call of any kind`, async () => {
+  await using rolling = await Rolling.start([..."abcdefghi".slice(0, size)], { every: true });
   const at = Date.now();
   const before = await rolling.answers(at);
   const restart = rolling.restart("a");

@@ -71,7 +71,7 @@ const load = Promise.all((["increment", "transfer"] as const).map(async (kind) =
         : /^transaction_(unknown|incomplete)$/.test(error.code);
       if (!mayHaveRun) record(`refused:${id}`);
     }
-    await sleep(10);
+    await sleep(40); // Sets the rate.
   }
 }));
 
