@@ -2,6 +2,7 @@
  * The README's "A cluster", command by command, on three machines that share neither names nor files:
  * nothing is carried from one to another but tokens.
  */
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { logged } from "../../harness/cluster.ts";
 import { Namespaces, namespacesMissing } from "../../harness/namespaces.ts";

@@ -1,3 +1,4 @@
+// Test weight: 0.5
 import { encode } from "@mycnet/protocols/codec";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { coordination, spores } from "../../../plugin.ts";

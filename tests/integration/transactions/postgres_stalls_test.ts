@@ -1,4 +1,5 @@
 /** Poolers, deadlocks across participants, and a PostgreSQL server that does not respond. */
+// Test weight: 0.25
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type TransactionContext } from "../../../mod.ts";
