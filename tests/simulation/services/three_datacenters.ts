@@ -47,6 +47,8 @@ export class Datacenters {
         static: { seeds: names.filter((it) => it !== name).map((it) => `${it}:7000`) },
         swim: { insecure: true },
         raft: true,
+        // A machine's name and its IP address count as two paths over one simulated network.
+        peers: { paths: { checkInterval: "1s" } },
         ...plugins,
       },
     };

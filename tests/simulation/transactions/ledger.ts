@@ -82,7 +82,9 @@ export async function startCluster(
   sim: Simulation,
   setUp: (node: Node, host: Host) => void,
 ): Promise<SimNode<Node>[]> {
-  const plugins = { static: { seeds: ["a:7000", "b:7000", "c:7000"] }, raft: true };
+  // At the default of 100 ms, most events would be pings, on which atomicity does not depend.
+  const peers = { healthCheck: { activeInterval: "500ms" } };
+  const plugins = { static: { seeds: ["a:7000", "b:7000", "c:7000"] }, raft: true, peers };
   const nodes: SimNode<Node>[] = [];
   for (const name of "abcw") {
     const start = simulatedNode({
