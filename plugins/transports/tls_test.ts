@@ -9,6 +9,7 @@ import { RecordingEnd } from "../../tests/conformance/connection_ends.ts";
 import { transportConformance } from "../../tests/conformance/transport.ts";
 import { bareIdentity, type TestAuthority, testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
+import { patienceMs } from "../../tests/harness/wait.ts";
 import { freePort } from "../../tests/harness/ports.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../../tests/harness/start_plugin.ts";
@@ -46,7 +47,7 @@ function portOf({ value }: StartedPlugin<Transport>): number {
 
 const addressOf = (it: StartedPlugin<Transport>) => `127.0.0.1:${portOf(it)}`;
 
-const options = () => ({ signal: new AbortController().signal, timeoutMs: 5000 });
+const options = () => ({ signal: new AbortController().signal, timeoutMs: patienceMs });
 
 /** Both ends of a new connection, opened, the dialler's first. */
 async function pair(
