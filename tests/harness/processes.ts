@@ -10,7 +10,6 @@
 import { fileURLToPath } from "node:url";
 import { logTails, patienceMs, showLogOnTimeout, waitFor } from "./wait.ts";
 
-export { patienceMs };
 const keptLines = 2000;
 
 /** What to run and how. */
