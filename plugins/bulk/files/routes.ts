@@ -34,6 +34,7 @@ import {
   transferId,
   written,
 } from "./protocol.ts";
+import { linkDown } from "../../../core/contracts/peers.ts";
 
 const root = "/api/v1/files";
 
@@ -304,6 +305,11 @@ export class Client {
           `node "${node}" accepted the request but did not start sending the file`,
         ),
       );
+    });
+    // The transfer may have been on that link, and its sender does not try again.
+    using _lost = host.on(linkDown, ({ link, reason }) => {
+      if (link.peer.id !== node) return;
+      begun.reject(new MycnetError("link_lost", `the link to "${node}" was lost: ${reason}`));
     });
     const aborted = () => begun.reject(signal.reason);
     signal.addEventListener("abort", aborted);
