@@ -12,7 +12,7 @@ import {
   sporeExchange,
   spores,
 } from "../../plugin.ts";
-import { until } from "../harness/gossip.ts";
+import { waitFor } from "../harness/wait.ts";
 import { testAuthority } from "../harness/test_ca.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { Machine } from "../harness/machine.ts";
@@ -60,12 +60,12 @@ export function sporeExchangeConformance(
     const b = await second.start([first], 0, { plugins });
     const held = b.get(spores).table.tier(tier);
 
-    await until("both nodes are in the tier", async () => {
+    await waitFor("both nodes are in the tier", async () => {
       for (const node of [a, b]) await exchange(node, tier).catch(() => {});
       return held.has("node/a") && held.has("node/b");
     });
     assert.equal(held.get("node/a")!.spore.origin, "a");
-    await until("a session has nothing to do", async () => {
+    await waitFor("a session has nothing to do", async () => {
       const results = [await exchange(a, tier), await exchange(b, tier)];
       return results.every(({ sent, merged, refused }) =>
         sent + merged.length + refused.length === 0
@@ -74,7 +74,7 @@ export function sporeExchangeConformance(
 
     const kind = tier === "latent" ? "store" : "network";
     const real = a.get(spores).sign(tier, { kind, subject: "forged", body: encode({ epoch: 9 }) });
-    await until("the forgery is met before it is mended", async () => {
+    await waitFor("the forgery is met before it is mended", async () => {
       await it.plant(a, { ...real, signed: [real.signed[0], new Uint8Array(64), real.signed[2]] });
       const { refused } = await exchange(b, tier);
       return refused.some(({ key, check }) => key === real.key && check === "cryptographic");

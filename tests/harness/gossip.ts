@@ -1,7 +1,7 @@
 /** What the tests of membership among real processes ask nodes and their logs. */
 import type { Member } from "../../core/contracts/membership.ts";
 import { ask, logLines, type RunningProcess } from "./cluster.ts";
-import { patienceMs, waitFor } from "./wait.ts";
+import { waitFor } from "./wait.ts";
 
 /** A member as the endpoint tells of it. */
 export type ListedMember = Omit<Member, "phi" | "distanceMs">;
@@ -25,19 +25,6 @@ export async function membersOf(
 /** A node's own gossip. */
 export async function gossipOf(node: RunningProcess): Promise<OwnGossip> {
   return await (await ask(node, "/api/v1/network/gossip")).json();
-}
-
-/** Waits until something holds. For what nobody announces: look until it shows. */
-export async function until(
-  what: string,
-  holds: () => boolean | Promise<boolean>,
-  withinMs: number = patienceMs,
-): Promise<void> {
-  const deadline = performance.now() + withinMs;
-  while (!await holds()) {
-    if (performance.now() > deadline) throw new Error(`in vain: ${what}`);
-    await new Promise((resume) => setTimeout(resume, 25));
-  }
 }
 
 /** Waits until each of these nodes sees each of these members in a state. */

@@ -101,11 +101,13 @@ async function upgradeAndRollBack(release: Release): Promise<void> {
   await cluster.start("a", Runtime.current);
   await cluster.check();
   await cluster.useCommands("a");
-  for (const id of ["b", "c"]) {
+  // Only the previous release is supported for a whole upgrade.
+  const upgraded = release === previousRelease ? ids : ["a"];
+  for (const id of upgraded.slice(1)) {
     await cluster.start(id, Runtime.current);
     await cluster.check();
   }
-  for (const id of release === previousRelease ? ids : ["a"]) {
+  for (const id of upgraded) {
     await cluster.start(id, previous);
     await cluster.check();
   }

@@ -11,7 +11,7 @@ Deno.test("release 2 relays routing rules, and serves calls by its tags", async 
     { id: "full", type: "sclerotia" },
     { id: "late", type: "rhizomorph" },
   ]);
-  const greeter = { use: `${release.path}tests/harness/plugins/greeter.ts` };
+  const greeter = { use: `${release.path}tests/cluster/greeter.ts` };
   await cluster.declare("old", [], { plugins: { greeter } });
   await cluster.declare("full", ["old"], { node: { metadata: { track: "stable" } } });
   await cluster.declare("late", ["old"], { plugins: { greeter: undefined } });

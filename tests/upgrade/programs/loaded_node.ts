@@ -129,7 +129,7 @@ const features: Features = {
 const rounds = new Map(Object.keys(features).map((name) => [name, 0]));
 
 async function repeat(name: string): Promise<void> {
-  const pauseMs = name === "region" ? 300 : 150;
+  const pauseMs = name === "region" ? 600 : 300;
   while (!stopping.signal.aborted) {
     await features[name]().catch((error) => log("failed", `${label} ${name}: ${error}`));
     rounds.set(name, rounds.get(name)! + 1);
