@@ -1,3 +1,4 @@
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { benchFalsePositives } from "./false_positives.ts";
 import { CrashRun, detect, expectedProbeMs } from "./lib/detection.ts";
