@@ -33,6 +33,8 @@ export const quickSample: readonly string[] = [
 
 /** The files that take longest. They start first, so that no core is idle at the end of a run. */
 export const longTests: readonly string[] = [
+  "tests/deployment/package/npm_test.ts",
+  "tests/deployment/package/npm_clone_test.ts",
   "tests/integration/services/failure_test.ts",
   "tests/deployment/compose/cluster_test.ts",
   "tests/integration/delivery/kill_test.ts",
