@@ -10,7 +10,6 @@
  * The pod's EndpointSlice exists before it starts: a kubelet's delay in reporting it is not included.
  */
 import assert from "node:assert/strict";
-import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { createHost } from "../core/kernel/real_host.ts";
 import type { Node } from "../mod.ts";

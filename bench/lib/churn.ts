@@ -14,7 +14,6 @@ import { z } from "zod";
 import { freePort } from "../../tests/harness/ports.ts";
 import { waitFor } from "../../tests/harness/wait.ts";
 import { codeOf, defineService, type Node } from "../../mod.ts";
-import { delay } from "./delay.ts";
 import { type BenchNode, echoMessage, orders, serveEchoes, startNode } from "./nodes.ts";
 import { Relay } from "./relay.ts";
 import { oneWayBytes, sampleBytes, sampleOrder } from "./sample.ts";

@@ -27,6 +27,7 @@ const early = defineService("early", {
 /** A plugin that needs the directory while it starts, and then leaves time for announcements. */
 const slow = definePlugin({
   name: "slow",
+  summary: "Starts slowly.",
   provides: capability<object>("tests.slow"),
   needs: { membership, services },
   config: z.strictObject({}),
