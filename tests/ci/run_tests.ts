@@ -1,9 +1,9 @@
 /**
  * `deno task test` and `deno task test:all`.
  *
- * Each test file runs in its own process, several at a time. `deno test --parallel` would run them
- * as threads, which share environment variables, file locks and signal handlers. The weights of the
- * running files never exceed the cores. With `--all`, simulations fill the idle time at low priority.
+ * Tests run in several processes at a time. `deno test --parallel` would use threads, which share
+ * environment variables, file locks and signal handlers. The weights of the running processes never
+ * exceed the cores. With `--all`, simulations fill the idle time at low priority.
  *
  * - `--all` adds the slow set and the examples in the documentation.
  * - `--install` first installs the programs that those need. See install.sh.
@@ -15,10 +15,10 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { parseArgs } from "node:util";
-import { readTree, root } from "../lint/tree.ts";
+import { readTree, root, type SourceFile } from "../lint/tree.ts";
 import { runWeighted } from "./schedule.ts";
 import { resultOf, type TestCounts, warningsIn } from "./steps.ts";
-import { isSimulation, longTests, testSets, weightOf } from "./suites.ts";
+import { batchesOf, isSimulation, longTests, testSets, weightOf } from "./suites.ts";
 import { environmentWithTools, installTools } from "./tools.ts";
 
 /** One `deno test` process. */
@@ -30,7 +30,7 @@ interface Job {
 }
 
 /** A process that runs longer than this is assumed to hang, and is killed. */
-const timeoutsMs = { quick: 5 * 60_000, slow: 20 * 60_000 };
+const timeoutsMs = { normal: 15 * 60_000, lowPriority: 60 * 60_000 };
 
 const secondsSince = (start: number) => ((performance.now() - start) / 1000).toFixed(1);
 
@@ -53,7 +53,7 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   let output = "";
   const streams = [child.stdout, child.stderr];
   for (const stream of streams) stream.setEncoding("utf8").on("data", (text) => output += text);
-  const timeoutMs = quick.includes(name) && !lowPriority ? timeoutsMs.quick : timeoutsMs.slow;
+  const timeoutMs = lowPriority ? timeoutsMs.lowPriority : timeoutsMs.normal;
   const timer = setTimeout(() => {
     output += `\nKilled: ${name} did not finish in ${timeoutMs / 60_000} minutes.\n`;
     child.kill("SIGKILL");
@@ -82,21 +82,34 @@ const { values: options, positionals: prefixes } = parseArgs({
 });
 if (options.install && !await installTools()) Deno.exit(1);
 const env = environmentWithTools();
-const { quick, slow } = testSets(readTree());
+const tree = readTree();
+const { quick, slow } = testSets(tree);
 const files = [...options.all ? slow : [], ...options["skip-quick"] ? [] : quick]
   .filter((path) => prefixes.length === 0 || prefixes.some((it) => path.startsWith(it)));
 if (files.length === 0) {
   console.error("No test file matches. `deno task test:all <path>` selects from all test files.");
   Deno.exit(2);
 }
-const jobs: Job[] = files.map((path) => {
-  const text = Deno.readTextFileSync(new URL(path, root));
-  const preload = text.includes('"fast-check"') ? ["--preload=./tests/ci/property_seed.ts"] : [];
+/** For what several test files need and is costly to make, such as an unpacked release. */
+const sharedFolder = Deno.makeTempDirSync({ prefix: "mycnet-test-" });
+
+/** Writes a module that imports the files, since `deno test` would load the runtime for each. */
+function combine(batch: readonly SourceFile[]): string {
+  const path = Deno.makeTempFileSync({ dir: sharedFolder, suffix: "_test.ts" });
+  const imports = batch.map((it) => `import ${JSON.stringify(new URL(it.path, root).href)};\n`);
+  Deno.writeTextFileSync(path, imports.join(""));
+  return path;
+}
+
+const jobs: Job[] = batchesOf(tree.filter(({ path }) => files.includes(path))).map((batch) => {
+  const [first, ...others] = batch;
+  const hasProperties = batch.some(({ text }) => text.includes('"fast-check"'));
+  const preload = hasProperties ? ["--preload=./tests/ci/property_seed.ts"] : [];
   return {
-    name: path,
-    args: ["--no-check", ...preload, path],
-    weight: weightOf({ path, text }),
-    lowPriority: options.all && isSimulation(path),
+    name: others.length === 0 ? first.path : `${first.path} and ${others.length} more`,
+    args: ["--no-check", ...preload, others.length === 0 ? first.path : combine(batch)],
+    weight: weightOf(first),
+    lowPriority: options.all && isSimulation(first.path),
   };
 });
 if (options.all && prefixes.length === 0) {
@@ -128,8 +141,6 @@ async function runAndCount(job: Job, slot: number): Promise<void> {
 const cacheArgs = ["test", "--no-run", "--no-check", "--quiet", ...files];
 await new Deno.Command(Deno.execPath(), { args: cacheArgs, cwd: root }).spawn().status;
 
-/** For what several test files need and is costly to make, such as an unpacked release. */
-const sharedFolder = Deno.makeTempDirSync({ prefix: "mycnet-test-" });
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all([
   runWeighted(jobs.filter((it) => !it.lowPriority), cores, runAndCount),

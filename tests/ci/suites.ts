@@ -55,6 +55,29 @@ export function weightOf({ path, text }: SourceFile): number {
   throw new Error(`${path}: the test weight must be a number of cores or "all", got "${given}"`);
 }
 
+/** The most files that share a process. */
+const maxBatch = 16;
+
+/** A file that does one of these, or has a weight, gets a process of its own. */
+const needsOwnProcess = /Deno\.(env\.(set|delete)|chdir)\(|assertSnapshot|^\/\/ Test weight:/m;
+
+/**
+ * Divides test files between processes. Unit tests and simulations share one with their neighbours,
+ * because loading and optimizing the runtime is half of their cost.
+ */
+export function batchesOf(files: readonly SourceFile[]): SourceFile[][] {
+  const groups = Map.groupBy(files, ({ path, text }) => {
+    if (needsOwnProcess.test(text) || systemHarness.test(text)) return path;
+    const depth = isSimulation(path) ? 3 : unitTest.test(path) ? 2 : Infinity;
+    const folder = path.split("/").slice(0, -1).slice(0, depth).join("/");
+    return depth === Infinity ? path : folder;
+  });
+  return [...groups.values()].flatMap((group) => {
+    const count = Math.ceil(group.length / maxBatch);
+    return [...Map.groupBy(group, (_, at) => Math.floor(at * count / group.length)).values()];
+  });
+}
+
 /** Whether a file runs in virtual time only, so that a lack of CPU time cannot change its result. */
 export function isSimulation(path: string): boolean {
   return path.startsWith("tests/simulation/");

@@ -2,7 +2,14 @@ import assert from "node:assert/strict";
 import { globSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { readTree, root } from "../lint/tree.ts";
-import { longTests, quickSample, testSets, typeCheckedFiles, weightOf } from "./suites.ts";
+import {
+  batchesOf,
+  longTests,
+  quickSample,
+  testSets,
+  typeCheckedFiles,
+  weightOf,
+} from "./suites.ts";
 
 const { quick, slow } = testSets(readTree());
 
@@ -53,4 +60,18 @@ Deno.test("a file's weight is one core unless it says otherwise", () => {
   assert.equal(weight("// About.\n// Test weight: 0.25 (waits for timers)\n"), 0.25);
   assert.equal(weight("// Test weight: all\n"), Infinity);
   assert.throws(() => weight("// Test weight: heavy\n"), /a_test.ts: .* got "heavy"/);
+});
+
+Deno.test("unit tests of a folder share a process, unless they need one for themselves", () => {
+  const batches = batchesOf([
+    { path: "plugins/a/x_test.ts", text: "" },
+    { path: "plugins/a/deep/y_test.ts", text: "" },
+    { path: "plugins/a/env_test.ts", text: "Deno.env" + '.set("A", "1")' },
+    { path: "plugins/a/slow_test.ts", text: "// Test weight: 0.5" },
+    { path: "tests/integration/a/x_test.ts", text: "" },
+    { path: "tests/integration/a/y_test.ts", text: "" },
+  ]);
+  assert.deepEqual(batches.map((it) => it.length), [2, 1, 1, 1, 1]);
+  const all = readTree().filter(({ path }) => quick.includes(path) || slow.includes(path));
+  assert.deepEqual(new Set(batchesOf(all).flat()), new Set(all));
 });
