@@ -37,9 +37,9 @@ export async function findBlockers(dependencies: BlockerDependencies): Promise<s
       if (release !== undefined) {
         return release < currentRelease ? [`"${node}" ${role} and runs release ${release}`] : [];
       }
-      const isNeeded = (members.has(node) || replicas.has(node)) &&
-        identity.removals.count(node) === 0;
-      return isNeeded ? [`"${node}" ${role} and cannot be reached`] : [];
+      // A removed node counts until it is dropped from the records, since its id may be in use again.
+    const isNeeded = members.has(node) || replicas.has(node);
+    return isNeeded ? [`"${node}" ${role} and cannot be reached`] : [];
     }),
   );
   return found.flat();

@@ -1,6 +1,7 @@
 /** How the Raft group sets and enforces the cluster's format. */
-import type { CoordinationSnapshot, Transaction } from "@mycnet/protocols/coordination";
+import type { CoordinationSnapshot, TableEntry, Transaction } from "@mycnet/protocols/coordination";
 import type { Peers } from "../../../core/contracts/peers.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import {
   baseFormat,
   decodeFormat,
@@ -13,13 +14,49 @@ import type { Member } from "./member.ts";
 
 type State = Member["state"];
 
-/** The records of a new group. It starts finalized, unless the cluster already has an older node. */
-export function firstRecords(peers: Peers): Pick<CoordinationSnapshot, "revision" | "entries"> {
+type Records = Pick<CoordinationSnapshot, "revision" | "entries">;
+
+/** The revision of a format record that a cluster has had from its start. */
+const firstRevision = 1;
+
+/** The records of a group that an operator bootstraps, in a cluster that may have older nodes. */
+export const noRecords: Records = { revision: 0, entries: [] };
+
+/** The records of a new cluster. It starts finalized, unless it already has an older node. */
+export function firstRecords(peers: Peers): Records {
   if (peers.list().some(({ release = currentRelease }) => release < currentRelease)) {
-    return { revision: 0, entries: [] };
+    return noRecords;
   }
-  const entry = { ...formatRecord, value: encodeFormat(), created: 1, revision: 1, session: 0 };
-  return { revision: 1, entries: [entry] };
+  const [created, revision] = [firstRevision, firstRevision];
+  return {
+    revision,
+    entries: [{ ...formatRecord, value: encodeFormat(), created, revision, session: 0 }],
+  };
+}
+
+function recordIn({ entries }: Records): TableEntry | undefined {
+  return entries.find(({ table }) => table === formatRecord.table);
+}
+
+/** @throws `format_too_new` for the backup of a cluster that a later release has finalized. */
+export function checkBackupFormat(backup: Records): void {
+  const format = decodeFormat(recordIn(backup)?.value);
+  if (format <= currentRelease) return;
+  const message =
+    `the backup is finalized at release ${format}, but this node runs ${currentRelease}`;
+  throw new MycnetError("format_too_new", message);
+}
+
+/**
+ * Keeps a restore from undoing a finalization, which the shards' journals would not follow. A new
+ * cluster that only exists to take the backup was never finalized by an operator.
+ */
+export function keepFormat(backup: CoordinationSnapshot, present: Records): CoordinationSnapshot {
+  const record = recordIn(present);
+  if (record === undefined || record.revision === firstRevision) return backup;
+  if (decodeFormat(record.value) <= decodeFormat(recordIn(backup)?.value)) return backup;
+  const others = backup.entries.filter(({ table }) => table !== formatRecord.table);
+  return { ...backup, entries: [...others, record] };
 }
 
 function formatOf(state: State): number {

@@ -38,7 +38,7 @@ import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";
 import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
-import { firstRecords } from "./format.ts";
+import { checkBackupFormat, firstRecords, keepFormat, noRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
 import { Handover, rolesOf } from "./handover.ts";
 import { Member, stateOn } from "./member.ts";
@@ -388,13 +388,13 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       this.#searchingSinceMs = undefined;
       await this.#offer(member);
     } else if (founds && isNew && !signal.aborted) {
-      await this.#beginGroup();
+      await this.#beginGroup(firstRecords(this.#setup.peers));
     } else this.#searchingSinceMs ??= host.now() - timeoutMs;
   }
 
-  async #beginGroup(): Promise<void> {
-    const { host, identity, peers } = this.#setup;
-    const first = { group: host.id(), recoveries: 0, sessions: [], ...firstRecords(peers) };
+  async #beginGroup(records: typeof noRecords): Promise<void> {
+    const { host, identity } = this.#setup;
+    const first = { group: host.id(), recoveries: 0, sessions: [], ...records };
     await this.#begin((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
     this.#searchingSinceMs = undefined;
     host.log.info("Bootstrapping the cluster's Raft group");
@@ -426,7 +426,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       self: identity.self.id,
     });
     refuseSecondGroup();
-    await this.#beginGroup();
+    await this.#beginGroup(noRecords);
     await this.#serve();
   }
 
@@ -491,6 +491,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
    */
   async recover(backup?: CoordinationSnapshot): Promise<void> {
     const { host, identity } = this.#setup;
+    if (backup !== undefined) checkBackupFormat(backup);
     // A restore is asked for as soon as the node has started.
     while (this.#problem === undefined && (this.#member === undefined || this.#beginning)) {
       await host.sleep(20, this.#closing.signal);
@@ -507,7 +508,12 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         for (const command of decodeCommands(payload)) state.apply(command);
       }
       const present = state.snapshot();
-      const begun = recoveredSnapshot(backup ?? present, present, host.id(), host.wallTime());
+      const begun = recoveredSnapshot(
+        keepFormat(backup ?? present, present),
+        present,
+        host.id(),
+        host.wallTime(),
+      );
       host.log.warn("Recovering the Raft group from this node", {
         revision: begun.revision,
         recoveries: begun.recoveries,

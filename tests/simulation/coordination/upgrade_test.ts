@@ -2,14 +2,18 @@
 import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
+import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { nodeRemoval } from "../../../core/contracts/identity.ts";
 import { peers } from "../../../core/contracts/peers.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
+import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { formatRecord, upgrade } from "../../../plugins/shared/cluster_format.ts";
 import { type SimNode, simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { cluster, once } from "./fixture.ts";
+
+const statePath = "/api/v1/coordination/state";
 
 /** Without a value, the cluster is like one that an earlier release created. */
 function setFormat({ value: node }: SimNode<Node>, value?: Uint8Array): Promise<unknown> {
@@ -72,6 +76,11 @@ scenario("finalizing waits for an unreachable node with a copy of a shard", once
     a.value.get(upgrade).finalize(),
     /"w" hosts shards and cannot be reached/,
   );
+  // A removed id may be in use again, so only the shard records count.
+  await a.value.get(nodeRemoval).remove("w");
+  await assert.rejects(a.value.get(upgrade).finalize(), /"w" hosts shards/);
+  await a.value.get(replicationLog).acceptLoss("counter");
+  assert.equal((await a.value.get(upgrade).finalize()).finalized, true);
 });
 
 scenario("shards keep answering across the finalization", once, async (sim) => {
@@ -99,5 +108,55 @@ scenario(
     hostCounter(a);
     await setFormat(a, encode({ format: 5 }));
     await sim.until(() => /finalized at release 5; upgrade/.test(a.value.health().reasons.join()));
+  },
+);
+
+/** Calls an admin route of a node. */
+async function request(
+  node: Node,
+  method: string,
+  path: string,
+  body?: BodyInit,
+): Promise<Response> {
+  const found = Promise.withResolvers<AdminRoutes>();
+  await using _routes = node.with(adminRoutes as never, (it: AdminRoutes) => {
+    if (it.path === statePath) found.resolve(it);
+  });
+  return await (await found.promise).fetch(
+    new Request(`http://node${statePath}${path}`, { method, body }),
+  );
+}
+
+scenario("a restore undoes no finalization, and refuses a later release's", once, async (sim) => {
+  const [, a] = await cluster(sim, "a");
+  const backup = async () => await (await request(a.value, "GET", "")).bytes();
+  const restore = (bytes: BodyInit) => request(a.value, "POST", "", bytes);
+  const isFinalized = async () => (await a.value.get(upgrade).status()).finalized;
+  await setFormat(a, encode({ format: 5 }));
+  const newer = await backup();
+  await setFormat(a);
+  const older = await backup();
+  await a.value.get(upgrade).finalize();
+  await assert.rejects(restore(newer), { code: "format_too_new" });
+  await restore(older);
+  assert.equal(await isFinalized(), true);
+
+  const fresh = await sim.node(
+    "z",
+    simulatedNode({ plugins: { file: {}, raft: { bootstrap: true } } }),
+  );
+  assert.equal((await fresh.value.get(upgrade).status()).finalized, true);
+  await request(fresh.value, "POST", "", older);
+  assert.equal((await fresh.value.get(upgrade).status()).finalized, false);
+});
+
+scenario(
+  "bootstrapping by hand does not finalize, as older nodes may be down",
+  once,
+  async (sim) => {
+    const { value: node } = await sim.node("a", simulatedNode({ plugins: { file: {}, raft: {} } }));
+    await sim.run(5000);
+    await request(node, "POST", "/bootstrap");
+    assert.equal((await node.get(upgrade).status()).finalized, false);
   },
 );
