@@ -13,6 +13,8 @@ import { type Output, printable } from "../output.ts";
 import { upkeepPath } from "./drain.ts";
 import { askRelease } from "../releases.ts";
 import { currentRelease } from "../../plugins/shared/release.ts";
+import { isOutdated, type UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
+import { upgradePath } from "./upgrade.ts";
 
 const options = {
   ...adminOptions,
@@ -42,6 +44,21 @@ interface ReleaseChange {
   after?: number | undefined;
 }
 
+/** Whether an older node waits for copies of shards, which a finalized cluster never gives it. */
+async function waitsInVain(
+  client: AdminClient,
+  { owes }: NodeReport,
+  release: number | undefined,
+): Promise<boolean> {
+  if (!owes?.startsWith("to bring the copies") || !isOutdated(release, currentRelease)) {
+    return false;
+  }
+  return await client.get<UpgradeStatus>(upgradePath).then(
+    (it) => isOutdated(release, it.format),
+    () => false,
+  );
+}
+
 /** Works through the admin endpoint of a full node, and notes the nodes' releases on the way. */
 async function adminChannel(
   context: Context,
@@ -59,8 +76,9 @@ async function adminChannel(
       const report = await client.get<NodeReport>(`${upkeepPath}/${encodeURIComponent(id)}`);
       const isFirst = firstGenerations.get(id) === report.generation;
       // An older node would drop a new field from the reports that it relays.
-      releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??= await askRelease(client, id);
-      return report;
+      const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
+        await askRelease(client, id);
+      return await waitsInVain(client, report, release) ? { ...report, owes: undefined } : report;
     },
     restart: async (id, turn) => void await client.post(`${upkeepPath}/restart`, { id, turn }),
     hold: async (turn, ms) => void await client.post(`${upkeepPath}/hold`, { turn, ms }),
@@ -113,7 +131,7 @@ async function run(context: Context): Promise<number> {
       `Still older than this command's release ${currentRelease}: ${
         behind.map(printable).join(", ")
       }. ` +
-        "Check which files their supervisors start.",
+        "Unless you are rolling back, check which files their supervisors start.",
     );
   }
   return exitCodes.ok;

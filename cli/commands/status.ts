@@ -4,6 +4,7 @@ import type { StallSummary } from "../../plugins/shared/loop_stalls.ts";
 import type { PeerInfo } from "../../core/contracts/peers.ts";
 import type { MethodDescription, Services } from "../../core/contracts/services.ts";
 import type { HealthStatus } from "../../core/contracts/telemetry.ts";
+import { codeOf } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, printable, type Style } from "../output.ts";
@@ -66,8 +67,9 @@ function stallReason({ stalledMs, longestMs }: StallSummary): string | undefined
     "a CPU limit or a paused process";
 }
 
-function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined): string {
+function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): string {
   const release = releaseOfStats(stats);
+  if (upgrade === null) return `${release} (finalization unknown: no answer from a quorum)`;
   if (upgrade?.finalized !== false) return release > 2 ? `${release}` : "1 or 2";
   return `${release}, not finalized: when \`mycnet upgrade\` shows all nodes done, ` +
     "run `mycnet upgrade finalize`";
@@ -85,8 +87,9 @@ export const status: Command = defineCommand({
     const [health, stats, upgrade] = await Promise.all([
       client.get<NetworkHealth>("/api/v1/network/health"),
       client.get<Stats>("/api/v1/network/stats"),
-      // An older node lacks the route, and without a quorum it has no answer.
-      client.get<UpgradeStatus>(upgradePath, 1000).catch(() => undefined),
+      // Older nodes and those without coordination lack the route. Without a quorum it is silent.
+      client.get<UpgradeStatus>(upgradePath, 2000)
+        .catch((error) => codeOf(error) === "not_found" ? undefined : null),
     ]);
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {

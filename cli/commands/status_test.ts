@@ -2,12 +2,19 @@ import assert from "node:assert/strict";
 import { cli } from "../fakes.ts";
 
 /** What `mycnet status` prints for a node with these stalls. */
-async function statusWith(eventLoop: object | undefined): Promise<string> {
+async function statusWith(eventLoop: object | undefined, upgrade?: Response): Promise<string> {
   const health = { status: "healthy", reasons: [], node: { ready: true }, members: {} };
-  const stats = { uptimeMs: 0, addresses: [], links: { averageRoundTripMs: null }, eventLoop };
+  const stats = {
+    release: 4,
+    uptimeMs: 0,
+    addresses: [],
+    links: { averageRoundTripMs: null },
+    eventLoop,
+  };
   await using node = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
-    ({ url }) => Response.json(url.endsWith("/stats") ? stats : health),
+    ({ url }) =>
+      url.endsWith("/upgrade") && upgrade || Response.json(url.endsWith("/stats") ? stats : health),
   );
   const admin = `http://127.0.0.1:${node.addr.port}`;
   const { code, out, err } = await cli(["status", "--admin", admin, "--token", "t"]);
@@ -23,4 +30,16 @@ Deno.test("status says when the node's own event loop has stalled", async () => 
   for (const quiet of [{ stalledMs: 300, longestMs: 150 }, undefined]) {
     assert.doesNotMatch(await statusWith(quiet), /event loop/);
   }
+});
+
+Deno.test("status says whether the upgrade is finalized, or that it cannot tell", async () => {
+  const withUpgrade = (body: object, status = 200) =>
+    statusWith(undefined, Response.json(body, { status }));
+  assert.match(await withUpgrade({ finalized: true }), /^release +4$/m);
+  assert.match(await withUpgrade({ finalized: false }), /not finalized.*mycnet upgrade finalize/);
+  assert.match(
+    await withUpgrade({ code: "no_quorum", detail: "none" }, 503),
+    /finalization unknown/,
+  );
+  assert.match(await withUpgrade({ code: "not_found", detail: "none" }, 404), /^release +4$/m);
 });

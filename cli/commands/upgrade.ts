@@ -2,16 +2,23 @@
 import type { ClusterView } from "../../core/contracts/views.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import type { UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
+import type { UpgradeBlocker, UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
 import { currentRelease } from "../../plugins/shared/release.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
-import { withReleases } from "../releases.ts";
+import { type NodeRelease, withReleases } from "../releases.ts";
 
 /** The admin route of the upgrade's status. */
 export const upgradePath = "/api/v1/upgrade";
 const finalizeMs = 45_000;
+/** Long enough for the node to give up dialling another, in ms. */
+const blockersMs = 6000;
+
+interface ListedNode extends NodeRelease {
+  readonly type: string | undefined;
+  readonly state: string;
+}
 
 /** The error for a node that does not have the route. */
 function explain(error: unknown): never {
@@ -34,27 +41,48 @@ function nextStep(status: UpgradeStatus | Error, target: number, pending: number
     `${pending > 0 ? "After the upgrade" : "To finish"}, run \`mycnet upgrade finalize\`.`;
 }
 
-async function show(client: AdminClient, out: Output): Promise<void> {
-  const [view, status] = await Promise.all([
+/** Lists the nodes. One that has stopped is left out, unless finalizing waits for it. */
+async function listNodes(client: AdminClient): Promise<ListedNode[]> {
+  const [view, { blockers }] = await Promise.all([
     client.get<ClusterView>("/api/v1/cluster"),
-    // The list of nodes is useful without a quorum too.
-    client.get<UpgradeStatus>(upgradePath, 3000).catch(explain).catch((error: Error) => error),
+    client.get<{ blockers: UpgradeBlocker[] }>(`${upgradePath}/blockers`, blockersMs)
+      .catch(() => ({ blockers: [] })), // The status tells why.
   ]);
-  const listed = view.nodes.filter((it) => it.state !== "left")
-    .map(({ id, type, state, release }) => ({ id, type, state, release }));
-  const nodes = await withReleases(client, listed, (it) => it.state !== "dead");
+  const nodes = new Map<string, ListedNode>();
+  for (const { id, type, state, release } of view.nodes) {
+    if (state !== "left") nodes.set(id, { id, type, state, release });
+  }
+  for (const { node: id, release } of blockers) {
+    if (release !== undefined) continue;
+    nodes.set(id, { id, type: view.nodes.find((it) => it.id === id)?.type, state: "unreachable" });
+  }
+  const sorted = [...nodes.values()].sort((a, b) => a.id < b.id ? -1 : 1);
+  return await withReleases(client, sorted, (it) => !["dead", "unreachable"].includes(it.state));
+}
+
+async function show(client: AdminClient, out: Output): Promise<void> {
+  const [nodes, status] = await Promise.all([
+    listNodes(client),
+    // The list of nodes is useful without a quorum too.
+    client.get<UpgradeStatus>(upgradePath, blockersMs).catch(explain).catch((error: Error) =>
+      error
+    ),
+  ]);
   const target = nodes.reduce((most, it) => Math.max(most, it.release ?? 0), currentRelease);
   const pending = nodes.filter((it) => it.release !== target).map((it) => it.id);
   if (out.json) {
-    const format = status instanceof Error ? undefined : status.format;
-    const finalized = format === undefined ? undefined : format >= target;
-    return out.value({ release: target, format, finalized, pending, nodes });
+    const progress = status instanceof Error
+      ? { error: status.message }
+      : { format: status.format, finalized: status.format >= target };
+    return out.value({ release: target, ...progress, pending, nodes });
   }
   const action = (release: number | undefined): Cell =>
     release === target ? "done" : ["yellow", release === undefined ? "unknown" : "needed"];
   out.table(
     ["NODE", "TYPE", "STATE", "RELEASE", "UPGRADE"],
-    nodes.map((it) => [it.id, it.type, it.state, `${it.release ?? "?"}`, action(it.release)]),
+    nodes.map((
+      it,
+    ) => [it.id, it.type ?? "?", it.state, `${it.release ?? "?"}`, action(it.release)]),
   );
   out.line(`Nodes on release ${target}: ${nodes.length - pending.length} of ${nodes.length}.`);
   out.line(nextStep(status, target, pending.length));
@@ -81,7 +109,9 @@ export const upgrade: Command = defineCommand({
     const { out, positionals: [operation] } = context;
     if (operation !== undefined && operation !== "finalize") {
       const hint = didYouMean(operation, ["finalize"]);
-      throw new MycnetError("usage", `upgrade ${operation}: expected finalize, or nothing${hint}`);
+      throw new MycnetError("usage", `upgrade ${operation}: expected finalize, or nothing${hint}`, {
+        remedy: "To upgrade or roll back, install that release and run `mycnet rolling-restart`.",
+      });
     }
     const client = await AdminClient.open(context);
     await (operation === undefined ? show(client, out) : finalize(client, out));

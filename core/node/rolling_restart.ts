@@ -229,7 +229,7 @@ export class RollingRestart {
 
   /** @param left the node and those after it. */
   #notBack(id: string, left: readonly string[]): MycnetError {
-    const lacks = this.#lacks ?? "to stay up";
+    const lacks = this.#lacks?.replace(/\.$/, "") ?? "to stay up";
     const message =
       `timed out waiting for "${id}" ${lacks}. The remaining nodes were not restarted`;
     return new MycnetError("timeout", message, {

@@ -44,10 +44,20 @@ export interface UpgradeStatus {
   readonly finalized: boolean;
 }
 
+/** A node that keeps an upgrade from being finalized. */
+export interface UpgradeBlocker {
+  readonly node: string;
+  readonly role: "raft" | "shards";
+  /** Its older release. Absent if it cannot be reached. */
+  readonly release?: number;
+}
+
 /** The switch for new formats. */
 export interface Upgrade {
   /** @throws `no_quorum`. */
   status(): Promise<UpgradeStatus>;
+  /** Lists the nodes because of which `finalize` would refuse. @throws `no_quorum`. */
+  blockers(): Promise<UpgradeBlocker[]>;
   /**
    * Turns on the formats of this release for good. Does nothing if they are on.
    * @throws `conflict` while a voter or shard host is older or unreachable; `no_quorum`.

@@ -6,6 +6,7 @@ import type { Identity } from "../../core/contracts/identity.ts";
 import type { Peers } from "../../core/contracts/peers.ts";
 import { shardsTable } from "../../core/contracts/replication_log.ts";
 import type { Services } from "../../core/contracts/services.ts";
+import type { UpgradeBlocker } from "../shared/cluster_format.ts";
 import { currentRelease } from "../shared/release.ts";
 
 const dialTimeoutMs = 3000;
@@ -19,8 +20,8 @@ export interface BlockerDependencies {
   readonly signal: AbortSignal;
 }
 
-/** Describes each Raft member and shard host that runs an older release, or may come back with one. */
-export async function findBlockers(dependencies: BlockerDependencies): Promise<string[]> {
+/** Lists each Raft member and shard host that runs an older release, or may come back with one. */
+export async function findBlockers(dependencies: BlockerDependencies): Promise<UpgradeBlocker[]> {
   const { identity, peers, signal } = dependencies;
   const [members, { hosts, replicas }] = await Promise.all([
     raftMembers(dependencies),
@@ -29,17 +30,15 @@ export async function findBlockers(dependencies: BlockerDependencies): Promise<s
   const nodes = members.union(hosts).union(replicas);
   nodes.delete(identity.self.id);
   const found = await Promise.all(
-    [...nodes].sort().map(async (node) => {
+    [...nodes].sort().map(async (node): Promise<UpgradeBlocker[]> => {
       // Only a link shows what runs now: the node may have been rolled back since the last one.
       const release = await peers.connect(node, { signal, timeoutMs: dialTimeoutMs })
         .then(() => peers.get(node)?.release, () => undefined);
-      const role = members.has(node) ? "is a Raft member" : "hosts shards";
-      if (release !== undefined) {
-        return release < currentRelease ? [`"${node}" ${role} and runs release ${release}`] : [];
-      }
+      const role = members.has(node) ? "raft" : "shards";
+      if (release !== undefined) return release < currentRelease ? [{ node, role, release }] : [];
       // A removed node counts until it is dropped from the records, since its id may be in use again.
-    const isNeeded = members.has(node) || replicas.has(node);
-    return isNeeded ? [`"${node}" ${role} and cannot be reached`] : [];
+      const isNeeded = members.has(node) || replicas.has(node);
+      return isNeeded ? [{ node, role }] : [];
     }),
   );
   return found.flat();

@@ -18,6 +18,7 @@ import {
   formatRecord,
   type Upgrade,
   upgrade,
+  type UpgradeBlocker,
   type UpgradeStatus,
 } from "../shared/cluster_format.ts";
 import { json, problem, problemResponse } from "../shared/http/problem.ts";
@@ -42,6 +43,7 @@ const plugin: Plugin<Upgrade> = definePlugin({
     };
     const provided: Upgrade = {
       status: async () => statusOf((await read()).format),
+      blockers: () => findBlockers({ ...needs, signal }),
       async finalize() {
         if (self.type !== "sclerotia") {
           const message = `only a full node can finalize an upgrade, and this is a ${self.type}`;
@@ -51,7 +53,7 @@ const plugin: Plugin<Upgrade> = definePlugin({
         }
         const { format, revision } = await read();
         if (format >= currentRelease) return statusOf(format);
-        refuseFor(await findBlockers({ ...needs, signal }));
+        refuseFor(await provided.blockers());
         const { held } = await engine.commit({
           if: [{ ...formatRecord, revision }],
           then: [{ ...formatRecord, value: encodeFormat() }],
@@ -76,22 +78,32 @@ function statusOf(format: number): UpgradeStatus {
   return { release: currentRelease, format, finalized: format >= currentRelease };
 }
 
-function refuseFor(blockers: readonly string[]): void {
+function describe({ node, role, release }: UpgradeBlocker): string {
+  const problem = release === undefined ? "cannot be reached" : `runs release ${release}`;
+  return `"${node}" ${role === "raft" ? "is a Raft member" : "hosts shards"} and ${problem}`;
+}
+
+function refuseFor(blockers: readonly UpgradeBlocker[]): void {
   if (blockers.length === 0) return;
   const more = blockers.length > maxNamed ? [`and ${blockers.length - maxNamed} more`] : [];
-  const named = [...blockers.slice(0, maxNamed), ...more].join("; ");
+  const named = [...blockers.slice(0, maxNamed).map(describe), ...more].join("; ");
   throw new MycnetError("conflict", `the upgrade cannot be finalized: ${named}`, {
     remedy: `Nothing was changed. Run release ${currentRelease} on these nodes, or remove those ` +
       "that are gone for good with `mycnet remove`.",
   });
 }
 
-function routes({ status, finalize }: Upgrade): AdminRoutes {
+function routes({ status, blockers, finalize }: Upgrade): AdminRoutes {
   const path = "/api/v1/upgrade";
   return {
     path,
     operations: [
       { method: "GET", path, summary: "Shows whether the upgrade to this release is finalized." },
+      {
+        method: "GET",
+        path: `${path}/blockers`,
+        summary: "Lists the nodes that keep the upgrade from being finalized.",
+      },
       {
         method: "POST",
         path: `${path}/finalize`,
@@ -102,6 +114,8 @@ function routes({ status, finalize }: Upgrade): AdminRoutes {
       switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
         case "GET ":
           return json(await status());
+        case "GET /blockers":
+          return json({ blockers: await blockers() });
         case "POST /finalize":
           return json(await finalize());
       }

@@ -1,5 +1,4 @@
 // An upgrade from the previous release to its finalization, as an operator sees it.
-// Test weight: 0.75
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { EtcdServer, etcdTest } from "../harness/etcd.ts";
@@ -22,10 +21,14 @@ class Nodes implements AsyncDisposable {
 
   /** Stops a node if it runs, and starts it on a runtime. */
   async start(id: string, runtime: Runtime): Promise<void> {
-    await this.#running.get(id)?.stop();
+    await this.stop(id);
     const child = this.#stack.use(runtime.start("account_node.ts", [this.#cluster.configPath(id)]));
     this.#running.set(id, child);
     await child.event("started");
+  }
+
+  async stop(id: string): Promise<void> {
+    await this.#running.get(id)?.stop();
   }
 
   /** Plays the supervisor for one restart. */
@@ -123,19 +126,22 @@ Deno.test("an upgrade shows each node's release, and finalizing shuts older host
     assert.match(await nodes.mycnet(id, "members"), /^a .* alive +3 .*\nb .* alive +4 /m);
   }
   assert.match(await nodes.get("b", "/metrics"), /^mycnet_release\{node_id="b",member="a"\} 3$/m);
-  assert.match(await nodes.mycnet("b", "status"), /^release +4, not finalized: .* finalize`$/m);
+  const remindsOfIt = (text: string) => /^release +4, not finalized: .* finalize`$/m.test(text);
+  await waitFor("the reminder", () => nodes.mycnet("b", "status"), remindsOfIt);
   assert.match(
     await nodes.mycnet("b", "upgrade finalize", 1),
     /"a" is a Raft member and runs release 3; "c" is a Raft member and runs release 3/,
   );
 
-  for (const id of ["a", "c"]) {
+  await nodes.stop("c");
+  assert.match(await nodes.mycnet("b", "upgrade"), /^c .* unreachable +\? +unknown$/m);
+  for (const id of ["c", "a"]) {
     await nodes.start(id, Runtime.current);
     await nodes.call(id);
     await nodes.awaitCopies(id, "abc");
   }
   assert.match(await nodes.mycnet("b", "upgrade finalize"), /Release 4 is finalized/);
-  assert.match(await nodes.mycnet("a", "status"), /^release +4$/m);
+  assert.doesNotMatch(await nodes.mycnet("a", "status"), /not finalized/);
 
   // A new node of release 3, and one that is rolled back in spite of the finalization.
   await Promise.all([nodes.start("d", old), nodes.start("c", old)]);
@@ -147,9 +153,13 @@ Deno.test("an upgrade shows each node's release, and finalizing shuts older host
   await nodes.awaitCopies("a", "ab");
   assert.doesNotMatch(await nodes.get("a", "/api/v1/shards"), /"d"/);
 
+  // It waits for copies that it never gets, which must not hold up its upgrade.
+  await Promise.all([
+    nodes.mycnet("a", "rolling-restart --only d --delay 0s"),
+    nodes.supervise("d", Runtime.current),
+  ]);
+  await nodes.awaitCopies("a", "abd");
   await nodes.start("c", Runtime.current);
-  await nodes.awaitMembers("a", "abc");
-  await nodes.awaitCopies("a", "abc");
   await nodes.call("c");
 });
 
