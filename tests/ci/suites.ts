@@ -39,7 +39,10 @@ export const longTests: readonly string[] = [
   "tests/deployment/compose/cluster_test.ts",
   "tests/integration/delivery/kill_test.ts",
   "tests/deployment/kubernetes/cluster_test.ts",
+  "tests/upgrade/examples_test.ts",
+  "tests/upgrade/finalize_test.ts",
   "tests/upgrade/rolling_test.ts",
+  "tests/upgrade/state_test.ts",
   "tests/integration/memory/vm_test.ts",
 ];
 

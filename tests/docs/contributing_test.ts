@@ -2,7 +2,7 @@
 // files, adds its lines, and runs what a contributor would run.
 import assert from "node:assert/strict";
 import { startDeno, tempFolder } from "../harness/processes.ts";
-import { houseRules } from "../lint/rules.ts";
+import { repositoryRules } from "../lint/rules.ts";
 import { readTree, render } from "../lint/tree.ts";
 
 /** What a code block of the guide asks for. */
@@ -69,7 +69,7 @@ Deno.test("who follows CONTRIBUTING.md ends with code that passes", async (t) =>
     });
   }
   await t.step("it keeps the rules of the house", () => {
-    const rules = houseRules([...files].map(([path, text]) => ({ path, text })));
+    const rules = repositoryRules([...files].map(([path, text]) => ({ path, text })));
     const found = Object.values(rules).flatMap((check) => check())
       .filter(({ path }) => written.includes(path));
     if (found.length > 0) assert.fail(`\n${render(found)}\n`);

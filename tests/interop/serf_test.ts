@@ -60,6 +60,7 @@ for (const [how, secret] of [["in plain text", undefined], ["encrypted", key(1)]
       assert.equal(listed.addr, gossipAddress(node));
       const { ver, gen, ...tags } = listed.tags;
       assert.deepEqual(tags, {
+        "mycnet.rel": "4",
         type: "sclerotia",
         cluster: "test",
         dc: "ams",

@@ -2,6 +2,7 @@
 // everything wherever it is named.
 import assert from "node:assert/strict";
 import { readTree } from "./tree.ts";
+import { currentRelease } from "../../plugins/shared/release.ts";
 
 interface Config {
   readonly version: string;
@@ -37,10 +38,10 @@ Deno.test("packages are pinned to exact versions of one registry", () => {
   }
 });
 
-Deno.test("both packages and the changelog speak of the same version", () => {
+Deno.test("the packages have one version, and the changelog has this release", () => {
   const { version } = config;
   assert.equal(JSON.parse(files.get("protocols/deno.json")!).version, version);
-  assert.ok(files.get("CHANGELOG.md")!.includes(`\n## ${version}`));
+  assert.ok(files.get("CHANGELOG.md")!.includes(`\n## Release ${currentRelease}\n`));
 });
 
 Deno.test("the same Deno is named everywhere", () => {

@@ -1,4 +1,5 @@
 // What each release stored opens with the current code, and the previous release opens what that stores.
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { cp } from "node:fs/promises";
 import { formatVersions } from "../../plugins/shared/formats.ts";
@@ -93,7 +94,8 @@ Deno.test("the table in docs/upgrading.md has the version of every format", asyn
   const page = await Deno.readTextFile(`${rootPath}docs/upgrading.md`);
   const rows = page.split("\n").map((line) => line.split("|").map((it) => it.trim()));
   for (const [format, version] of Object.entries(formatVersions)) {
-    const row = rows.find((cells) => cells[1]?.toLowerCase().includes(format));
+    const name = format === "journal" ? "raft-*.journal" : format; // Not the shard journal.
+    const row = rows.find((cells) => cells[1]?.toLowerCase().includes(name));
     assert.equal(row?.[2], String(version), format);
   }
 });

@@ -1,3 +1,4 @@
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { event } from "../../../plugins/shared/http/event_stream.ts";
 import { draw } from "../../../cli/commands/top.ts";
