@@ -43,6 +43,7 @@ export const longTests: readonly string[] = [
   "tests/upgrade/finalize_test.ts",
   "tests/upgrade/rolling_test.ts",
   "tests/upgrade/state_test.ts",
+  "tests/upgrade/surface_test.ts",
   "tests/integration/memory/vm_test.ts",
 ];
 

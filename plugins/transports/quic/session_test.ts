@@ -1,3 +1,4 @@
+// Test weight: 0.5
 import assert from "node:assert/strict";
 import { assertSameBytes, pattern } from "../../../tests/conformance/connection_ends.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
