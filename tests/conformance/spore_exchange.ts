@@ -74,7 +74,7 @@ export function sporeExchangeConformance(
 
     const kind = tier === "latent" ? "store" : "network";
     const real = a.get(spores).sign(tier, { kind, subject: "forged", body: encode({ epoch: 9 }) });
-    await waitFor("the forgery is met before it is mended", async () => {
+    await waitFor("the forgery to be detected before its repair", async () => {
       await it.plant(a, { ...real, signed: [real.signed[0], new Uint8Array(64), real.signed[2]] });
       const { refused } = await exchange(b, tier);
       return refused.some(({ key, check }) => key === real.key && check === "cryptographic");

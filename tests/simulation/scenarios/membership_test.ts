@@ -1,4 +1,4 @@
-// Every story beside this file. `deno test -A tests/simulation/scenarios -- --update` writes their answers anew.
+// Runs every scenario beside this file. `-- --update` rewrites their expected output.
 import assert from "node:assert/strict";
 import { MembershipStory } from "./membership.ts";
 import { parseStory, renderStory } from "./scenario.ts";
