@@ -9,6 +9,8 @@ import type { PluginCatalog } from "../core/node/catalog.ts";
 import { contractAdapter } from "./adapters/adapter.ts";
 import { balancersOf, defaultsFor, standalone } from "./defaults.ts";
 import { prepare } from "./prepare.ts";
+import { serveForProgram } from "./services/program_service.ts";
+import { withReadiness } from "./services/when_ready.ts";
 import { settingsPlugin } from "./settings/plugin.ts";
 
 /** The plugins that always run. They can be configured, but not switched off. */
@@ -94,4 +96,6 @@ export const catalog: PluginCatalog = {
   prepare,
   standalone,
   adapter: contractAdapter,
+  serve: serveForProgram,
+  withReadiness,
 };

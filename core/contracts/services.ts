@@ -499,6 +499,30 @@ export interface ServeOptions {
   readonly check?: (context: { readonly signal: AbortSignal }) => void | Promise<void>;
 }
 
+/** Options of {@linkcode Serving.whenReady}. */
+export interface ReadyOptions {
+  /** How long to wait: `"5s"`, or milliseconds; 0 only checks. Default 30 s. */
+  readonly timeout?: number | string | undefined;
+  /** Cancels the wait. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A service or session type that this node serves until it is disposed of. */
+export interface Serving extends AsyncDisposable {
+  /**
+   * Resolves when this node can answer its calls.
+   * @throws `timeout`, with the reason why it cannot; `closed` after disposal, or once the node
+   * drains or stops; `aborted`.
+   */
+  whenReady(options?: ReadyOptions): Promise<void>;
+}
+
+/** The optional member by which a provider's registration supports {@linkcode Serving.whenReady}. */
+export interface ReadinessProbe {
+  /** Returns why calls cannot be answered now, or undefined if they can. It is polled. */
+  notReady?(): string | undefined;
+}
+
 /** Serves and calls services, for both programs and plugins. */
 export interface Services {
   /**
@@ -513,7 +537,7 @@ export interface Services {
     definition: ServiceDefinition<M, E>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options?: ServeOptions,
-  ): AsyncDisposable;
+  ): AsyncDisposable & ReadinessProbe;
   /** Creates a typed client: a plain object with one function per method. */
   client<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,

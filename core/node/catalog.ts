@@ -1,10 +1,26 @@
 /** What `createNode` needs to know about the built-in plugins. Core imports none of them. */
+import type {
+  ReadinessProbe,
+  ServeOptions,
+  ServiceDefinition,
+  Serving,
+} from "../contracts/services.ts";
 import type { BuiltIns, Declaration } from "../kernel/declaration.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
-import type { ContractAdapter, Plugin } from "../kernel/plugin.ts";
+import type { Capability, ContractAdapter, Plugin } from "../kernel/plugin.ts";
 import type { MycnetConfig, NodeConfig } from "./config/declaration.ts";
+import type { Program } from "./program.ts";
+
+/** The parts of a node that `node.serve` and `node.host` need. */
+export interface ServingContext {
+  readonly host: Host;
+  readonly program: Program;
+  readonly node: { readonly id: string; get<T>(capability: Capability<T>): T };
+  /** True from the start of a drain or a stop. */
+  isDraining(): boolean;
+}
 
 /** The plugins that a node can be made of, and which of them run by default. */
 export interface PluginCatalog {
@@ -27,4 +43,18 @@ export interface PluginCatalog {
   standalone(entries: Entry[], config: MycnetConfig, cwd: string): Promise<Entry[] | undefined>;
   /** Completes plugins that were written against the contracts of an earlier release. */
   adapter(kernel: () => Pick<Kernel, "live">): ContractAdapter;
+  /** Implements `node.serve`. */
+  serve(
+    context: ServingContext,
+    definition: ServiceDefinition,
+    handlers: object,
+    options: ServeOptions & { readonly requires?: "quorum" },
+  ): Serving;
+  /** Registers like `Program.with`, and adds `whenReady`, whose errors name `subject`. */
+  withReadiness<T>(
+    context: ServingContext,
+    subject: string,
+    capability: Capability<T>,
+    attach: (provided: T) => AsyncDisposable & ReadinessProbe,
+  ): Serving;
 }

@@ -176,12 +176,9 @@ export async function createNodeWith(
       declared = next;
       return report;
     });
+  const parts = { catalog, kernel, host, program, joiner, owned };
   const running = new Node({
-    kernel,
-    host,
-    program,
-    joiner,
-    owned,
+    ...parts,
     supervised: options.supervised ?? false,
     reconfigure: (config) => apply(() => mergeConfig(over, checkShape(config, "mycnet"))),
   });

@@ -30,7 +30,6 @@ import {
 import { delivery } from "../contracts/messenger.ts";
 import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
 import {
-  type CallContext,
   type CallOptions,
   type Client,
   type ClientOptions,
@@ -43,6 +42,7 @@ import {
   type ServiceRecord,
   type Services,
   services,
+  type Serving,
 } from "../contracts/services.ts";
 import { replicationLog } from "../contracts/replication_log.ts";
 import {
@@ -61,12 +61,10 @@ import {
 } from "../contracts/transactions.ts";
 import { type CronContext, type CronJob, type CronOptions, runCron } from "./coordination/cron.ts";
 import { type Candidacy, type Leadership, standForElection } from "./coordination/elections.ts";
-import { KeptLease } from "./coordination/kept_lease.ts";
 import { type Lock, type LockOptions, takeLock } from "./coordination/locks.ts";
 import { SharedStore, storeOpened, type StoreOptions } from "./coordination/stores.ts";
 import { spores } from "../contracts/spores.ts";
 import { LatentTables } from "./coordination/latent_tables.ts";
-import { behindFences } from "./coordination/fences.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { atMost, type Host } from "../kernel/host.ts";
@@ -76,10 +74,10 @@ import type { Schema } from "../kernel/schema.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { isSessionType } from "../kit/define_service.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../kit/session_call.ts";
-import { CallError } from "../kit/failure.ts";
 import { lastingMethods } from "../kit/free_methods.ts";
 import { validateOptions, validateStrictly } from "../kit/options.ts";
 import { checkToken, demand } from "./arguments.ts";
+import type { PluginCatalog, ServingContext } from "./catalog.ts";
 import type { MycnetConfig } from "./config/declaration.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { handOver, leaveHandoverMs } from "./handover.ts";
@@ -170,6 +168,7 @@ export interface BulkControl {
 
 /** What createNode knows and {@linkcode Node} needs. */
 export interface NodeParts {
+  readonly catalog: PluginCatalog;
   readonly kernel: Kernel;
   readonly host: Host;
   readonly program: Program;
@@ -187,6 +186,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
     lastingMethods(this);
   }
 
+  readonly #catalog: PluginCatalog;
+  readonly #serving: ServingContext;
   readonly #kernel: Kernel;
   readonly #host: Host;
   readonly #program: Program;
@@ -266,6 +267,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** Internal. Use `createNode`. */
   constructor(parts: NodeParts) {
     super(parts.program, parts.host);
+    this.#catalog = parts.catalog;
+    const isDraining = () => (this.#draining ?? this.#stopping) !== undefined;
+    this.#serving = { host: parts.host, program: parts.program, node: this, isDraining };
     this.#kernel = parts.kernel;
     this.#host = parts.host;
     this.#program = parts.program;
@@ -396,43 +400,15 @@ export class Node extends NodeMessages implements AsyncDisposable {
     definition: ServiceDefinition<M, E>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options: NodeServeOptions = {},
-  ): AsyncDisposable {
+  ): Serving {
     validateStrictly("node.serve", options, rules.serve);
     demand(!isSessionType(definition), "serve", "this is a session type; use node.host");
-    const { requires, ...rest } = options;
+    const { requires } = options;
     if (requires !== undefined && requires !== "quorum") {
       const message = `requires: must be "quorum", not ${textOf(requires)}`;
       throw new MycnetError("invalid_argument", message);
     }
-    return this.#program.with(services, (it) => {
-      const stack = new AsyncDisposableStack();
-      const lease = requires && stack.use(new KeptLease(this.#host, this.get(coordination)));
-      stack.use(it.serve(definition, this.#guarded(definition, handlers, lease), rest));
-      return stack;
-    });
-  }
-
-  /** Handlers that refuse what comes too late, and with a lease all while that is lost. */
-  #guarded<H extends object>(
-    { methods }: ServiceDefinition,
-    handlers: H,
-    lease: KeptLease | undefined,
-  ): H {
-    const { fences } = this.#program;
-    const guarded: Record<string, unknown> = {};
-    for (const [name, { stream }] of Object.entries(methods)) {
-      const handler: unknown = Object(handlers)[name];
-      guarded[name] = handler; // What is no function is refused by the services.
-      if (typeof handler !== "function") continue;
-      const own = handler.bind(handlers);
-      const inTouch = (input: unknown, context: CallContext): unknown => {
-        if (lease?.held) return own(input, context);
-        const message = "this node cannot reach a majority of its cluster";
-        throw new CallError("no_quorum", message);
-      };
-      guarded[name] = behindFences(fences, lease ? inTouch : own, stream !== undefined);
-    }
-    return guarded as H;
+    return this.#catalog.serve(this.#serving, definition, handlers, options);
   }
 
   /** Creates a typed client for a service: a plain object with one function per method. */

@@ -42,6 +42,7 @@ import {
   type Handlers,
   type Methods,
   type Middleware,
+  type ReadinessProbe,
   type RouteExplanation,
   type RouteOptions,
   type RouteRule,
@@ -477,7 +478,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     definition: ServiceDefinition<M, E>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options: ServeOptions = {},
-  ): AsyncDisposable {
+  ): AsyncDisposable & ReadinessProbe {
     if (this.#stopping !== undefined) {
       throw new MycnetError("closed", "this node is stopping and cannot serve new services");
     }
@@ -514,7 +515,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       if (this.#descriptions.has(name)) await this.#leave([name]);
       else await Promise.all(this.#leaving);
     };
-    return { [Symbol.asyncDispose]: () => left ??= leave() };
+    return { notReady: () => this.#notReady(name), [Symbol.asyncDispose]: () => left ??= leave() };
   }
 
   client<M extends Methods, E extends ErrorSchemas>(
@@ -628,12 +629,11 @@ export class ServiceNode implements Services, AsyncDisposable {
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
       .find((it) => it !== undefined);
     if (denied !== undefined) return { status: "degraded", reason: denied };
-    for (const [name, { ready, trouble }] of this.#checks) {
-      if (ready) continue;
-      const reason = `"${name}" is not ready: ${
-        trouble?.reason ?? "its health check has not passed yet"
-      }`;
-      return { status: "degraded", reason };
+    for (const name of this.#checks.keys()) {
+      const why = this.#notReady(name);
+      if (why !== undefined) {
+        return { status: "degraded", reason: `"${name}" is not ready: ${why}` };
+      }
     }
     const sick = Object.entries(this.#troubles ?? {})[0];
     if (sick !== undefined) {
@@ -749,6 +749,12 @@ export class ServiceNode implements Services, AsyncDisposable {
       await this.#server.drain(name, Math.max(0, limits[at] - tookMs));
       this.#directory.gone(name);
     }));
+  }
+
+  #notReady(name: string): string | undefined {
+    const check = this.#checks.get(name);
+    if (check === undefined || check.ready) return undefined;
+    return check.trouble?.reason ?? "its health check has not passed yet";
   }
 
   /** Why others do not call a service of this node, if they have the policy that this node has. */
