@@ -36,7 +36,6 @@ import {
   encodeFailure,
   type ExchangeLoss,
   type Failure,
-  ownErrorName,
 } from "../../core/kit/failure.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
 import { parseValue, sentenceOf } from "../../core/kit/parsing.ts";
@@ -49,6 +48,7 @@ import {
   type SessionCall,
   type SessionCallContext,
 } from "../../core/kit/session_call.ts";
+import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
 import { type Source, sourceOf } from "../../core/kit/item_source.ts";
@@ -497,28 +497,29 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   }
 
   #threw(error: unknown): void {
-    const { service } = this.method;
-    const name = ownErrorName(service.name, error);
-    if (this.over || name === undefined || !Object.hasOwn(service.errors, name)) {
-      if (!this.over) this.#answerFailure(this.#failureOf(error));
-      return this.#release();
+    if (this.over) return this.#release();
+    const { name, errors } = this.method.service;
+    const declared = declaredErrorOf(name, error);
+    if (declared === undefined) return this.#answerFailure(this.#failureOf(error));
+    if (!Object.hasOwn(errors, declared.name)) {
+      const line = "Service handler failed with an error that its service does not declare.";
+      const remedy = howToDeclare(name, declared);
+      return this.#answerFailure(this.#internal(line, { ...errorFields(error), remedy }));
     }
-    const { message, data } = partsOf(error, "message", "data");
-    const parsed = parseValue(service.errors[name], data);
-    const declared = (result: SchemaResult<unknown>) => {
-      const failure: Failure = result.issues === undefined
-        ? {
-          code: "application",
-          message: textOf(message),
-          mayHaveRun: true,
-          errorName: name,
-          data: result.value,
-        }
-        : this.#badOutput(`errors.${name}`, result.issues);
-      this.#answerFailure(failure);
-    };
-    if (parsed instanceof Promise) parsed.then(declared);
-    else declared(parsed);
+    const parsed = parseValue(errors[declared.name], declared.data);
+    if (parsed instanceof Promise) parsed.then((late) => this.#answerDeclared(declared, late));
+    else this.#answerDeclared(declared, parsed);
+  }
+
+  #answerDeclared(declared: DeclaredError, parsed: SchemaResult<unknown>): void {
+    const { origin, name: errorName, message } = declared;
+    const service = this.method.service.name;
+    if (parsed.issues !== undefined) {
+      const hint = origin === service ? {} : { remedy: howToDeclare(service, declared) };
+      return this.#answerFailure(this.#badOutput(`errors.${errorName}`, parsed.issues, hint));
+    }
+    const data = parsed.value;
+    this.#answerFailure({ code: "application", message, mayHaveRun: true, errorName, data });
   }
 
   /** What the caller is told of something that was thrown. */
@@ -529,10 +530,11 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   }
 
   /** What the caller is told of a result that the declared schema refuses; the log learns which field. */
-  #badOutput(part: string, issues: readonly SchemaIssue[]): Failure {
+  #badOutput(part: string, issues: readonly SchemaIssue[], more?: LogFields): Failure {
     return this.#internal("Service handler returned a value that does not match its schema.", {
       part,
       problems: sentenceOf(issues),
+      ...more,
     });
   }
 
