@@ -27,6 +27,8 @@ export interface TransactionOptions {
   readonly attempts?: number | undefined;
   /** Aborts the transaction, unless its commit has started. */
   readonly signal?: AbortSignal | undefined;
+  /** For 24 hours after a commit with this key, a repeat on any node only returns its result. */
+  readonly idempotencyKey?: string | undefined;
 }
 
 /** One attempt of a transaction. */

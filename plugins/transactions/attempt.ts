@@ -56,6 +56,9 @@ export class Attempt implements RemoteBranchContext {
   readonly #failed = Promise.withResolvers<never>();
   readonly #handles = new Map<Participant, Promise<unknown>>();
   readonly #calls = new BodyCalls();
+  /** The session of the idempotency key, as `type/key`, and the name of its shard's branch. */
+  #keySession: string | undefined;
+  #keyBranch: string | undefined;
   #session: TransactionContext["session"] | undefined;
   #outer: Ambient | undefined;
   #hasBodyEnded = false;
@@ -75,7 +78,7 @@ export class Attempt implements RemoteBranchContext {
   /** True if it uses more than one shard or other participant. */
   get isDistributed(): boolean {
     const names = this.#handles.keys().map((it) => it.name);
-    return new Set([...this.branches.keys(), ...names]).size > 1;
+    return new Set([...this.#bodyBranches(), ...names]).size > 1;
   }
 
   /** True if it waits for a session, a connection or a statement. */
@@ -116,7 +119,26 @@ export class Attempt implements RemoteBranchContext {
   chain(except?: string): readonly string[] {
     const outer = this.#outer?.sessions ?? [];
     const held = [...this.sessions].filter((it) => it !== except);
+    if (this.#keySession !== undefined) held.unshift(this.#keySession);
     return held.length === 0 ? outer : [...outer, "transaction", ...held];
+  }
+
+  /** Returns the context for the calls to the idempotency key's session, outside the body. */
+  keyContext(session: string, outer: Ambient | undefined): RemoteBranchContext {
+    const { id, attempt, deadline, signal, retry } = this;
+    this.#keySession = session;
+    return {
+      id,
+      attempt,
+      deadline,
+      signal,
+      retry,
+      sessions: new Set(),
+      chain: () => outer?.sessions ?? [],
+      checkActive: () => signal.throwIfAborted(),
+      track: (call) => call,
+      enlist: (name, branch) => this.enlist(this.#keyBranch = name, branch),
+    };
   }
 
   /** Runs the body. Its calls inherit from `outer`, and fail on a key that the attempt holds. */
@@ -143,6 +165,11 @@ export class Attempt implements RemoteBranchContext {
     }
     await this.#calls.finish();
     return result;
+  }
+
+  /** The key is locked before all else, so a wait for it is never part of a deadlock. */
+  #bodyBranches(): string[] {
+    return [...this.branches.keys()].filter((it) => it !== this.#keyBranch);
   }
 
   #context(): TransactionContext {
@@ -184,7 +211,7 @@ export class Attempt implements RemoteBranchContext {
   async #begin(participant: Participant): Promise<unknown> {
     const { name } = participant;
     // A wait for a pooled connection can be part of a deadlock that no participant sees.
-    const holdsLocks = this.branches.size > 0 || this.#handles.size > 0;
+    const holdsLocks = this.#bodyBranches().length > 0 || this.#handles.size > 0;
     const waitMs = beginTimeoutMs * this.attempt;
     const giveUp = () =>
       this.retry(new MycnetError("conflict", `"${name}" did not begin within ${waitMs} ms`));

@@ -1,6 +1,7 @@
 /** Runs transactions: their options, deadline and retries. */
 import { textOf } from "@mycnet/protocols/text";
 import { transactionId } from "@mycnet/protocols/transactions";
+import { sessionLimits } from "../../core/contracts/sessions.ts";
 import {
   type TransactionContext,
   transactionLimits,
@@ -11,10 +12,12 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { atMost } from "../../core/kernel/host.ts";
 import { type Ambient, ambientCall, outsideCalls } from "../../core/kit/call_context.ts";
 import { option, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
+import { keyProblem } from "../../core/kit/session_call.ts";
 import { backOff, Deadlines } from "../../core/kit/time.ts";
 import { abortedError, onAbort, orAborted } from "../../core/kit/within.ts";
-import { Attempt, type AttemptSetup } from "./attempt.ts";
-import { type CommitSetup, TwoPhaseCommit } from "./commit.ts";
+import { Attempt } from "./attempt.ts";
+import { TwoPhaseCommit } from "./commit.ts";
+import { KeyedRun, type KeyedSetup, type KeysState } from "./keyed_run.ts";
 
 const defaults = { timeoutMs: 10_000, attempts: 20 };
 const retries = { initial: 2, cap: 500 };
@@ -30,6 +33,10 @@ const optionRules: OptionRules<TransactionOptions> = {
     accepts: (it) => option.count.accepts(it) && Number(it) <= 1000,
   },
   signal: option.signal,
+  idempotencyKey: {
+    expected: `a string of 1 to ${sessionLimits.keyBytes} bytes of valid Unicode`,
+    accepts: (it) => keyProblem(it) === undefined,
+  },
 };
 
 type Body<T> = (tx: TransactionContext) => T;
@@ -40,19 +47,21 @@ interface Run {
   readonly deadline: () => number;
   /** Aborts at the timeout, or by the caller's signal. */
   readonly ended: AbortController;
+  readonly keyed: KeyedRun | undefined;
   current?: Attempt;
 }
 
 /** The coordinator of the transactions that run on this node. */
 export class Coordinator implements AsyncDisposable {
-  readonly #setup: AttemptSetup & CommitSetup;
+  readonly #setup: KeyedSetup;
   readonly #deadlines: Deadlines;
   readonly #runs = new Map<Run, Promise<unknown>>();
   readonly #activeIds = new Set<string>();
+  readonly #keys: KeysState = {};
   /** The end of the random part of all its ids. Unlike their time, it survives a clock jump. */
   #idSuffix: string | undefined;
 
-  constructor(setup: AttemptSetup & CommitSetup) {
+  constructor(setup: KeyedSetup) {
     this.#setup = setup;
     this.#deadlines = new Deadlines(setup.host);
   }
@@ -74,12 +83,13 @@ export class Coordinator implements AsyncDisposable {
     const timeoutMs = Math.min(this.#admit(body, options), outer?.deadline() ?? Infinity);
     const untilMs = host.now() + timeoutMs;
     const deadline = () => Math.max(0, untilMs - host.now());
-    const run: Run = { outer, deadline, ended: new AbortController() };
+    const { signal, attempts = defaults.attempts, idempotencyKey: key } = options;
+    const keyed = key === undefined ? undefined : new KeyedRun(this.#setup, this.#keys, key);
+    const run: Run = { outer, deadline, ended: new AbortController(), keyed };
     using _deadline = this.#deadlines.add(timeoutMs, () => {
       const message = `the transaction was aborted after its timeout of ${Math.ceil(timeoutMs)} ms`;
       end(run, new MycnetError("deadline_exceeded", message));
     });
-    const { signal, attempts = defaults.attempts } = options;
     using _signal = signal && onAbort(signal, () => end(run, abortedError(signal)));
     const nested = {
       cancel: () => end(run, new MycnetError("cancelled", "the transaction's caller has gone")),
@@ -90,6 +100,8 @@ export class Coordinator implements AsyncDisposable {
     this.#runs.set(run, result);
     try {
       return await result;
+    } catch (error) {
+      throw keyed === undefined ? error : keyed.explain(error, run.current);
     } finally {
       this.#runs.delete(run);
       outer?.release(nested);
@@ -138,11 +150,13 @@ export class Coordinator implements AsyncDisposable {
     for (let number = 1;; number++) {
       const id = transactionId(startedAt, random, number);
       const attempt = run.current = new Attempt(this.#setup, id, number, run.deadline);
+      const runBody = () => attempt.runBody(body, run.outer);
       // The body starts in a microtask, so that it cannot end the run before it is registered.
-      const result = Promise.resolve().then(() => attempt.runBody(body, run.outer));
+      const result = Promise.resolve()
+        .then(() => run.keyed?.run(attempt, run.outer, runBody) ?? runBody());
       this.#activeIds.add(id);
       try {
-        if (await this.#commit(attempt, result)) return await result;
+        if (await this.#commit(run, attempt, result)) return await result;
       } finally {
         this.#activeIds.delete(id);
       }
@@ -167,7 +181,7 @@ export class Coordinator implements AsyncDisposable {
   }
 
   /** Returns true after a commit, and false after a certain abort, with `attempt.failure` set. */
-  async #commit(attempt: Attempt, body: Promise<unknown>): Promise<boolean> {
+  async #commit({ keyed, ended }: Run, attempt: Attempt, body: Promise<unknown>): Promise<boolean> {
     const protocol = new TwoPhaseCommit(this.#setup, attempt);
     let hasBodyThrown = false;
     try {
@@ -176,9 +190,15 @@ export class Coordinator implements AsyncDisposable {
         throw error;
       }));
       if (attempt.branches.size === 0) return true;
-      await protocol.prepare();
+      if (keyed?.found === undefined) await protocol.prepare();
     } catch (error) {
       attempt.fail(error);
+    }
+    if (keyed?.found !== undefined) {
+      // A repeat has changed nothing, and only releases the key.
+      await protocol.abort();
+      await keyed.untilApplied(ended.signal);
+      return true;
     }
     if (attempt.failure === undefined && await protocol.decide()) {
       await protocol.commit();

@@ -3,6 +3,7 @@
  *
  * coordinator.ts runs a body (attempt.ts) and commits it (commit.ts). The decision is a record in
  * the coordination store (records.ts), from which recovery.ts finishes what a coordinator did not.
+ * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
  */
 import { xidTag } from "@mycnet/protocols/transactions";
 import { z } from "zod";
@@ -10,6 +11,7 @@ import { adminRoutes } from "../../core/contracts/admin.ts";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { identity } from "../../core/contracts/identity.ts";
 import { memberState, memberStates, peerDown } from "../../core/contracts/peers.ts";
+import { sessions } from "../../core/contracts/sessions.ts";
 import {
   type HealthReport,
   healthSources,
@@ -23,8 +25,10 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { definePlugin, live, type LiveList, type Plugin } from "../../core/kernel/plugin.ts";
+import { upgrade } from "../shared/cluster_format.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
+import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";
 import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
 import { TransactionRecords } from "./records.ts";
 import { Recovery } from "./recovery.ts";
@@ -39,10 +43,13 @@ const plugin: Plugin<Transactions> = definePlugin({
     engines: live(coordination),
     states: live(memberStates),
     sessions: live(sessionBranches),
+    hosts: live(sessions),
+    upgrades: live(upgrade),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ host, needs, signal, own, contribute }): Transactions {
-    const records = new TransactionRecords(host, () => first(needs.engines, "coordination"));
+    const engine = () => first(needs.engines, "coordination");
+    const records = new TransactionRecords(host, engine);
     const self = needs.identity.self.id;
     const setup: CommitSetup = {
       host,
@@ -59,11 +66,17 @@ const plugin: Plugin<Transactions> = definePlugin({
         isGone: (node) => ["dead", "left"].includes(memberState(needs.states, node)!),
       }),
     );
+    if (needs.identity.self.type === "sclerotia") {
+      let hosted: AsyncDisposable | undefined;
+      const start = () => void (hosted ??= needs.hosts.each(hostKeys));
+      needs.engines.each((it) => whenKeysEnabled(host, it, start));
+    }
     const coordinator = own(
       new Coordinator({
         ...setup,
         isRegistered: (participant) => recovery.has(participant),
         sessions: (context) => first(needs.sessions, "sessions")(context),
+        enableKeys: async () => await enableKeys(engine(), () => first(needs.upgrades, "upgrade")),
       }),
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));
