@@ -34,6 +34,7 @@ import type { NodeOptions } from "./core/node/config/declaration.ts";
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 import type { BuiltInStart } from "./simulator/node.ts";
+import { bindNode } from "./simulator/process.ts";
 import { catalog } from "./plugins/mod.ts";
 
 export { DatagramSocket, maxDatagramBytes } from "./simulator/datagrams.ts";
@@ -101,8 +102,8 @@ export function simulatedNode(
 ): BuiltInStart<Node> {
   const decides = options.plugins?.raft === true &&
     (options.node?.type ?? "sclerotia") === "sclerotia";
-  return (host, context) =>
-    createNodeWith(catalog, {
+  return (host, context) => {
+    const created = createNodeWith(catalog, {
       config: false,
       cwd: "/",
       host,
@@ -123,6 +124,10 @@ export function simulatedNode(
         ...decides && { file: {}, raft: { bootstrap: context.claims?.("founder") ?? false } },
       },
     });
+    // Not chained: one more promise before the start resolves could change a seed's trace.
+    created.then(bindNode, () => {});
+    return created;
+  };
 }
 
 export type { Datagrams } from "./core/contracts/transport.ts";

@@ -24,7 +24,9 @@ import { MycnetError } from "../core/kernel/errors.ts";
 import type { Host, MinimalHost } from "../core/kernel/host.ts";
 import type { Plugin, WithOptional } from "../core/kernel/plugin.ts";
 import { freeMethods } from "../core/kit/free_methods.ts";
+import { Node } from "../core/node/node.ts";
 import type { MachineClock, Network } from "./network.ts";
+import { bindNode, registerProcess, runOnLoop } from "./process.ts";
 import { SimDatabases, type SimDisk, simulatedDatabases, simulatedStore } from "./store.ts";
 import { simulatedDatagrams, simulatedSockets } from "./datagrams.ts";
 import { Loop } from "./scheduler.ts";
@@ -194,12 +196,18 @@ export class SimNode<T extends Stoppable = Stoppable> {
       trace,
       onLog,
     });
+    registerProcess(loop, {
+      host,
+      random: random.fork(`${label}/globals`),
+      guard: (callback) => network.guard(`a timer on ${label}`, callback),
+    });
     const crashed = new Promise<never>((_resolve, reject) => this.#crashed = reject);
-    const started = this.#start(host, this.#context(loop));
+    const started = runOnLoop(loop, () => this.#start(host, this.#context(loop)));
     started.catch(() => {}); // Nobody hears of it if the crash comes first.
     try {
       const start = this.#world.track(`start of node "${label}"`, started);
       const value = await Promise.race([start, crashed]);
+      if (value instanceof Node) runOnLoop(loop, () => bindNode(value));
       this.#value = value;
       this.#state = "running";
       this.#note("runs");
@@ -218,7 +226,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     const loop = this.#loop;
     this.#state = "stopping";
     const crashed = new Promise<never>((_resolve, reject) => this.#crashed = reject);
-    const stopped = value.stop();
+    const stopped = runOnLoop(loop, () => value.stop());
     stopped.catch(() => {});
     try {
       await Promise.race([

@@ -13,6 +13,7 @@
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Timer } from "../core/kernel/host.ts";
 import { freeMethods } from "../core/kit/free_methods.ts";
+import { runOnLoop } from "./process.ts";
 
 const ticksPerMs = 1024;
 
@@ -308,7 +309,7 @@ export class Loop {
   /** Runs `run` now, after the pause if the loop is paused, or never if it is dead. */
   enter(run: () => void): void {
     if (!this.#alive) return;
-    if (this.waiting === 0 && !this.paused) return run();
+    if (this.waiting === 0 && !this.paused) return runOnLoop(this, run);
     if (this.waiting === 0) this.#scheduler.at(this.#pausedUntil, () => this.#drain());
     this.#waiting.push(run);
   }
@@ -334,7 +335,7 @@ export class Loop {
     const run = this.#waiting[this.#head++]!;
     // The next one is an event of its own, so that work started by this one ends before it.
     if (this.waiting > 0) this.#scheduler.after(0, () => this.#drain());
-    run();
+    runOnLoop(this, run);
     if (this.#head >= 1024 || this.waiting === 0) {
       this.#waiting = this.#waiting.slice(this.#head);
       this.#head = 0;

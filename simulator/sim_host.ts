@@ -25,6 +25,7 @@ import {
   type Topic,
 } from "../core/kernel/host.ts";
 import type { MachineClock } from "./network.ts";
+import { runOnLoop } from "./process.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";
 import type { Random } from "./random.ts";
 import type { Trace } from "./trace.ts";
@@ -128,7 +129,7 @@ export class SimHost implements Host {
     const { loop, trace, scheduler } = this.#parts;
     if (!loop.alive) return;
     trace.add(`${scheduler.now.toFixed(3)} ${loop.label} emit ${topic.id}`);
-    this.#hub.emit(topic, payload);
+    runOnLoop(loop, () => this.#hub.emit(topic, payload));
   }
 
   on<T>(topic: Topic<T>, handler: (payload: T) => void): Disposable {

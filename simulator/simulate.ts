@@ -5,14 +5,18 @@
  * 4 µs), looks whether the script or the run is over, and goes on. Promises are
  * deterministic by themselves, so between two crossings everything that an
  * event caused has been done, in an order that the seed determines. What would
- * break that (real timers, clocks, I/O) is trapped, and what slips past the
- * traps is found by running twice and comparing the traces line by line.
+ * break that (real timers, clocks, I/O) is simulated or trapped, and what slips
+ * past is found by running twice and comparing the traces line by line.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, type ErrorCode, MycnetError } from "../core/kernel/errors.ts";
-import { Simulation, type SimulationOptions } from "./simulation.ts";
+import { MachineClock } from "./network.ts";
+import { registerProcess, runOnLoop } from "./process.ts";
+import { Loop } from "./scheduler.ts";
+import { SimHost } from "./sim_host.ts";
+import { defaultWallTime, Simulation, type SimulationOptions } from "./simulation.ts";
 import { type Divergence, Trace } from "./trace.ts";
-import { nextTurn, setTraps } from "./traps.ts";
+import { nextTurn, simulateGlobals } from "./traps.ts";
 
 /** Options of {@linkcode simulate}. */
 export interface SimulateOptions extends SimulationOptions {
@@ -81,11 +85,14 @@ async function runOnce<T>(
   trace: Trace,
 ): Promise<SimulationResult<T>> {
   const sim = new Simulation(options, trace);
-  using _traps = setTraps((what) => trace.add(`${sim.now.toFixed(3)} trap ${what}`));
+  using _globals = simulateGlobals((what) => trace.add(`${sim.now.toFixed(3)} trap ${what}`));
   using _rejections = onUnhandledRejection((error) =>
     sim.fail("unhandled promise rejection", error)
   );
-  const outcome = await drive(sim, options, script, trace);
+  const outcome = await runOnLoop(
+    scriptLoop(sim, options, trace),
+    () => drive(sim, options, script, trace),
+  );
   sim.abandon();
   await crossing(); // Rejections of the last event are reported a turn later.
   await crossing();
@@ -101,6 +108,20 @@ async function runOnce<T>(
     hash: trace.hash,
     trace: trace.lines,
   };
+}
+
+/** Creates the script's own process, which has an accurate clock and never pauses or crashes. */
+function scriptLoop(sim: Simulation, options: SimulateOptions, trace: Trace): Loop {
+  const { scheduler, network } = sim;
+  const loop = new Loop(scheduler, "script");
+  const clock = new MachineClock(scheduler, options.startWallTime ?? defaultWallTime, 0);
+  const random = sim.random.fork("globals");
+  registerProcess(loop, {
+    host: new SimHost({ scheduler, loop, clock, random, trace }),
+    random,
+    guard: (callback) => network.guard("a timer in the script", callback),
+  });
+  return loop;
 }
 
 type Outcome<T> =

@@ -73,13 +73,13 @@ Deno.test("a run that does less or more the second time is caught as well", asyn
 });
 
 Deno.test("real I/O that slips past the traps is caught by the double run", async () => {
-  const { setTimeout: slipped } = globalThis; // Taken before the run.
+  const { setImmediate: slipped } = globalThis; // Taken before the run.
   let runs = 0;
   const error = await failure({}, async (sim) => {
     const { value: { host } } = await sim.node("a", bare);
     // The second time it takes for ever, which is the surest way to take another time.
     const real = new Promise<void>((resolve) => {
-      if (++runs === 1) slipped(resolve, 0);
+      if (++runs === 1) slipped(resolve);
     });
     using _beat = host.every(1, () => host.log.info("beat"));
     await real;
@@ -92,11 +92,11 @@ Deno.test("real I/O that slips past the traps is caught by the double run", asyn
 Deno.test("a trap springs inside a run, and everything works again afterwards", async () => {
   const error = await failure({}, async (sim) => {
     await sim.node("a", () => {
-      setTimeout(() => {}, 1);
+      Deno.readTextFileSync("x");
       return Promise.resolve({ stop: () => Promise.resolve() });
     });
   });
-  assert.match(error.message, /setTimeout .* use host\.after\(\)/);
+  assert.match(error.message, /Deno\.readTextFileSync .* use the store/);
   assert.equal(codeOf(error.cause), "simulation_trap");
   assert.ok(Date.now() > 0);
   await assert.rejects(

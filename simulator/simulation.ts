@@ -39,7 +39,8 @@ export interface SimulationOptions {
 
 /** Log lines kept for {@linkcode Simulation.logs}. */
 const maxLogLines = 10_000;
-const defaultWallTime = 1_767_225_600_000;
+/** 2026-01-01T00:00:00Z. */
+export const defaultWallTime = 1_767_225_600_000;
 /** How long `until` waits unless told. */
 const defaultUntilMs = 60_000;
 

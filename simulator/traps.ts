@@ -1,17 +1,21 @@
 /**
- * Traps: what the seed does not determine throws while a simulation runs.
+ * Replaces the globals that a seed does not determine while a simulation runs.
  *
- * Real timers, clocks, randomness, network and files are replaced on the
- * global object by functions that throw and say what to ask the Host instead;
- * everything is put back afterwards, whatever happened. What escapes a trap: a
- * reference taken before the run (`const { now } = Date` at the top of a
- * module), the `node:` modules (`node:timers`, `node:fs`), and a first-time
- * `import()`. The project's lint rules bar the former two from plugins; the
- * double run finds what is left. The driver itself keeps one real function,
- * {@linkcode nextTurn}: a barrier in virtual time would wait for itself.
+ * Network, files and subprocesses are trapped: they throw, and name the alternative. Clocks, timers
+ * and randomness answer for the running process (process.ts), and stay real for code that started
+ * outside the simulation. Everything is restored afterwards.
+ *
+ * Not replaced: other references taken before the run (`const { now } = Date` at the top of a
+ * module), `node:` modules such as `node:fs` and `node:crypto`, and a first-time `import()`. The
+ * double run finds those. The runtime's own code is held to its Host by the `host-only` lint rule.
+ * The driver keeps one real function, {@linkcode nextTurn}: a barrier in virtual time would wait
+ * for itself.
  */
-import { setImmediate } from "node:timers";
+import { setImmediate, setTimeout as realSetTimeout } from "node:timers";
 import { MycnetError } from "../core/kernel/errors.ts";
+import { currentProcess, type SimProcess } from "./process.ts";
+import type { Random } from "./random.ts";
+import { longestDelayMs, TimerIds, toDelayMs, VirtualTimer } from "./timers.ts";
 
 /** Marks a trap, so that a second simulation, even of another copy of the runtime, sees the first. */
 const mark = Symbol.for("mycnet.simulation.trap");
@@ -37,30 +41,58 @@ const denoTraps: Readonly<Record<string, readonly string[]>> = {
   "start processes outside of the run": ["Command", "spawn", "watchFs", "cron"],
 };
 
-interface Trap {
+interface Replacement {
   readonly target: object;
-  readonly key: string;
-  readonly value: unknown;
+  readonly key: PropertyKey;
+  readonly descriptor: PropertyDescriptor;
 }
 
-/** Traps nondeterministic APIs until disposed. @throws `simulation_failed` if already set. */
+/** Throws the error of a trap. */
+type Spring = (what: string, instead: string) => never;
+
+/**
+ * Makes all nondeterministic APIs throw until disposed, including the clocks, timers and randomness
+ * that `simulate` provides. @throws `simulation_failed` if already set.
+ */
 export function setTraps(onTrap: (what: string) => void = () => {}): Disposable {
+  const spring = springFor(onTrap);
+  return install(() => [...ioTraps(spring), ...hostTraps(spring)]);
+}
+
+/** Traps I/O and simulates clocks, timers and randomness until disposed. */
+export function simulateGlobals(onTrap: (what: string) => void): Disposable {
+  const ids = new TimerIds();
+  const stack = new DisposableStack();
+  stack.use(install(() => [
+    ...ioTraps(springFor(onTrap)),
+    ...virtualClocks(),
+    ...virtualTimers(ids),
+    ...virtualNodeTimers(ids, stack),
+    ...seededRandomness(),
+  ]));
+  return stack;
+}
+
+function springFor(onTrap: (what: string) => void): Spring {
+  return (what, instead) => {
+    onTrap(what);
+    throw new MycnetError(
+      "simulation_trap",
+      `${what} is nondeterministic in a simulation; ${instead}`,
+    );
+  };
+}
+
+function install(replacements: () => readonly Replacement[]): Disposable {
   if (mark in globalThis) {
     throw new MycnetError(
       "simulation_failed",
       "another simulation is running in this process; run one at a time",
     );
   }
-  const traps = collect((what, instead) => {
-    onTrap(what);
-    throw new MycnetError(
-      "simulation_trap",
-      `${what} is nondeterministic in a simulation; ${instead}`,
-    );
-  });
-  const saved = traps.map(({ target, key, value }) => {
+  const saved = replacements().map(({ target, key, descriptor }) => {
     const before = Object.getOwnPropertyDescriptor(target, key);
-    Object.defineProperty(target, key, { value, configurable: true, writable: true });
+    Object.defineProperty(target, key, { ...descriptor, configurable: true });
     return { target, key, before };
   });
   Object.defineProperty(globalThis, mark, { value: true, configurable: true });
@@ -75,53 +107,68 @@ export function setTraps(onTrap: (what: string) => void = () => {}): Disposable 
   };
 }
 
-function collect(spring: (what: string, instead: string) => never): Trap[] {
-  const traps: Trap[] = [];
-  const add = (target: object, owner: string, key: string, instead: string) => {
-    if (!(key in target)) return;
-    const what = owner === "" ? key : `${owner}.${key}`;
-    // A function declaration, so that `new` springs it as well.
-    traps.push({
-      target,
-      key,
-      value: function () {
-        spring(what, instead);
-      },
-    });
-  };
-  add(globalThis, "", "setTimeout", "use host.after() or host.sleep()");
-  add(globalThis, "", "setInterval", "use host.every()");
-  add(globalThis, "", "setImmediate", "use host.barrier()");
-  add(globalThis, "", "fetch", sockets);
-  add(globalThis, "", "WebSocket", sockets);
-  add(globalThis, "", "EventSource", sockets);
-  add(globalThis, "", "Worker", "start workers outside of the run");
-  add(globalThis, "", "BroadcastChannel", "use host.emit() and host.on()");
-  add(AbortSignal, "AbortSignal", "timeout", "use host.after() and an AbortController");
-  add(Math, "Math", "random", "use host.random()");
-  add(performance, "performance", "now", "use host.now()");
-  add(crypto, "crypto", "getRandomValues", "use host.randomBytes()");
-  add(crypto, "crypto", "randomUUID", "use host.id()");
-  const { Temporal } = globalThis as { Temporal?: { Now: object } };
-  if (Temporal !== undefined) {
-    for (const key of Object.getOwnPropertyNames(Temporal.Now)) {
-      add(Temporal.Now, "Temporal.Now", key, "use host.wallTime()");
-    }
-  }
-  for (const [instead, names] of Object.entries(denoTraps)) {
-    for (const name of names) add(Deno, "Deno", name, instead);
-  }
+function replace(target: object, key: PropertyKey, value: unknown): Replacement {
+  return { target, key, descriptor: { value, writable: true } };
+}
+
+/** Returns the traps for some functions of the global object, or of its member `owner`. */
+function traps(spring: Spring, owner: string, advice: Record<string, string>): Replacement[] {
+  const path = owner === "" ? [] : owner.split(".");
+  const target = path.reduce<object>((it, key) => Reflect.get(it, key), globalThis);
+  return Object.keys(advice).filter((key) => key in target).map((key) =>
+    // Not an arrow function, so that `new` springs it as well.
+    replace(target, key, function () {
+      spring([...path, key].join("."), advice[key]);
+    })
+  );
+}
+
+function ioTraps(spring: Spring): Replacement[] {
   const subtle = new Proxy({}, {
     get: (_target, key) => () =>
       spring(`crypto.subtle.${String(key)}()`, "use the synchronous functions of node:crypto"),
   });
-  traps.push({ target: crypto, key: "subtle", value: subtle });
-  traps.push({ target: globalThis, key: "Date", value: trappedDate(spring) });
-  return traps;
+  return [
+    ...traps(spring, "", {
+      fetch: sockets,
+      WebSocket: sockets,
+      EventSource: sockets,
+      Worker: "start workers outside of the run",
+      BroadcastChannel: "use host.emit() and host.on()",
+    }),
+    ...Object.entries(denoTraps).flatMap(([instead, names]) =>
+      traps(spring, "Deno", sameAdvice(names, instead))
+    ),
+    replace(crypto, "subtle", subtle),
+  ];
+}
+
+function hostTraps(spring: Spring): Replacement[] {
+  const temporalNames = Object.getOwnPropertyNames(Temporal.Now);
+  return [
+    ...traps(spring, "", {
+      setTimeout: "use host.after() or host.sleep()",
+      setInterval: "use host.every()",
+      setImmediate: "use host.barrier()",
+    }),
+    ...traps(spring, "AbortSignal", { timeout: "use host.after() and an AbortController" }),
+    ...traps(spring, "Math", { random: "use host.random()" }),
+    ...traps(spring, "performance", { now: "use host.now()" }),
+    ...traps(spring, "crypto", {
+      getRandomValues: "use host.randomBytes()",
+      randomUUID: "use host.id()",
+    }),
+    ...traps(spring, "Temporal.Now", sameAdvice(temporalNames, "use host.wallTime()")),
+    replace(globalThis, "Date", trappedDate(spring)),
+  ];
+}
+
+function sameAdvice(names: readonly string[], instead: string): Record<string, string> {
+  return Object.fromEntries(names.map((name) => [name, instead]));
 }
 
 /** `Date` that still parses and formats, but does not tell the time. */
-function trappedDate(spring: (what: string, instead: string) => never): DateConstructor {
+function trappedDate(spring: Spring): DateConstructor {
   const now = () => spring("Date.now", "use host.wallTime()");
   return new Proxy(Date, {
     get: (target, key, receiver) => key === "now" ? now : Reflect.get(target, key, receiver),
@@ -131,4 +178,153 @@ function trappedDate(spring: (what: string, instead: string) => never): DateCons
         : spring("new Date()", "use new Date(host.wallTime())"),
     apply: () => spring("Date()", "use new Date(host.wallTime())"),
   });
+}
+
+/** Replaces a function for simulated processes. The proxy keeps its properties, as for `promisify`. */
+function virtual<Args extends unknown[]>(
+  target: object,
+  key: string,
+  simulated: (process: SimProcess, ...args: Args) => unknown,
+): Replacement {
+  const apply = (real: () => unknown, _self: unknown, args: Args): unknown => {
+    const process = currentProcess();
+    return process === undefined ? Reflect.apply(real, target, args) : simulated(process, ...args);
+  };
+  return replace(target, key, new Proxy(Reflect.get(target, key), { apply }));
+}
+
+function virtualClocks(): Replacement[] {
+  const RealDate = Date;
+  const { timeOrigin } = performance;
+  const VirtualDate = new Proxy(RealDate, {
+    construct: (target, args, newTarget) =>
+      Reflect.construct(target, args.length > 0 ? args : [RealDate.now()], newTarget),
+    apply: () => new RealDate(RealDate.now()).toString(),
+  });
+  const instant = ({ host }: SimProcess): Temporal.Instant =>
+    Temporal.Instant.fromEpochMilliseconds(host.wallTime());
+  const inZone = (key: string, convert: (now: Temporal.ZonedDateTime) => unknown): Replacement =>
+    virtual(
+      Temporal.Now,
+      key,
+      (process, zone: Temporal.TimeZoneLike = Temporal.Now.timeZoneId()) =>
+        convert(instant(process).toZonedDateTimeISO(zone)),
+    );
+  return [
+    replace(globalThis, "Date", VirtualDate),
+    replace(RealDate.prototype, "constructor", VirtualDate),
+    virtual(RealDate, "now", ({ host }) => host.wallTime()),
+    virtual(performance, "now", ({ host }) => host.now()),
+    {
+      target: performance,
+      key: "timeOrigin",
+      descriptor: { get: () => currentProcess()?.timeOrigin ?? timeOrigin },
+    },
+    virtual(Temporal.Now, "instant", instant),
+    inZone("zonedDateTimeISO", (now) => now),
+    inZone("plainDateTimeISO", (now) => now.toPlainDateTime()),
+    inZone("plainDateISO", (now) => now.toPlainDate()),
+    inZone("plainTimeISO", (now) => now.toPlainTime()),
+  ];
+}
+
+function virtualTimers(ids: TimerIds): Replacement[] {
+  const start = (process: SimProcess, delayMs: number, repeats: boolean, call: unknown[]) => {
+    const [callback, ...args] = call;
+    if (typeof callback !== "function") {
+      throw new TypeError(`a timer's callback must be a function, not ${typeof callback}`);
+    }
+    const settings = { process, ids, delayMs, repeats };
+    const timer: VirtualTimer = new VirtualTimer(settings, () => callback.apply(timer, args));
+    return timer;
+  };
+  const setter = (key: string, repeats: boolean): Replacement =>
+    virtual(
+      globalThis,
+      key,
+      (process, callback: unknown, delay: unknown, ...args: unknown[]) =>
+        start(process, toDelayMs(delay), repeats, [callback, ...args]),
+    );
+  const clearer = (key: string): Replacement => {
+    const real = Reflect.get(globalThis, key);
+    return replace(globalThis, key, (handle: unknown): void => {
+      const timer = handle instanceof VirtualTimer ? handle : ids.active.get(Number(handle));
+      if (timer === undefined) real(handle);
+      else timer.close();
+    });
+  };
+  return [
+    setter("setTimeout", false),
+    setter("setInterval", true),
+    virtual(globalThis, "setImmediate", (process, ...call) => start(process, 0, false, call)),
+    ...["clearTimeout", "clearInterval", "clearImmediate"].map(clearer),
+    virtual(AbortSignal, "timeout", (process, delay: unknown) => {
+      const delayMs = Math.trunc(Number(delay));
+      if (!Number.isSafeInteger(delayMs) || delayMs < 0) {
+        throw new TypeError(`AbortSignal.timeout needs a delay of at least 0 ms, not ${delay}`);
+      }
+      const controller = new AbortController();
+      const reason = () =>
+        new DOMException("The operation was aborted due to timeout", "TimeoutError");
+      start(process, delayMs, false, [() => controller.abort(reason())]);
+      return controller.signal;
+    }),
+  ];
+}
+
+/** The internal fields of Deno's `Timeout`. */
+interface NativeTimeout {
+  _idleTimeout: number;
+  readonly _onTimeout: (...args: unknown[]) => void;
+  readonly _timerArgs?: unknown[];
+  readonly _repeat: boolean;
+  readonly _destroyed: boolean;
+  refresh(): unknown;
+  close(): unknown;
+}
+
+/**
+ * Simulates the timers of `node:timers` and `node:timers/promises`. Their exports cannot be
+ * replaced, so this hooks the internal method that arms a `Timeout`; the global timers do not rely
+ * on it. The real timer is still armed, too far ahead to fire, because the module's `clearTimeout`
+ * only finds armed ones.
+ */
+function virtualNodeTimers(ids: TimerIds, cleanup: DisposableStack): Replacement[] {
+  const prototype = Object.getPrototypeOf(realSetTimeout(() => {}).close());
+  const key = Object.getOwnPropertySymbols(prototype).find((it) =>
+    it.description === "createTimer"
+  );
+  if (key === undefined) return [];
+  const arm: (this: NativeTimeout) => number = prototype[key];
+  return [replace(prototype, key, function (this: NativeTimeout): number {
+    const process = currentProcess();
+    if (process === undefined) return arm.call(this);
+    const settings = { process, ids, delayMs: toDelayMs(this._idleTimeout), repeats: this._repeat };
+    const timer: VirtualTimer = new VirtualTimer(settings, () => {
+      if (this._destroyed) timer.close();
+      else this._onTimeout(...this._timerArgs ?? []);
+    });
+    this.refresh = () => (timer.refresh(), this);
+    this._idleTimeout = longestDelayMs;
+    cleanup.defer(() => void this.close());
+    return arm.call(this);
+  })];
+}
+
+function seededRandomness(): Replacement[] {
+  const validate = crypto.getRandomValues.bind(crypto);
+  return [
+    virtual(Math, "random", ({ random }) => random.float()),
+    virtual(crypto, "randomUUID", ({ random }) => uuid(random)),
+    virtual(crypto, "getRandomValues", ({ random }, array: Uint8Array<ArrayBuffer>) => {
+      const { buffer, byteOffset, byteLength } = validate(array);
+      new Uint8Array(buffer, byteOffset, byteLength).set(random.bytes(byteLength));
+      return array;
+    }),
+  ];
+}
+
+/** Returns a version 4 UUID. */
+function uuid({ hex, pick }: Random): string {
+  return `${hex(8)}-${hex(4)}-4${hex(3)}-${pick([..."89ab"])}${hex(3)}-${hex(12)}`;
 }
