@@ -230,12 +230,15 @@ export class Call {
     init: object,
     more: Record<string, string | undefined>,
   ): Promise<Response> {
-    const { token, fetch: send = fetch } = this.#options;
+    const { token, credentials, fetch: send = fetch } = this.#options;
     const bearer = await this.#unlessEnded(typeof token === "function" ? token() : token);
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);
-    const response = await send(this.#url + path, { ...init, headers, signal: this.#abort.signal });
+    const { signal } = this.#abort;
+    // Some runtimes refuse the field `credentials`, so it is passed only if set.
+    const all = { ...init, ...(credentials && { credentials }), headers, signal };
+    const response = await send(this.#url + path, all);
     const isAnswer = hasType(response, "application/json") ||
       hasType(response, "text/event-stream");
     if (response.ok && isAnswer) return response;

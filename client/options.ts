@@ -18,6 +18,7 @@ const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
   metadata: isObject,
   headers: isObject,
   token: (it) => isNotObject(it) || "then" in Object(it),
+  credentials: (it) => /^(include|same-origin|omit)$/.test(it as string),
   fetch: (it) => typeof it === "function",
 };
 

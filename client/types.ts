@@ -24,6 +24,11 @@ export interface CallOptions {
 export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" | "metadata"> {
   /** The bearer token or JWT, or a function that is called for it before each request. */
   readonly token?: string | (() => string | Promise<string>);
+  /**
+   * As in `fetch`: `"include"` sends cookies to a gateway of another origin, which must set
+   * `credentials`. Default `"same-origin"`.
+   */
+  readonly credentials?: "include" | "same-origin" | "omit";
   /** The minimum service version. Default: the gateway chooses. */
   readonly version?: number;
   /** Additional headers for each request. */

@@ -27,8 +27,9 @@ import { RareLog } from "../../core/kit/rare_log.ts";
 import { isReady } from "../shared/readiness.ts";
 import { HttpCalls, pathOf } from "./http/calls.ts";
 import { OnceOnly } from "./http/under_way.ts";
-import { Access, preflight, showTo } from "./public/access.ts";
+import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
+import { preflight, showTo } from "./public/cross_origin.ts";
 import { behind } from "./public/front.ts";
 import { type Answer, Listener, mostConnections } from "./public/listener.ts";
 import { requestError } from "../shared/http/body.ts";
@@ -78,7 +79,7 @@ function answering(scope: GatewayScope, calls: HttpCalls, access: () => Access):
     const { status } = response;
     counts.set(status, (counts.get(status) ?? 0) + 1);
     if (status === 401) response.headers.set("www-authenticate", 'Bearer realm="mycnet"');
-    return origin === undefined ? response : showTo(origin, response);
+    return origin === undefined ? response : showTo(origin, response, access().allowsCredentials);
   };
 }
 

@@ -3,7 +3,8 @@
  *
  * A request passes four checks. Its Host is one of ours, against DNS rebinding (with TLS the
  * certificate sees to that). Its Origin, if it has one, is listed: a browser sends a POST without a
- * body unasked, so withholding the answer would come too late. Somebody knows the client: the
+ * body unasked, so withholding the answer would come too late. Without an Origin, cookies
+ * count only if no foreign page caused the request (cross_origin.ts). Somebody knows the client: the
  * tokens, the issuer of JWTs, then the program's functions; without credentials it is anonymous,
  * and named by its address. And that client is within its rate.
  *
@@ -29,6 +30,7 @@ import { callOptions } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
 import { type Config, covers } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
+import { isFromForeignPage } from "./cross_origin.ts";
 
 /** How long finding out who a client is may take, in ms. */
 const authenticationMs = 5000;
@@ -70,14 +72,34 @@ export class Access {
     this.#unknown = new Shares(config.maxCalls);
   }
 
+  /** True if the listed origins may send cookies. */
+  get allowsCredentials(): boolean {
+    return this.#config.credentials;
+  }
+
   /** The page that asks, if one does. @throws `host_refused`, `permission_denied`. */
   originOf(request: Request): string | undefined {
     if (this.#config.tls === undefined) this.#checkHost(request);
     const origin = request.headers.get("origin") ?? undefined;
-    if (origin === undefined || this.#config.origins.includes(origin)) return origin;
+    if (origin === undefined) return void this.#refuseForgery(request);
+    if (this.#config.origins.includes(origin)) return origin;
     throw new MycnetError("permission_denied", `origin ${origin} is not allowed`, {
       remedy: "Add the origin to the gateway's `origins` option.",
     });
+  }
+
+  /** A function may read cookies even without `credentials`, for pages of the gateway's origin. */
+  #refuseForgery(request: Request): void {
+    const { credentials, origins } = this.#config;
+    const isAtRisk = credentials || (this.#own.size > 0 && request.headers.has("cookie"));
+    if (!isAtRisk || !isFromForeignPage(request, origins)) return;
+    throw new MycnetError(
+      "permission_denied",
+      "a cross-origin request must have an Origin header",
+      {
+        remedy: "Use fetch or EventSource from a page of the gateway's `origins`.",
+      },
+    );
   }
 
   /** Whoever makes a request. @throws `unauthenticated`, `rate_limited`, `overloaded`. */
@@ -204,29 +226,4 @@ export class Access {
     const timeout = options.timeout && Math.min(options.timeout, this.#config.maxTimeout);
     return { affinity, idempotencyKey, timeout, metadata, version };
   }
-}
-
-/** The answer to a browser that asks what a page may send. Cookies it may never. */
-export function preflight({ headers }: Request): Response {
-  const asked = headers.get("access-control-request-headers");
-  return new Response(null, {
-    status: 204,
-    headers: {
-      "access-control-allow-methods": "GET, POST",
-      // Any: a function of the program's may want its own.
-      "access-control-allow-headers": asked ?? "",
-      "access-control-max-age": "600",
-      // A public page that asks for an address of a private network has to be told so as well.
-      "access-control-allow-private-network": "true",
-    },
-  });
-}
-
-/** Tells a browser that the page may see an answer. */
-export function showTo(origin: string, response: Response): Response {
-  const { headers } = response;
-  headers.set("vary", "origin");
-  headers.set("access-control-allow-origin", origin);
-  headers.set("access-control-expose-headers", "allow, retry-after, www-authenticate");
-  return response;
 }

@@ -91,6 +91,10 @@ export const config = z.strictObject({
   origins: z.array(z.string().refine(isOrigin, "must be an origin such as https://shop.example"))
     .max(1000).default([])
     .describe("Origins allowed to call from browsers (CORS), such as https://shop.example."),
+  credentials: z.boolean().default(false).describe(
+    "Let pages of the listed origins send cookies (Access-Control-Allow-Credentials), and " +
+      "refuse all requests that other pages cause.",
+  ),
   services: names.default([]).describe(
     'The services to expose, each as "service" or "service/method".',
   ),

@@ -178,6 +178,37 @@ Deno.test("a page of another site, or one whose name was rebound, reaches no han
   );
 });
 
+Deno.test("a cookie counts only if no foreign page caused the request", async () => {
+  const origin = "https://shop.example";
+  await using it = await openShop({ origins: [origin] });
+  it.gateway.use(() => ({ name: "ann" }));
+  const get = async (headers: Record<string, string>) => {
+    const response = await fetch(it.url, { headers: { cookie: "user=ann", ...headers } });
+    await response.text();
+    return [response.status, response.headers.get("access-control-allow-credentials")];
+  };
+  const browser = { "user-agent": "Mozilla/5.0" };
+  for (const credentials of [false, true]) {
+    await it.change({ credentials });
+    assert.deepEqual(await get({ origin }), [200, credentials ? "true" : null]);
+    const expected: [Record<string, string>, number][] = [
+      [{}, 200], // Not a browser.
+      [{ "sec-fetch-site": "same-origin" }, 200],
+      [{ "sec-fetch-site": "none" }, 200],
+      [{ ...browser, referer: `${origin}/seats` }, 200],
+      [{ ...browser, referer: `${it.gateway.address}/seats` }, 200],
+      [{ "sec-fetch-site": "same-site" }, 403],
+      [{ "sec-fetch-site": "cross-site", "referer": origin }, 403],
+      [{ ...browser, referer: "https://shop.example.org/" }, 403],
+      [browser, 403],
+      [{ origin: "null" }, 403],
+    ];
+    for (const [headers, status] of expected) {
+      assert.deepEqual(await get(headers), [status, null], JSON.stringify(headers));
+    }
+  }
+});
+
 Deno.test("a rate holds for each client, which behind a proxy is whom that names", async () => {
   await using it = await openShop({ anonymous: ["shop"], proxies: 1, rate: { perSecond: 0.01 } });
   const who = (chain: string) => as(it.url, { headers: { "x-forwarded-for": chain } }).who();
