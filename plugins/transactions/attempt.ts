@@ -81,6 +81,11 @@ export class Attempt implements RemoteBranchContext {
     return new Set([...this.#bodyBranches(), ...names]).size > 1;
   }
 
+  /** True if the transaction has an idempotency key. */
+  get hasKey(): boolean {
+    return this.#keySession !== undefined;
+  }
+
   /** True if it waits for a session, a connection or a statement. */
   get isWaiting(): boolean {
     return this.#calls.size + this.statements > 0;

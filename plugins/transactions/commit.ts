@@ -14,6 +14,9 @@ const completionMs = 5000;
 const abortMs = 1000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
 
+/** The remedy for an unknown outcome of a transaction that has an idempotency key. */
+export const repeatRemedy = "Run it again with the same idempotency key.";
+
 /** What a commit needs from its node. */
 export interface CommitSetup {
   readonly host: Host;
@@ -105,7 +108,7 @@ export class TwoPhaseCommit {
       "transaction_unknown",
       `the outcome of transaction ${id} is unknown: the coordination store did not confirm the ` +
         `commit (${textOf(cause)})`,
-      { cause },
+      { cause, remedy: this.#attempt.hasKey ? repeatRemedy : undefined },
     );
   }
 

@@ -11,7 +11,7 @@ import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { type Ambient, backgroundCall, runIn } from "../../core/kit/call_context.ts";
 import { backOff } from "../../core/kit/time.ts";
 import type { Attempt, AttemptSetup } from "./attempt.ts";
-import type { CommitSetup } from "./commit.ts";
+import { type CommitSetup, repeatRemedy } from "./commit.ts";
 import { workLost } from "./failover.ts";
 import { keyClient, type KeyRow, keyTypeName, maxResultBytes } from "./key_rows.ts";
 
@@ -81,8 +81,7 @@ export class KeyedRun {
       `because the key could not be locked: ${textOf(error)}`;
     return new MycnetError("transaction_unknown", message, {
       cause: error,
-      remedy:
-        "Run it again with the same key. If that keeps failing, check `mycnet transactions`, " +
+      remedy: `${repeatRemedy} If that keeps failing, check \`mycnet transactions\`, ` +
         `and that \`mycnet sessions\` shows ${keyTypeName} on the full nodes.`,
     });
   }

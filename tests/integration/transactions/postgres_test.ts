@@ -40,6 +40,20 @@ postgresTest("two databases commit together or not at all", async (fixture) => {
   assert.deepEqual(await admin("SELECT gid FROM pg_prepared_xacts"), []);
 });
 
+postgresTest("repeats with one idempotency key commit once", async (fixture) => {
+  const { nodes, databases, balances } = fixture;
+  for (const database of databases) {
+    const deposit = (node: number) =>
+      nodes[node].transaction(async (tx) => {
+        await add(tx, database, 1, 1);
+        return await (await tx.use(database)).query("SELECT balance, now() FROM accounts");
+      }, { ...patient, idempotencyKey: database.name });
+    const [first, ...repeats] = await Promise.all([0, 1, 0, 1].map(deposit));
+    assert.deepEqual(repeats, [first, first, first]);
+  }
+  assert.deepEqual(await balances(), [101, 100, 101, 100]);
+});
+
 postgresTest("conflicts and deadlocks are retried", async ({ nodes, databases, balances }) => {
   const [left, right] = databases;
   let attempts = 0;
