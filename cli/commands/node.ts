@@ -20,11 +20,12 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { createLogger, errorFields, type Host, type LogLevel } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { formatHostPort, isWildcard, parseAddress, parseHostPort } from "../../core/kit/address.ts";
+import { AppResources } from "../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { RareLog } from "../../core/kit/rare_log.ts";
 import type { CliIo } from "../io.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../logging.ts";
-import { loadApp, moduleSpecifier, resourceOf } from "../module.ts";
+import { loadApp, moduleSpecifier } from "../module.ts";
 import { exitCodes, type Output } from "../output.ts";
 import type { RunningNode, StartOptions } from "../runtime.ts";
 import { configOf } from "../state_folder.ts";
@@ -255,6 +256,18 @@ function abortedBy(request: Promise<unknown>): AbortSignal {
   return controller.signal;
 }
 
+/** Stops the node, and then the application's resources, which draining calls may still need. */
+async function stop(
+  node: RunningNode,
+  reason: string,
+  resources: AppResources,
+  host: Host,
+): Promise<true> {
+  const sinceMs = host.now();
+  await node.stop(reason).finally(() => resources.close(sinceMs));
+  return true;
+}
+
 async function run(context: CommandContext<typeof options>): Promise<number> {
   const { io, out, runtime } = context;
   if (context.options.supervise || context.options.watch) return await runAsParent(context);
@@ -268,6 +281,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const file = await configOf(io, context.options.config);
   await using log = await openLog(io.stderr, () => runtime.host.wallTime(), level, format);
 
+  using resources = new AppResources(runtime.host, (text) => out.note(text));
   const first = requests.next();
   const signal = abortedBy(first);
   const appStarted = Promise.withResolvers<void>();
@@ -295,7 +309,6 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   using _stray = logStrayErrors({ now: () => runtime.host.now(), log: createLogger(log.sink) });
   const { id: nodeId } = node; // A node that has stopped no longer knows who it was.
   const ending = Promise.race([first, node.closed.then(() => undefined)]);
-  await using resources = new AsyncDisposableStack(); // Until the node has stopped.
   try {
     using _patience = runtime.host.after(slowModuleMs, () => {
       out.note(
@@ -308,7 +321,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
       appStarted.resolve();
     });
     const ready = (async () => {
-      resources.use(resourceOf(await app?.(node)));
+      resources.adopt(await app?.(node));
       appStarted.resolve();
       return true;
     })();
@@ -323,7 +336,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
 
   const reason = await ending;
   if (reason !== undefined && !out.json) out.note(`Stopping (${reason}).`);
-  const stopped = node.stop(reason ?? "left the cluster").then(() => true);
+  const stopped = stop(node, reason ?? "left the cluster", resources, runtime.host);
   stopped.catch(() => {}); // As above.
   const drained = await Promise.race([stopped, impatient]);
   if (drained === undefined) return exitCodes.interrupted;
