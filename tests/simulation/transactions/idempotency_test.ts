@@ -110,7 +110,7 @@ async function checkout(sim: Simulation, hasKeys: boolean): Promise<void> {
   const { nodes, ledger } = shop;
   const options = { timeout: "3s", ...!hasKeys && { idempotencyKey: undefined } };
   const customers = Promise.all(Array.from({ length: 250 }, async (_, customer) => {
-    await sim.run(customer * 60);
+    await sim.run(customer * 50);
     return await insist(sim, shop, (node) => shop.order(node, customer, options));
   }));
   await sim.run(1000);
@@ -262,20 +262,21 @@ scenario("a key commits once across retries after conflicts", once, async (sim) 
 });
 
 scenario("a body that fails because a repeat took its key gets that result", once, async (sim) => {
-  const a = await single(sim);
-  const options = { idempotencyKey: "k" };
+  const [w, a] = await startCluster(sim, () => {});
+  const options = { ...patient, idempotencyKey: "k" };
   const started = Promise.withResolvers<void>();
   const repeated = Promise.withResolvers<void>();
-  const first = a.value.transaction(async () => {
+  const first = w.value.transaction(async () => {
     started.resolve();
     await repeated.promise;
     throw new Error("sold out");
   }, options);
   await started.promise;
-  a.clock.step(-5000);
+  sim.partition(["w"], ["a", "b", "c"]);
   assert.equal(await a.value.transaction(() => "order", options), "order");
   repeated.resolve();
-  assert.equal(await first, "order");
+  const [result] = await Promise.all([first, sim.run(2000).then(() => sim.heal())]);
+  assert.equal(result, "order");
 });
 
 scenario("keys are off until an upgrade is finalized", once, async (sim) => {
