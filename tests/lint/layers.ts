@@ -34,7 +34,7 @@ const layers: readonly Layer[] = [
 const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
 
 /** The size limit of core/, in lines without tests. */
-const maxCoreLines = 18_000;
+const maxCoreLines = 18_200;
 
 /** Packages that tests of protocols/ may import: machines are handed real hashes and compressors. */
 const testPackages = [

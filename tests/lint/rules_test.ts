@@ -139,9 +139,9 @@ Deno.test("plugins import core and plugins/shared, but not the Node object", () 
 
 Deno.test("core has a size limit, which does not count tests", () => {
   const size = (files: Planted) => checkCoreSize(plant(files).map(scan)).map((it) => it.message);
-  const full = { "core/a.ts": "\n".repeat(18_000), "core/a_test.ts": "\n" };
+  const full = { "core/a.ts": "\n".repeat(18_200), "core/a_test.ts": "\n" };
   sees(size(full));
-  sees(size({ ...full, "core/b.ts": "\n" }), /18001 lines/);
+  sees(size({ ...full, "core/b.ts": "\n" }), /18201 lines/);
 });
 
 Deno.test("protocols/ stands alone, its tests too", () => {
