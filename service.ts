@@ -28,6 +28,7 @@ export type {
 } from "./core/contracts/services.ts";
 export type {
   HostSessionOptions,
+  RepeatingSessionTimer,
   SessionCallOptions,
   SessionClient,
   SessionContext,

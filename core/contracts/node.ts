@@ -194,9 +194,12 @@ export const handoverHooks: Slot<HandoverHook> = slot("upkeep.handover");
 
 /**
  * The slot for work that precedes a drain, such as moving shards to other nodes. Each function gets
- * the time that it may take in ms, and whether the node is only stopping and expected back.
+ * the time that it may take in ms, whether the node is only stopping and expected back, and the time
+ * that calls in flight have to finish.
  */
-export const drainHooks: Slot<(timeoutMs: number, returns: boolean) => Promise<void>> = slot(
+export const drainHooks: Slot<
+  (timeoutMs: number, returns: boolean, workMs?: number) => Promise<void>
+> = slot(
   "upkeep.drain",
 );
 

@@ -33,6 +33,8 @@ export interface LogDefinition {
    * default) until an operator accepts the loss, or start again `"empty"`.
    */
   readonly ifLost?: "fail" | "empty" | undefined;
+  /** The version of this host's code, for `requestNewerHost`. Hosts may differ. Default 0. */
+  readonly version?: number | undefined;
 }
 
 /**
@@ -64,10 +66,23 @@ export interface ShardState {
   /** Called when this copy has become the primary and has applied all earlier entries. */
   lead?(primary: ShardPrimary): void;
   /**
+   * Asked repeatedly before a planned move. Return true to go on as the primary while slow work
+   * finishes: for at most 5 minutes, or in a drain until its timeout.
+   */
+  postponeMove?(move: PendingMove): boolean;
+  /**
    * Called before a planned move of the primary. Stop taking new work, and resolve when the work in
    * progress has been appended. The primary's signal aborts afterwards, within 2 s at most.
    */
   quiesce?(): Promise<void>;
+}
+
+/** A planned move of a shard's primary that has not started yet. */
+export interface PendingMove {
+  /** True if this node is draining or stopping. */
+  readonly isUrgent: boolean;
+  /** Has the log ask again now, instead of at its next tick. */
+  retry(): void;
 }
 
 /** This node's term as the primary of a shard. */
@@ -94,18 +109,27 @@ export interface ShardPrimary {
    * @throws `lease_lost` if the term ends first. The next primary may still commit the entries.
    */
   committed(): Promise<void>;
+  /**
+   * Asks to move the shard to a host with a higher `version`, for work that this one cannot do.
+   * @returns false if there is no such host, or a host of release 3 prevents the move.
+   */
+  requestNewerHost?(): boolean;
 }
 
 /** A log that this node hosts. Disposing of it hands the node's shards over to other hosts. */
 export interface HostedLog extends AsyncDisposable {
   /** Returns this node's term as a shard's primary, or undefined if it is not the primary. */
   primary(shard: number): ShardPrimary | undefined;
+  /** Returns why this node cannot host yet or a shard cannot answer, or else undefined. */
+  notReady?(): string | undefined;
 }
 
 /** The locations of a log's primaries, kept up to date by a watch on the coordination store. */
 export interface LogRoutes {
   /** The number of shards, or undefined while this node does not know the log. */
   readonly shards: number | undefined;
+  /** The cluster's format, on a node that hosts the log: 3 until an upgrade is finalized. */
+  readonly format?: number;
   /** Returns the shard of a key, or undefined while this node does not know the log. */
   shardOf(key: string): number | undefined;
   /** Returns the id of the node that is recorded as a shard's primary. It may have failed. */

@@ -35,6 +35,10 @@ export interface MethodDescription {
   readonly uploadItem?: JsonSchema;
   /** The JSON Schema of each streamed response item. */
   readonly streamItem?: JsonSchema;
+  /** True for a session's method that is declared `readOnly`. */
+  readonly readOnly?: boolean;
+  /** For a session's method: the schemas that have no exact form, with dates and the like as any. */
+  readonly approximate?: { readonly input?: JsonSchema; readonly output?: JsonSchema };
 }
 
 /** A service as one node advertises it. */
@@ -549,6 +553,8 @@ export interface Services {
    * @param busy other work that may still need this node's services.
    */
   drain(limitMs?: number, busy?: Promise<unknown>): Promise<void>;
+  /** The default limit of `drain`, in ms. */
+  readonly drainTimeoutMs?: number;
   /**
    * Adds middleware to all outgoing and incoming calls, except consensus calls, until disposed. The
    * first one added is the outermost.

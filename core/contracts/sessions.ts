@@ -12,6 +12,7 @@ import type {
   CallContext,
   CallOptions,
   ErrorSchemas,
+  ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
   ServiceParts,
@@ -42,7 +43,13 @@ export const sessionLimits = {
 
 /** The methods of a session type. Each takes one input and returns one result. */
 export type SessionMethods = Readonly<
-  Record<string, Pick<UnaryMethod, "input" | "output" | "timeout">>
+  Record<
+    string,
+    Pick<UnaryMethod, "input" | "output" | "timeout"> & {
+      /** The method reads the last committed state, and does not wait for the key's other calls. */
+      readonly readOnly?: boolean;
+    }
+  >
 >;
 
 /** The second argument of `defineSession`. */
@@ -51,7 +58,7 @@ export interface SessionParts<
   M extends SessionMethods,
   E extends ErrorSchemas,
   V extends AnySchema | undefined,
-> extends ServiceParts<M, E>, Omit<LogDefinition, "name"> {
+> extends ServiceParts<M, E>, Omit<LogDefinition, "name" | "version"> {
   /** The schema of the state. */
   readonly state: S;
   /** The version of the state's layout. Raise it together with a `migrate` handler. Default 1. */
@@ -115,7 +122,7 @@ export type SessionClient<D> = D extends SessionDefinition<infer _S, infer M, in
       : unknown)
   : never;
 
-/** A durable timer, which calls a method of its session. */
+/** A durable timer, which calls a method of its session once. */
 export type SessionTimer<M extends SessionMethods> = {
   [K in keyof M]: {
     /** The method to call. */
@@ -124,6 +131,18 @@ export type SessionTimer<M extends SessionMethods> = {
     readonly input?: SchemaInput<M[K]["input"]>;
     /** When to call it: a delay (`"5m"` or milliseconds), or a date. */
     readonly after: number | string | Date;
+    /** Stops the timer after this many failed runs in a row. Default: it is retried for ever. */
+    readonly attempts?: number | undefined;
+  };
+}[keyof M];
+
+/** A durable timer that repeats until it is cleared. */
+export type RepeatingSessionTimer<M extends SessionMethods> = {
+  [K in keyof M]: Omit<SessionTimer<Pick<M, K>>, "after"> & {
+    /** The period: `"1h"` or milliseconds. */
+    readonly every: number | string;
+    /** When to call it first. Default: after one period. */
+    readonly after?: number | string | Date | undefined;
   };
 }[keyof M];
 
@@ -136,7 +155,7 @@ export interface SessionContext<State, M extends SessionMethods, Event> extends 
   /** Publishes an event to the session's subscribers. */
   publish(event: Event): void;
   /** Sets a durable timer, replacing one of the same name. */
-  setTimer(name: string, timer: SessionTimer<M>): void;
+  setTimer(name: string, timer: SessionTimer<M> | RepeatingSessionTimer<M>): void;
   /** Cancels a timer, if it exists. */
   clearTimer(name: string): void;
   /** Deletes the session with its timers and events when the handler returns. */
@@ -160,7 +179,10 @@ export type SessionHandlers<D> = D extends SessionDefinition<infer S, infer M, i
   : never;
 
 /** Options of {@linkcode Sessions.host}. */
-export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate">;
+export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate"> & {
+  /** How many of the type's timers run at once on this node. Default: 128 for each shard. */
+  readonly maxConcurrentTimers?: number | undefined;
+};
 
 /** Hosts and calls sessions. */
 export interface Sessions {
@@ -173,7 +195,7 @@ export interface Sessions {
     definition: D,
     handlers: NoInfer<SessionHandlers<D>>,
     options?: HostSessionOptions,
-  ): AsyncDisposable;
+  ): AsyncDisposable & ReadinessProbe;
   /** Returns the client of one session. @throws `invalid_argument` for an invalid key. */
   session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
 }

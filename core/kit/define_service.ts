@@ -180,7 +180,7 @@ export function describeService(definition: ServiceDefinition): ServiceDescripti
     version: definition.version,
     methods: Object.entries(definition.methods)
       .filter(([name]) => name !== "mycnetTransaction" || !isSessionType(definition))
-      .map(([name, method]) => describeMethod(name, method)),
+      .map(([name, method]) => describeMethod(name, method, isSessionType(definition))),
     ...(definition.httpStatuses && { httpStatuses: definition.httpStatuses }),
     ...(isSessionType(definition) && { session: true }),
   };
@@ -191,11 +191,22 @@ export function isSessionType(definition: ServiceDefinition): boolean {
   return (definition as { session?: unknown } | undefined)?.session !== undefined;
 }
 
-function describeMethod(name: string, method: MethodDefinition): MethodDescription {
+/** A method as the directory shows it. */
+export function describeMethod(
+  name: string,
+  method: MethodDefinition & { readonly readOnly?: boolean },
+  isSession: boolean,
+): MethodDescription {
   const input = jsonSchema(method.input, "input");
   const uploadItem = jsonSchema(method.upload, "input");
   const output = jsonSchema(method.output, "output");
   const streamItem = jsonSchema(method.stream, "output");
+  const rough = (side: "input" | "output", exact: JsonSchema | undefined) => {
+    const schema = isSession && !exact ? jsonSchema(method[side], side, anyForUnknown) : undefined;
+    const { $schema: _dialect, ...rest } = schema ?? {};
+    return schema && { [side]: rest };
+  };
+  const approximate = { ...rough("input", input), ...rough("output", output) };
   return {
     name,
     kind: kindOf(method),
@@ -206,16 +217,21 @@ function describeMethod(name: string, method: MethodDefinition): MethodDescripti
     ...(output && { output }),
     ...(uploadItem && { uploadItem }),
     ...(streamItem && { streamItem }),
+    ...(isSession && method.readOnly && { readOnly: true }),
+    ...(Object.keys(approximate).length > 0 && { approximate }),
   };
 }
+
+const anyForUnknown = { libraryOptions: { unrepresentable: "any" } };
 
 /** The JSON Schema of what one writes or reads; undefined where the library has none for it (a transform, a Date). */
 export function jsonSchema(
   schema: AnySchema | undefined,
   side: "input" | "output",
+  options?: object,
 ): JsonSchema | undefined {
   try {
-    return schema?.["~standard"].jsonSchema?.[side]({ target: "draft-2020-12" });
+    return schema?.["~standard"].jsonSchema?.[side]({ ...options, target: "draft-2020-12" });
   } catch {
     return undefined;
   }

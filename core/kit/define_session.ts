@@ -58,7 +58,8 @@ export function defineSession<
 >(name: string, parts: SessionParts<S, M, E, V>): SessionDefinition<S, M, E, V> {
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
   const { version, methods, errors, httpStatuses, ...session } = parts;
-  const service = defineService<M, E>(name, { version, methods, errors, httpStatuses });
+  const plain = mapMethods(methods, ({ readOnly: _, ...method }) => method);
+  const service = defineService<M, E>(name, { version, methods: plain, errors, httpStatuses });
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
@@ -67,13 +68,24 @@ export function defineSession<
       ? "has a name that sessions reserve; choose another"
       : "stream" in declared || "upload" in declared
       ? "cannot stream; declare `events` on the session and call `subscribe` instead"
+      : typeof (declared.readOnly ?? false) !== "boolean"
+      ? `has readOnly: ${declared.readOnly}; it must be true or false`
       : undefined;
     if (problem) throw new MycnetError("invalid_argument", `${name}/${method} ${problem}`);
   }
+  const own = mapMethods(methods, (it) => it.readOnly ? { ...it, idempotent: true } : it);
   const all = session.events === undefined
-    ? methods
-    : { ...methods, subscribe: subscribeMethod(session.events) };
+    ? own
+    : { ...own, subscribe: subscribeMethod(session.events) };
   return Object.freeze({ ...service, methods: all, session: Object.freeze(session) });
+}
+
+/** Converts each method. What is not an object is left for `defineService` to refuse. */
+function mapMethods<M extends SessionMethods>(methods: M, map: (it: M[string]) => unknown): M {
+  const entries = Object.entries(methods ?? {}) as [string, M[string]][];
+  return Object.fromEntries(
+    entries.map(([name, it]) => [name, Object(it) === it ? map(it) : it]),
+  ) as M;
 }
 
 /** The `subscribe` method. Its items are events, or markers that only carry a position. */

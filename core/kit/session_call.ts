@@ -1,7 +1,7 @@
 /** What a call to a session carries besides its input. The services and sessions plugins share it. */
 import type { CallContext, CallOptions, ServiceDefinition } from "../contracts/services.ts";
 import { sessionLimits } from "../contracts/sessions.ts";
-import { type Ambient, ambientCall, backgroundCall, runIn } from "./call_context.ts";
+import type { Ambient } from "./call_context.ts";
 import { isSessionType } from "./define_service.ts";
 import { CallError } from "./failure.ts";
 
@@ -21,7 +21,12 @@ export interface SessionCall {
   readonly idempotencyKey: string | undefined;
   /** The transaction that the call belongs to, if any. */
   readonly transaction: string | undefined;
+  /** The lowest `version` of the type that may run the call. Absent: any. */
+  readonly version?: number | undefined;
 }
+
+/** The hidden method of every session type: for prepare, commit and abort, and to move a shard. */
+export const controlMethod = "mycnetTransaction";
 
 /** The error with which a host has the caller look up the key's owner again and retry. */
 export function notOwner(message: string, mayHaveRun: boolean): CallError {
@@ -39,33 +44,6 @@ export interface SessionCallContext extends CallContext {
   readonly sessionCall: SessionCall;
   /** The served call, whose deadline and metadata nested calls inherit. */
   readonly ambient: Ambient;
-}
-
-/**
- * Runs a session's handler, so that the calls that it makes carry the session in their `chain`.
- * It may be called from any async context, such as a queue.
- * @param session the session, as `type/key`.
- * @param context the context of the call, or undefined for a timer.
- */
-export function runInSession<T>(
-  session: string,
-  context: SessionCallContext | undefined,
-  handler: () => T,
-): T {
-  if (context !== undefined) {
-    const { ambient, sessionCall: { chain } } = context;
-    ambient.sessions = chain.length === 0 ? [session] : [...chain, session];
-    return ambientCall() === ambient ? handler() : runIn(ambient, handler);
-  }
-  const call = { ...backgroundCall(), sessions: [session] };
-  const finish = () => void (call.finished = true);
-  let result: T | undefined;
-  try {
-    return result = runIn(call, handler);
-  } finally {
-    if (result instanceof Promise) result.then(finish, finish);
-    else finish();
-  }
 }
 
 /** Returns why a value is not a session key, or undefined if it is one. */

@@ -50,6 +50,7 @@ import {
   type SessionClient,
   type SessionDefinition,
   type SessionHandlers,
+  type Sessions,
   sessions,
 } from "../contracts/sessions.ts";
 import type { NodeHealth } from "../contracts/telemetry.ts";
@@ -432,11 +433,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
     definition: D,
     handlers: NoInfer<SessionHandlers<D>>,
     options: HostSessionOptions = {},
-  ): AsyncDisposable {
+  ): Serving {
     checkSessionType("node.host", definition);
     validateStrictly("node.host", options, rules.host);
     this.#require("node.host", sessions, "sessions");
-    return this.#program.with(sessions, (it) => it.host(definition, handlers, options));
+    const attach = (it: Sessions) => it.host(definition, handlers, options);
+    const subject = `session type "${definition.name}"`;
+    return this.#catalog.withReadiness(this.#serving, subject, sessions, attach);
   }
 
   /**
@@ -840,8 +843,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
     const sinceMs = this.#host.now();
     const hooks = [...this.#kernel.live(drainHooks)];
     const returns = !isForGood && !this.#leaving;
-    const hookMs = limitMs ?? (this.#leaving ? leaveDrainMs : usualDrainMs);
-    const moved = Promise.allSettled(hooks.map((hook) => hook(hookMs, returns)));
+    const workMs = limitMs ?? this.#program.running?.services.drainTimeoutMs ?? usualDrainMs;
+    const hookMs = limitMs ?? Math.max(workMs, this.#leaving ? leaveDrainMs : usualDrainMs);
+    const moved = Promise.allSettled(hooks.map((hook) => hook(hookMs, returns, workMs)));
     await Promise.all([this.#program.drain(limitMs, moved), moved]);
     if (isForGood) {
       const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (this.#host.now() - sinceMs));

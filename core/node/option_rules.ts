@@ -19,6 +19,7 @@ import type { LockOptions } from "./coordination/locks.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { nullable, oneOf, option, type OptionRule, type OptionRules } from "../kit/options.ts";
 import type { NodeOptions } from "./config/declaration.ts";
+import type { HostSessionOptions } from "../contracts/sessions.ts";
 
 // Restated, because node.ts and program.ts import this file.
 type NodeServeOptions = ServeOptions & { readonly requires?: unknown };
@@ -67,9 +68,13 @@ export const serve: OptionRules<NodeServeOptions> = nullable<NodeServeOptions>({
 });
 
 /** For `host`. */
-export const host: OptionRules<Pick<ServeOptions, "allow" | "rate">> = {
+export const host: OptionRules<HostSessionOptions> = {
   allow: serve.allow,
   rate: serve.rate,
+  maxConcurrentTimers: {
+    expected: "an integer of at least 1",
+    accepts: (it) => Number.isSafeInteger(it) && Number(it) >= 1,
+  },
 };
 
 /** For `client`. */

@@ -28,6 +28,7 @@ const statusSchema = z.object({
   ping: z.boolean(),
   release: z.int().default(baseFormat),
   logs: z.array(z.tuple([z.string(), z.enum(["up", "stopping", "leaving"]).catch("up")])),
+  versions: z.array(z.tuple([z.string(), z.number()])).default([]),
 });
 
 interface Tracked {
@@ -38,6 +39,7 @@ interface Tracked {
   /** Undefined before the first status. */
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
+  versions?: ReadonlyMap<string, number>;
   isDown: boolean;
   /** When each log was first found not to work there. */
   readonly downSince: Map<string, number>;
@@ -51,6 +53,8 @@ export interface MonitorParts {
   readonly config: LogConfig;
   /** Returns this node's working logs. */
   readonly own: () => [string, OwnState][];
+  /** Returns the `version` of each log that this node hosts. */
+  readonly versions: () => [string, number][];
   /** Called when the state of a host may have changed. */
   readonly changed: () => void;
 }
@@ -97,6 +101,11 @@ export class HostMonitor implements Disposable {
   /** Returns the release that a host named in its last status. */
   releaseOf(node: string): number | undefined {
     return this.#tracked.get(node)?.release;
+  }
+
+  /** Returns the version of a log that a host named in its last status, or 0. */
+  versionOf(node: string, log: string): number {
+    return this.#tracked.get(node)?.versions?.get(log) ?? 0;
   }
 
   /** Notes any message from a host, which may have overtaken its pings. */
@@ -148,13 +157,14 @@ export class HostMonitor implements Disposable {
   }
 
   #send(node: string, ping: boolean): void {
-    const { channel, own } = this.#parts;
-    channel.send(node, type, undefined, encode({ ping, release: currentRelease, logs: own() }));
+    const { channel, own, versions } = this.#parts;
+    const status = { ping, release: currentRelease, logs: own(), versions: versions() };
+    channel.send(node, type, undefined, encode(status));
   }
 
   #receive({ peer }: PeerLink, body: Uint8Array): void {
     const { host, policy, own, changed } = this.#parts;
-    const { ping, release, logs } = statusSchema.parse(decode(body));
+    const { ping, release, logs, versions } = statusSchema.parse(decode(body));
     const nowMs = host.now();
     const hosted = new Set(own().map(([name]) => name));
     if (hosted.size === 0 && !this.#tracked.has(peer.id)) {
@@ -168,6 +178,7 @@ export class HostMonitor implements Disposable {
     it.heardMs = nowMs;
     it.isDown = false;
     it.release = release;
+    it.versions = new Map(versions);
     it.logs = new Map(allowed);
     // A host that this node pings hears from it anyway.
     if (ping && (!isSame || nowMs - it.askedMs > interestMs)) this.#send(peer.id, false);

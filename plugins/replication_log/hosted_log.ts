@@ -28,9 +28,14 @@ import type { LogRecords } from "./records.ts";
 import { Replicator } from "./replicator.ts";
 import type { Shard } from "./shard.ts";
 import { stalledAfterMs } from "./shard_health.ts";
+import { unplaced } from "./status.ts";
 
-/** How long a node that stops waits for its shards to move, in ms. */
+/** How long a node that stops waits for its shards to move, unless work delays them, in ms. */
 const stopMs = 3000;
+/** How long work may delay the end of hosting, in ms. It is the default drain timeout. */
+const closeMs = 5000;
+/** The end of a drain's time, which is kept for the handover, in ms. */
+const handOverMs = 250;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 
@@ -58,6 +63,7 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly replicator: Replicator;
   readonly signal: AbortSignal;
   readonly placers: readonly ShardPlacer[];
+  moveByMs: number | undefined;
   readonly #parts: LogHostParts;
   readonly #log: RareLog;
   readonly #stopped = new AbortController();
@@ -101,6 +107,7 @@ export class LogHost implements HostedLog, PlacementContext {
       channel,
       canSend,
       planLater,
+      requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
     this.#following = records.onChange(() => this.#schedulePlan());
@@ -151,6 +158,26 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly primary = (shard: number): ShardPrimary | undefined =>
     this.replicator.shards[shard]?.primary;
 
+  notReady(): string | undefined {
+    if (this.state === undefined) {
+      return this.problem ?? unplaced(this.records) ?? "this node has not opened its copies yet";
+    }
+    const waiting = this.placers.find((it) => !it.isAnswering);
+    if (waiting === undefined) return undefined;
+    const { shard: { number }, health } = waiting;
+    return `shard ${number}: ${health.problem ?? this.records.describe(number)}`;
+  }
+
+  versionOf(node: string): number {
+    const { self, monitor } = this.#parts;
+    const { name, version } = this.definition;
+    return node === self.node ? version : monitor.versionOf(node, name);
+  }
+
+  releaseOf(node: string): number | undefined {
+    return this.#parts.monitor.releaseOf(node);
+  }
+
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
     if (!this.#isOpen || this.#mismatch !== undefined) return;
@@ -191,20 +218,34 @@ export class LogHost implements HostedLog, PlacementContext {
     return false;
   }
 
-  /** Hands this node's primaries over, and if it does not return, its copies too. */
-  async leave(timeoutMs: number, returns: boolean): Promise<void> {
+  /**
+   * Hands this node's primaries over, and if it does not return, its copies too.
+   * @param workMs how long work in progress may put the moves off.
+   */
+  async leave(timeoutMs: number, returns: boolean, workMs: number = timeoutMs): Promise<void> {
     if (this.#intent === "leaving" || (returns && this.#intent === "stopping")) return;
     this.#intent = returns ? "stopping" : "leaving";
+    const sinceMs = this.host.now();
+    const waitMs = workMs - Math.min(handOverMs, workMs / 2);
+    this.moveByMs = sinceMs + waitMs;
     if (this.state === undefined) return;
     this.#plan(false);
     const isDone = () =>
       this.state === undefined ||
       this.placers.every((it) => !it.canHandOver && (returns || it.dependence !== "replaceable"));
+    using _lastCall = this.host.after(waitMs, () => this.planLater());
+    const leftMs = () => sinceMs + timeoutMs - this.host.now();
+    // A node that returns does not wait long for moves that fail, only for those that work delays.
+    const isDelayed = () => this.placers.some((it) => it.moveWait.wasPostponed);
+    do await this.#until(isDone, Math.min(leftMs(), returns ? stopMs : Infinity)); while (
+      !isDone() && leftMs() >= 1 && isDelayed()
+    );
+  }
+
+  async #until(holds: () => boolean, ms: number): Promise<void> {
     const late = new AbortController();
-    using _timer = this.host.after(Math.min(timeoutMs, returns ? stopMs : Infinity), () => {
-      late.abort();
-    });
-    await this.#planned.until(isDone, late.signal).catch(() => {});
+    using _timer = this.host.after(Math.max(0, ms), () => late.abort());
+    await this.#planned.until(holds, late.signal).catch(() => {});
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -212,7 +253,7 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   async #close(): Promise<void> {
-    await this.leave(stopMs, true);
+    await this.leave(closeMs, true);
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     this.#following[Symbol.dispose]();
     this.#announce();

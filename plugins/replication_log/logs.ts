@@ -26,6 +26,7 @@ import { LogHost } from "./hosted_log.ts";
 import { acceptLoss, listLogs, type OperationParts } from "./operations.ts";
 import { Reachability } from "./reachability.ts";
 import { LogRecords } from "./records.ts";
+import { unplaced } from "./status.ts";
 
 /** The logs whose records one node follows. */
 const maxFollowed = 1024;
@@ -41,6 +42,7 @@ const definitionRules: OptionRules<LogDefinition> = {
   },
   durability: oneOf(["disk", "memory"]),
   ifLost: oneOf(["fail", "empty"]),
+  version: { expected: "an integer", accepts: Number.isSafeInteger },
 };
 
 /** What {@linkcode Logs} needs. */
@@ -81,9 +83,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       [...this.hosted].flatMap(([name, { state }]): [string, OwnState][] =>
         state === undefined ? [] : [[name, state]]
       );
+    const versions = () =>
+      [...this.hosted].map(([name, it]): [string, number] => [name, it.definition.version]);
     const changed = () => this.hosted.forEach((it) => it.planLater());
     const resend = (node: string) => this.hosted.forEach((it) => it.replicator.resend(node));
-    const monitor = new HostMonitor({ host, policy, channel, config, own, changed });
+    const monitor = new HostMonitor({ host, policy, channel, config, own, versions, changed });
     this.#monitor = this.#owned.use(monitor);
     this.#reachability = this.#owned.use(new Reachability(host, channel, this.hosted));
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
@@ -102,14 +106,15 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   ): HostedLog {
     const { host, config, policy, identity: { self } } = this.#parts;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
-    const { name, shards = 32, durability = "disk", ifLost = "fail" } = definition;
+    const { name, shards = 32, durability = "disk", ifLost = "fail", version = 0 } = definition;
     if (this.hosted.has(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
     policy.demand(self, "serve", name);
     if (durability === "disk" && !config.persistent) {
       host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
-      return { primary: () => undefined, [Symbol.asyncDispose]: () => Promise.resolve() };
+      const notReady = () => unplaced(this.routes(name));
+      return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
     }
     const store = durability === "disk" ? this.#parts.store : undefined;
     if (durability === "disk" && store === undefined) {
@@ -122,7 +127,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         host,
         self: { node: self.id, datacenter: self.datacenter, rack: self.rack },
         config,
-        definition: { name, shards, durability, ifLost },
+        definition: { name, shards, durability, ifLost, version },
         open,
         store,
         records: this.routes(name),
@@ -134,7 +139,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     this.hosted.set(name, log);
     if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
     this.#ticks ??= outsideCalls(() => regularly(host, () => this.#tickMs, () => this.#tick()));
-    return { primary: log.primary, [Symbol.asyncDispose]: () => log[Symbol.asyncDispose]() };
+    return {
+      primary: log.primary,
+      notReady: () => log.notReady(),
+      [Symbol.asyncDispose]: () => log[Symbol.asyncDispose](),
+    };
   }
 
   routes(name: string): LogRecords {
@@ -161,9 +170,9 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   /** Moves this node's shards to other hosts. */
-  async drain(timeoutMs: number, returns: boolean): Promise<void> {
+  async drain(timeoutMs: number, returns: boolean, workMs?: number): Promise<void> {
     this.#drain = { returns };
-    await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns)));
+    await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns, workMs)));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -21,6 +21,12 @@ export interface PlacementContext {
   readonly replicator: Replicator;
   /** Aborts when this node stops hosting the log. */
   readonly signal: AbortSignal;
+  /** Set in a drain: the time at which its shards move, whatever their work. */
+  readonly moveByMs: number | undefined;
+  /** Returns the `version` with which a running host hosts the log. */
+  versionOf(node: string): number;
+  /** Returns the release of another host, if it is known. */
+  releaseOf(node: string): number | undefined;
   /** Schedules a placement step. */
   planLater(shard?: Shard): void;
   /** Notes that a shard which should have a copy on this node has dropped it, or is likely to. */

@@ -21,7 +21,9 @@ import {
 } from "@mycnet/protocols/replication";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { atMost } from "../../core/kernel/host.ts";
+import { MoveWait } from "./move_wait.ts";
 import type { PlacementContext } from "./placement_context.ts";
+import { keepsPreference, newerHost, withPreference } from "./preference.ts";
 import { ShardRecovery } from "./recovery.ts";
 import type { Shard } from "./shard.ts";
 import { ShardHealth, shortage } from "./shard_health.ts";
@@ -36,6 +38,8 @@ const quiesceMs = 2000;
 const refuseAfterMs = 3000;
 /** How long a node keeps a copy that the shard no longer needs, in ms. */
 const discardAfterMs = 30_000;
+/** How long a request for a newer host stands, in ms. The work that waits repeats it. */
+const requestMs = 1000;
 /** The bytes of applied entries that a log keeps while it expects a host back. */
 const retainedBytes = 32 * 1024 * 1024;
 
@@ -45,6 +49,9 @@ export class ShardPlacer {
   readonly recovery: ShardRecovery;
   readonly verifier: ShardVerifier;
   readonly health: ShardHealth;
+  readonly moveWait: MoveWait;
+  /** True while the shard has a primary and enough copies to answer, as far as this node knows. */
+  isAnswering = false;
   /** True while the shard has fewer in-sync copies than its running hosts could hold. */
   isShort = false;
   /** True while this node is the primary and another host could take over. */
@@ -57,6 +64,9 @@ export class ShardPlacer {
   #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
   #isBusy = false;
   #isFirstRefresh = true;
+  /** The view of the last step, without the record's preference. */
+  #view: PlacementView | undefined;
+  #requestedMs = -Infinity;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
 
@@ -66,6 +76,7 @@ export class ShardPlacer {
     this.recovery = new ShardRecovery(context, shard);
     this.verifier = new ShardVerifier(context, shard);
     this.health = new ShardHealth(shard, context.host.now());
+    this.moveWait = new MoveWait(context, shard);
   }
 
   /** False until this process has seen the stored record, which tells the epochs to refuse. */
@@ -93,14 +104,30 @@ export class ShardPlacer {
     }
     const wasMember = this.#isMember(self);
     shard.adopt(stored);
-    if (wasMember && !this.#isMember(self) && wantedHosts(view).includes(self)) {
+    if (
+      wasMember && !this.#isMember(self) && wantedHosts(withPreference(view, stored)).includes(self)
+    ) {
       this.#context.dropped();
     }
   }
 
+  /** See `ShardPrimary.requestNewerHost`. */
+  requestNewerHost(): boolean {
+    const view = this.#view;
+    const { record } = this.shard;
+    if (view === undefined || record === undefined) return false;
+    const isPossible = newerHost(view, record, this.#context) !== undefined ||
+      view.ranked.some(({ node }) => view.stateOf(node) === "unknown");
+    if (!isPossible) return false;
+    this.#requestedMs = this.#context.host.now();
+    this.#context.planLater(this.shard);
+    return true;
+  }
+
   /** Takes the next step. A change that failed is tried again at a tick or for a new record. */
-  step(view: PlacementView, nowMs: number, isTick: boolean): void {
+  step(usual: PlacementView, nowMs: number, isTick: boolean): void {
     const { shard } = this;
+    const view = withPreference(this.#view = usual, shard.record);
     const { records } = this.#context;
     const waiting = this.#waiting;
     this.#waiting = undefined;
@@ -120,6 +147,8 @@ export class ShardPlacer {
     const change = isSettled
       ? this.#plan(view, shard.record!, waited, isTick)
       : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
+    this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
+    if (!this.canHandOver) this.moveWait.reset();
     if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
     this.#isBusy = true;
     change().catch((error) => this.#context.failed(error)).then((isDone) => {
@@ -127,6 +156,13 @@ export class ShardPlacer {
       if (!isDone) this.#failedOn = { record: stored };
       this.#context.planLater(shard);
     });
+  }
+
+  #isAnswering(view: PlacementView, record: ShardRecord): boolean {
+    const up = record.members.filter((it) => !it.lost && view.stateOf(it.node) === "up");
+    if (record.unverified || !canCommit(view, record, up.map((it) => it.node))) return false;
+    if (record.members[0].node === view.self) return this.shard.primary !== undefined;
+    return up[0] === record.members[0] && hasFirstBackups(view, record);
   }
 
   #isMember(self: string): boolean {
@@ -222,9 +258,8 @@ export class ShardPlacer {
       (backups) => spansDatacenters(view, [view.self, ...backups.map((it) => it.node)]),
     );
     leader.setLearners(wanted.filter((node) => node !== view.self && isUp(node)));
-    // A new shard does not answer from one copy while its first backups are on their way.
     const expected = wanted.filter((node) => isRunning(view.stateOf(node)));
-    shard.mayLead ||= record.epoch > 1 || record.peak >= Math.min(view.minCopies, expected.length);
+    shard.mayLead ||= hasFirstBackups(view, record);
     const problem = shortage(view, record);
     const isHopeless = problem !== undefined && !canCommit(view, record, expected);
     shard.refusal = isHopeless && waited("copies") >= refuseAfterMs
@@ -255,9 +290,23 @@ export class ShardPlacer {
         return this.#write(record, { members });
       };
     }
+    const preferred = this.#preferred(record);
+    if (preferred !== record.preferred) return () => this.#write(record, { preferred });
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
+    if (this.shard.primary !== undefined && this.moveWait.isPostponed()) return undefined;
     return () => this.#handOver(record, successor);
+  }
+
+  /** Returns the host that the record should prefer. */
+  #preferred(record: ShardRecord): string | undefined {
+    const context = this.#context;
+    const view = this.#view!;
+    const isRequested = context.host.now() - this.#requestedMs < requestMs;
+    const newer = isRequested ? newerHost(view, record, context) : undefined;
+    const preferred = newer ?? record.preferred;
+    const isKept = preferred && keepsPreference(view, { ...record, preferred }, context);
+    return isKept ? preferred : undefined;
   }
 
   /** Lets the work in progress finish, so that none of it runs twice, and names the successor. */
@@ -293,6 +342,13 @@ export class ShardPlacer {
     const peak = Math.max(next.peak, next.members.length);
     return await records.write(this.shard.number, { ...next, peak }, signal);
   }
+}
+
+/** A new shard does not answer from one copy while its first backups are on their way. */
+function hasFirstBackups(view: PlacementView, { epoch, peak }: ShardRecord): boolean {
+  if (epoch > 1) return true;
+  const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
+  return peak >= Math.min(view.minCopies, expected.length);
 }
 
 /** Returns a record's members with one of them as the primary. */

@@ -29,6 +29,7 @@ const recordSchema = z.object({
   shards: id.max(logLimits.shards),
   durability: z.enum(["disk", "memory"]),
   handover: id.optional(),
+  preferred: z.string().optional(),
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
   abandoned: z.boolean().optional(),

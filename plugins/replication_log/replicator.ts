@@ -35,6 +35,8 @@ export interface ReplicatorParts {
   readonly canSend: (node: string) => boolean;
   /** Schedules a placement step for one shard, or for all. */
   planLater(shard?: Shard): void;
+  /** See `ShardPrimary.requestNewerHost`. */
+  requestNewerHost(shard: Shard): boolean;
 }
 
 /** Stores, ships and applies the entries of all shards of a log. */
@@ -124,6 +126,10 @@ export class Replicator implements ShardOwner, AsyncDisposable {
 
   planLater(shard?: Shard): void {
     this.#parts.planLater(shard);
+  }
+
+  requestNewerHost(shard: Shard): boolean {
+    return this.#parts.requestNewerHost(shard);
   }
 
   flushLater(shard: Shard): void {

@@ -25,6 +25,8 @@ export interface ShardOwner {
   flushLater(shard: Shard): void;
   /** Schedules a placement step for the shard. */
   planLater(shard: Shard): void;
+  /** See `ShardPrimary.requestNewerHost`. */
+  requestNewerHost(shard: Shard): boolean;
   /** Queues a message for the next flush. */
   send(node: string, message: ShardMessage): void;
   /** Resolves once the shard's pending writes are durable. */
@@ -164,6 +166,7 @@ export class Shard {
       previous,
       refusal: () => this.refusal ?? this.#owner.refusal(),
       changed: () => this.#owner.flushLater(this),
+      requestNewerHost: () => this.#owner.requestNewerHost(this),
     });
     this.#owner.flushLater(this);
   }

@@ -1,6 +1,6 @@
 /** Describes shards from their records, for errors, health reports and `mycnet sessions`. */
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
-import type { CopyStatus } from "../../core/contracts/replication_log.ts";
+import type { CopyStatus, LogRoutes } from "../../core/contracts/replication_log.ts";
 
 /** The part of a log's records that descriptions need. */
 export interface RecordView {
@@ -71,4 +71,13 @@ export function describeShard(
   if (problem !== undefined) return `shard ${shard} of "${name}" is unavailable: ${problem}`;
   return `shard ${shard} of "${name}" has its in-sync copies on ${nodesOf(record)}, ` +
     "the primary first; `mycnet status` on those hosts says what is wrong";
+}
+
+/** Describes the first shard of a log that has no usable record, if there is one. */
+export function unplaced(records: RecordView & LogRoutes): string | undefined {
+  if (records.shards === undefined) return records.describe(undefined);
+  for (let shard = 0; shard < records.shards; shard++) {
+    const problem = recordProblem(records, shard);
+    if (problem !== undefined) return `shard ${shard}: ${problem}`;
+  }
 }

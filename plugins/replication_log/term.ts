@@ -24,6 +24,7 @@ export interface TermParts {
   refusal(): MycnetError | undefined;
   /** Schedules a flush. */
   changed(): void;
+  requestNewerHost(): boolean;
 }
 
 /** Takes a primary's entries, and tells when they are committed. */
@@ -77,6 +78,10 @@ export class Term implements ShardPrimary {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#open = { promise, resolve, reject, sequence: 0, round: 0 };
     return promise;
+  }
+
+  requestNewerHost(): boolean {
+    return this.#error === undefined && this.#parts.requestNewerHost();
   }
 
   /** Closes this turn's batch. Call it before the turn's messages are sent. */

@@ -24,6 +24,7 @@ import type { Routing } from "./routing.ts";
 import type { RoutedMethod, RuleRouter } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
 import { callErrorOf } from "./wire.ts";
+import type { SessionTarget } from "./session_target.ts";
 
 /** What has been called since the node started. */
 export interface CallCounts {
@@ -95,7 +96,7 @@ export interface MethodTarget extends RoutedMethod {
   readonly uploads: boolean;
   readonly timeoutMs: number | undefined;
   /** Set for a method of a session type. */
-  readonly session: { readonly mayStartEmpty: boolean } | undefined;
+  readonly session: SessionTarget | undefined;
   /** Of calls without options, once there was one. */
   usual: CallPlan | undefined;
   /** What its answers usually take, once a call may be made twice. */

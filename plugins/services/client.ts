@@ -51,10 +51,10 @@ import { routingTarget } from "./ranking.ts";
 import { RouteProbe } from "./route_probe.ts";
 import type { RouteRules } from "./route_rules.ts";
 import type { Routing } from "./routing.ts";
-import type { SessionDefinition } from "../../core/contracts/sessions.ts";
 import { keyProblem, type SessionAddress } from "../../core/kit/session_call.ts";
 import type { SessionCallParts } from "./outgoing_session_call.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "./session_calls.ts";
+import { namedSessionTarget, sessionTarget } from "./session_target.ts";
 import { encodeInput, encodeMetadata } from "./wire.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
@@ -70,13 +70,11 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
   const defaults = caller.defaults(options);
   const client: Record<string, unknown> = {};
   const { name: service, version } = definition;
-  const session = options?.keyed
-    ? { mayStartEmpty: (definition as Partial<SessionDefinition>).session?.ifLost === "empty" }
-    : undefined;
   for (const [name, method] of Object.entries(definition.methods)) {
     const { idempotent = false, timeout } = method;
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout);
     const kind = kindOf(method);
+    const session = options?.keyed ? sessionTarget(definition, name) : undefined;
     const target = methodTarget(service, version, name, kind, idempotent, timeoutMs, session);
     const call = target.streaming
       ? (args: CallArguments) => caller.stream(target, defaults, args)
@@ -642,8 +640,11 @@ export class CallsByName {
     const { kind, timeoutMs } = able[versions.indexOf(highest)].description;
     // Somebody's older version may not be: only what holds everywhere holds.
     const idempotent = able.every((it) => it.description.idempotent);
-    const isSession = offers.some((it) => it.session);
-    return this.#target(service, method, version, least, kind, idempotent, timeoutMs, isSession);
+    if (offers.some((it) => it.session)) {
+      const session = namedSessionTarget(able, version, least);
+      return methodTarget(service, version, method, kind, idempotent, timeoutMs, session);
+    }
+    return this.#target(service, method, version, least, kind, idempotent, timeoutMs);
   }
 
   #target(
@@ -654,19 +655,15 @@ export class CallsByName {
     kind: MethodDescription["kind"],
     idempotent: boolean,
     timeoutMs: number | undefined,
-    isSession: boolean,
   ): MethodTarget {
     const route = `${service}/${method}/${version}/${leastVersion}`;
     const known = this.#targets.get(route);
-    if (
-      known?.kind === kind && known.timeoutMs === timeoutMs && known.idempotent === idempotent &&
-      (known.session !== undefined) === isSession
-    ) return known;
+    if (known?.kind === kind && known.timeoutMs === timeoutMs && known.idempotent === idempotent) {
+      return known;
+    }
     if (this.#targets.size >= maxTargets) this.#targets.clear();
-    // The directory does not say what a type does when its state is lost.
-    const session = isSession ? { mayStartEmpty: true } : undefined;
     const target = {
-      ...methodTarget(service, version, method, kind, idempotent, timeoutMs, session),
+      ...methodTarget(service, version, method, kind, idempotent, timeoutMs, undefined),
       leastVersion,
     };
     this.#targets.set(route, target);

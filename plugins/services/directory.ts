@@ -318,6 +318,7 @@ export class Directory implements Offers {
         generation,
         version,
         methods,
+        described,
         dialable,
         leaving,
         trouble,
@@ -348,7 +349,11 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
 }
 
 /** A service with methods by name, kind and idempotence alone, for when its schemas do not fit. */
-function withoutSchemas({ name, version, methods }: ServiceDescription): ServiceDescription {
-  const bare = methods.map(({ name, kind, idempotent }) => ({ name, kind, idempotent }));
-  return { name, version, methods: bare };
+function withoutSchemas(
+  { name, version, methods, session }: ServiceDescription,
+): ServiceDescription {
+  const bare = methods.map(({ name, kind, idempotent, readOnly }) => (
+    { name, kind, idempotent, ...(readOnly && { readOnly }) }
+  ));
+  return { name, version, methods: bare, ...(session && { session }) };
 }

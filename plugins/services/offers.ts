@@ -1,4 +1,5 @@
 /** What routing reads of the service directory. */
+import type { MethodDescription } from "../../core/contracts/services.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
 
 /** The directory as routing reads it. */
@@ -21,6 +22,8 @@ export interface Offer {
   readonly version: number;
   /** Of the service. */
   readonly methods: ReadonlySet<string>;
+  /** The same with their schemas. */
+  readonly described?: readonly MethodDescription[];
   /** False: nothing is known of how to reach it but the links it makes itself. */
   readonly dialable: boolean;
   /** Of the node, as certified. */

@@ -15,7 +15,7 @@ import type { Span } from "../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../core/kernel/errors.ts";
 import type { NestedCall } from "../../core/kit/call_context.ts";
 import { type CallError, decodeFailure, type Failure } from "../../core/kit/failure.ts";
-import { isNotOwner, type SessionCall } from "../../core/kit/session_call.ts";
+import { controlMethod, isNotOwner, type SessionCall } from "../../core/kit/session_call.ts";
 import { backoffMs, type Deadline } from "../../core/kit/time.ts";
 import { onAbort } from "../../core/kit/within.ts";
 import {
@@ -26,14 +26,26 @@ import {
   failureOfReset,
   wireDeadline,
 } from "./attempts.ts";
-import type { RoutedCall, SessionRouter, SessionType } from "./session_router.ts";
-import { noChain } from "./session_wire.ts";
+import type { KnownHost, RoutedCall, SessionRouter, SessionType } from "./session_router.ts";
+import { canAnswer } from "./session_versions.ts";
+import { decodeSessionCall, encodeSessionCall, noChain } from "./session_wire.ts";
 import { callErrorOf } from "./wire.ts";
 
 const callType = messageTypes["service.call"];
 const backoff = { initial: 10, cap: 200, least: 0.5 };
 /** How long a call waits for a lost shard to start again empty, in ms. */
 const restartEmptyMs = 2000;
+/** The deadline of a request to move a shard, in ms. */
+const moveRequestMs = 1000;
+/** A request to move a shard has no result: the call that waits watches the placement. */
+const ignoreAnswer: ExchangeHandlers = {
+  response() {},
+  failure() {},
+  closed() {},
+  item() {},
+  end() {},
+  writable() {},
+};
 
 /** What session calls need of the node. */
 export interface SessionCallParts extends CallParts {
@@ -54,6 +66,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #shard: number | undefined;
   /** The node of the latest attempt. */
   #node: string | undefined;
+  /** What was known of that node then. */
+  #host: KnownHost | undefined;
   #attempts = 0;
   #pauses = 0;
   #mayHaveRun = false;
@@ -88,7 +102,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { ambient, idempotencyKey } = this.plan;
     const { key, transaction } = this.args.session!;
     const chain = ambient?.sessions ?? noChain;
-    return { key, client, sequence, acknowledged, chain, idempotencyKey, transaction };
+    const { version } = this.plan.target.session!;
+    return { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, version };
   }
 
   /** Starts the call, or queues it behind this node's earlier calls to the key. Never throws. */
@@ -118,6 +133,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
     if (target.streaming || ambient?.sessions?.includes(`${target.service}/${key}`)) return;
+    if (target.session!.readOnly && transaction === undefined) return;
     // No valid key has a lone surrogate.
     return transaction === undefined ? key : `${key}\ud800${transaction}`;
   }
@@ -138,19 +154,58 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#lostSinceMs = undefined;
     if (owner === undefined) return this.#wait("the shard has no owner");
     const { sessions } = this.parts;
-    const { service, streaming, routing: { version } } = this.plan.target;
+    const { service, streaming } = this.plan.target;
     const link = sessions.link(owner, streaming);
     if (typeof link === "string") return this.#wait(link);
-    const objection = sessions.objection(link, service, version);
-    if (objection !== undefined) return this.#wait(objection);
+    const host = this.#host = sessions.hostOn(link, service);
+    if (host.refusal !== undefined) {
+      return this.#wait(`${link.peer.id} is denied by policy: ${host.refusal}`);
+    }
     const isFull = link.full && !(this.plan.priority === "critical" && link.takesCritical);
     if (isFull) this.#waitForRoom(link);
-    else this.#send(link);
+    else this.#attempt(link, host);
   }
 
-  #send(link: PeerLink): void {
+  #attempt(link: PeerLink, { offer }: KnownHost): void {
     const body = this.body();
     if (body === undefined) return;
+    const { method, session } = this.plan.target;
+    const { version, minVersion, schemas } = session!;
+    if (offer === undefined || offer.version >= version || method === controlMethod) {
+      return this.#send(link, body);
+    }
+    // The body has the input as it was when the call was made.
+    const { call, input } = decodeSessionCall(body)!;
+    const older = offer.described?.find((it) => it.name === method);
+    if (older && offer.version >= minVersion && canAnswer(older, schemas(), input)) {
+      return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
+    }
+    const needed = Math.max(minVersion, offer.version + 1);
+    if (this.parts.sessions.isOffered(this.#type.name, needed)) this.#askToMove(link, call, needed);
+    this.#wait(
+      `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`,
+    );
+  }
+
+  #askToMove(link: PeerLink, call: SessionCall, version: number): void {
+    if (!this.#type.mayAskToMove(this.#shard!, this.parts.clock.now())) return;
+    const { metadata, priority } = this.plan;
+    const route = `${this.#type.name}/${controlMethod}`;
+    const body = encodeSessionCall(call, ["move", `${version}`]);
+    try {
+      link.open(
+        callType,
+        { route, deadlineMs: moveRequestMs, priority, metadata },
+        body,
+        false,
+        ignoreAnswer,
+      );
+    } catch {
+      // The call asks again.
+    }
+  }
+
+  #send(link: PeerLink, body: Uint8Array): void {
     const { target, ambient, timeoutMs, priority, metadata } = this.plan;
     const leftMs = target.streaming
       ? ambient?.deadline() ?? Infinity
@@ -265,7 +320,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
-    this.#attemptFailed(failure, hasMoved || wasShed);
+    const lacksMethod = code === "not_found" && !mayHaveRun && this.#mayBeOlderThanKnown;
+    this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
+  }
+
+  /** True if a host without the method may have been rolled back, or is not in the directory yet. */
+  get #mayBeOlderThanKnown(): boolean {
+    const { method, session } = this.plan.target;
+    const { offer, isListed } = this.#host!;
+    return session!.version > 1 && (!isListed || offer!.methods.has(method));
   }
 
   closed(reason: ExchangeEnd): void {

@@ -698,6 +698,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     await Promise.all(this.#leaving);
   }
 
+  get drainTimeoutMs(): number {
+    return this.#parts.settings().drainTimeoutMs;
+  }
+
   /** Leaves with all services, then stops. Calls still being made fail with `closed`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.#stopping ??= this.#dispose();

@@ -14,7 +14,7 @@ import { sessionLimits } from "../../core/contracts/sessions.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
 import { Bag, type Member } from "../shared/bag.ts";
-import type { Offers } from "./offers.ts";
+import type { Offer, Offers } from "./offers.ts";
 
 /** The maximum number of unfinished session calls of one node. */
 const maxOpenCalls = 100_000;
@@ -22,6 +22,8 @@ const maxOpenCalls = 100_000;
 const maxEntries = 1024;
 /** The minimum time between a failed dial and the next one to the same node, in ms. */
 const redialMs = 100;
+/** The minimum time between two requests to move one shard, in ms. */
+const askAgainMs = 500;
 
 /** A call as the router sees it. */
 export interface RoutedCall extends Member {
@@ -29,6 +31,18 @@ export interface RoutedCall extends Member {
   review(): void;
   /** The node is stopping. */
   nodeStopped(): void;
+}
+
+/** A node as the host of one type. */
+export interface KnownHost {
+  /** The revision of the policy and the directory that this is based on. */
+  readonly revision: number;
+  /** Why the policy does not let it host the type, if it does not. */
+  readonly refusal: string | undefined;
+  /** Its latest known offer. The directory may lag behind a failover. */
+  readonly offer: Offer | undefined;
+  /** True if the directory lists that offer now. */
+  readonly isListed: boolean;
 }
 
 /** The unfinished calls of this node to one session type. */
@@ -42,6 +56,8 @@ export class SessionType {
   readonly #lanes = new ChurnMap<string, RoutedCall[] | undefined>();
   /** Calls whose turn has just come. */
   readonly #starting: RoutedCall[] = [];
+  /** When each shard was last asked to move to a newer host. */
+  readonly #movesAsked = new Map<number, number>();
   #watch: Disposable | undefined;
 
   constructor(name: string) {
@@ -60,6 +76,13 @@ export class SessionType {
 
   review(): void {
     for (const call of [...this.active]) call.review();
+  }
+
+  /** Returns true if it is time to ask a shard, again, to move to a newer host. */
+  mayAskToMove(shard: number, nowMs: number): boolean {
+    if (nowMs - (this.#movesAsked.get(shard) ?? -Infinity) < askAgainMs) return false;
+    this.#movesAsked.set(shard, nowMs);
+    return true;
   }
 
   /** Starts a call, or queues it behind the others of its lane. Returns false if that is full. */
@@ -127,9 +150,8 @@ export class SessionRouter implements Disposable {
   readonly #dials = new Map<string, Dial>();
   /** The sequence numbers of unfinished calls. */
   readonly #open = new ChurnMap<number, true>();
-  /** The services and versions that each link's peer may be called for, as of `#revision`. */
-  #approved = new WeakMap<PeerLink, Map<string, number>>();
-  #revision = -1;
+  /** Each link's peer as a host, by type. */
+  readonly #hosts = new WeakMap<PeerLink, Map<string, KnownHost>>();
   #log: ReplicationLog | undefined;
   #client: string | undefined;
   #lastSequence = 0;
@@ -215,23 +237,28 @@ export class SessionRouter implements Disposable {
     return dial.problem;
   }
 
-  /** Returns why a link's peer must not get calls of this version of a type, if it must not. */
-  objection(link: PeerLink, name: string, version: number): string | undefined {
+  /** Returns what is known of a link's peer as a host of a type. */
+  hostOn(link: PeerLink, name: string): KnownHost {
     const { policy, directory, self } = this.#parts;
     const revision = policy.revision + directory.revision;
-    if (revision !== this.#revision) this.#approved = new WeakMap();
-    this.#revision = revision;
-    const approved = this.#approved.get(link);
-    if ((approved?.get(name) ?? 0) >= version) return undefined;
+    let hosts = this.#hosts.get(link);
+    if (hosts === undefined) this.#hosts.set(link, hosts = new Map());
+    const known = hosts.get(name);
+    if (known?.revision === revision) return known;
     const { id, generation } = link.peer;
     const refusal = id === self ? undefined : policy.refusal(link.peer, "serve", name);
-    if (refusal !== undefined) return `${id} is denied by policy: ${refusal}`;
-    // The directory may lag behind a failover, so only a known older version is an objection.
-    const offer = directory.serving(name).find((it) => it.node === id);
-    if (offer !== undefined && offer.generation === generation && offer.version < version) {
-      return `${id} hosts version ${offer.version}, but the caller needs version ${version}`;
-    }
-    this.#approved.set(link, (approved ?? new Map()).set(name, version));
+    const listed = directory.serving(name)
+      .find((it) => it.node === id && it.generation === generation);
+    // A host that drains withdraws its offer before its shards have moved.
+    const host = { revision, refusal, offer: listed ?? known?.offer, isListed: !!listed };
+    if (hosts.size >= maxEntries) hosts.clear();
+    hosts.set(name, host);
+    return host;
+  }
+
+  /** True if some node offers this version of a type, or a higher one. */
+  isOffered(name: string, version: number): boolean {
+    return this.#parts.directory.serving(name).some((it) => it.version >= version);
   }
 
   /** Fails the calls that are not in flight. */

@@ -3,7 +3,7 @@
  *
  * The body is the byte 0xc1 and then the MessagePack array
  * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
- * `[chain, idempotencyKey, transaction]`, and an undefined input is left out. MessagePack never
+ * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack never
  * uses 0xc1, so no input of an ordinary call can be mistaken for a session call.
  */
 import { decode } from "@mycnet/protocols/codec";
@@ -27,9 +27,11 @@ export interface DecodedSessionCall {
 /** Encodes a session call. @throws what `encodeInput` throws for the input. */
 export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array {
   const { key, client, sequence, acknowledged, chain, idempotencyKey, transaction } = call;
-  const extras = chain.length === 0 && idempotencyKey === undefined && transaction === undefined
-    ? null
-    : [chain, idempotencyKey ?? null, transaction ?? null];
+  const version = (call.version ?? 1) > 1 ? [call.version] : [];
+  const extras =
+    chain.length + version.length === 0 && (idempotencyKey ?? transaction) === undefined
+      ? null
+      : [chain, idempotencyKey ?? null, transaction ?? null, ...version];
   const fields: unknown[] = [key, client, sequence, acknowledged, extras];
   if (input !== undefined) fields.push(input);
   try {
@@ -70,6 +72,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     chain: extras?.[0] ?? noChain,
     idempotencyKey: extras?.[1] ?? undefined,
     transaction: extras?.[2] ?? undefined,
+    ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
   };
   return { call, input };
 }
@@ -78,7 +81,7 @@ function isId(value: unknown): value is string {
   return typeof value === "string" && value !== "" && value.length <= maxIdLength;
 }
 
-function areExtras(value: unknown): value is [string[], string | null, string | null] {
+function areExtras(value: unknown): value is [string[], string | null, string | null, number?] {
   if (!Array.isArray(value)) return false;
   const [chain, idempotencyKey, transaction] = value;
   return Array.isArray(chain) && chain.length <= maxChainLength &&

@@ -5,6 +5,7 @@
  * `mycnet upgrade finalize` raises. Until then, nodes write only what the previous release reads.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Capability, capability } from "../../core/kernel/plugin.ts";
 import { currentRelease } from "./release.ts";
 
@@ -32,6 +33,13 @@ export function decodeFormat(value: Uint8Array | undefined): number {
 /** Whether a node is too old to vote or to host shards. Only finalizing excludes a release. */
 export function isOutdated(release: number | undefined, format: number): boolean {
   return format > baseFormat && release !== undefined && release < format;
+}
+
+/** Returns the error for a feature whose format is still off. */
+export function notFinalized(format: number, feature: string): MycnetError {
+  const message = `${feature} needs the formats of release ${format}, ` +
+    "which are off until you run `mycnet upgrade finalize`";
+  return new MycnetError("not_finalized", message);
 }
 
 /** Where an upgrade stands. */

@@ -29,6 +29,8 @@ const method = z.object({
   output: jsonSchema,
   uploadItem: jsonSchema,
   streamItem: jsonSchema,
+  readOnly: z.boolean().optional().catch(undefined),
+  approximate: z.object({ input: jsonSchema, output: jsonSchema }).optional().catch(undefined),
 });
 const service = z.object({
   name: z.string().regex(serviceName),

@@ -16,6 +16,7 @@ import {
   decodeFormat,
   encodeFormat,
   formatRecord,
+  notFinalized,
   type Upgrade,
   upgrade,
   type UpgradeBlocker,
@@ -62,10 +63,7 @@ const plugin: Plugin<Upgrade> = definePlugin({
         return await provided.status();
       },
       async require(format, feature) {
-        if ((await read()).format >= format) return;
-        const message = `${feature} needs the formats of release ${format}, ` +
-          "which are off until you run `mycnet upgrade finalize`";
-        throw new MycnetError("not_finalized", message);
+        if ((await read()).format < format) throw notFinalized(format, feature);
       },
     };
     contribute(adminRoutes, routes(provided));

@@ -35,6 +35,8 @@ export interface ShardRecord {
   readonly durability: "disk" | "memory";
   /** The latest epoch that began with a planned handover. */
   readonly handover?: number | undefined;
+  /** The host that comes first for this shard, because the shard's work needs its newer code. */
+  readonly preferred?: string | undefined;
   /** True if a host put the record back after the store lost it. A later one may exist. */
   readonly restored?: boolean | undefined;
   /** True while the primary has restarted, and waits to compare its log with another member's. */

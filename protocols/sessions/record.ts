@@ -15,7 +15,11 @@ export type StoredTimer = readonly [
   method: string,
   input: Uint8Array,
   failures: number,
+  policy?: TimerPolicy,
 ];
+
+/** A timer's period in ms, its first due time, and its limit on attempts. 0 means none. */
+export type TimerPolicy = readonly [everyMs: number, start: number, attempts: number];
 
 /** Everything that is stored of a session, except for its events. */
 export interface SessionRecord {

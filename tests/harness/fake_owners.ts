@@ -9,7 +9,6 @@ import { services } from "../../core/contracts/services.ts";
 import { type Plugin, providePlugin } from "../../core/kernel/plugin.ts";
 import {
   notOwner,
-  runInSession,
   type SessionCall,
   type SessionCallContext,
 } from "../../core/kit/session_call.ts";
@@ -94,7 +93,8 @@ export class FakeOwners {
     this.#answers.set(id, length);
     this.#changed.resolve();
     this.#changed = Promise.withResolvers();
-    await runInSession(`journal/${key}`, context, () => this.during?.(text));
+    context.ambient.sessions = [...context.sessionCall.chain, `journal/${key}`];
+    await this.during?.(text);
     return length;
   }
 

@@ -4,9 +4,11 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { idempotencyRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
+import { backgroundCall, runIn } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { runInSession, type SessionCallContext } from "../../../core/kit/session_call.ts";
+import { notOwner, type SessionCallContext } from "../../../core/kit/session_call.ts";
 import { checkLimit, Effects } from "./draft.ts";
+import { HandlerRun } from "./handler_run.ts";
 import type { Eventual, Invocation, Outcome, SessionMethod, SessionType } from "./session_type.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
@@ -15,8 +17,6 @@ import type { Term } from "./term.ts";
 export const idempotencyMs: number = 10 * 60_000;
 /** How long a result is kept beyond its call's deadline, to allow for clock skew, in ms. */
 const graceMs = 10_000;
-/** The time that an answer gets to reach its caller before the deadline, in ms. */
-const answerMs = 100;
 /** The longest time for which an unacknowledged result is kept, in ms. */
 const maxRetentionMs = 60 * 60_000;
 
@@ -29,6 +29,7 @@ export interface Counters {
   duplicates: number;
   timersFired: number;
   timersFailed: number;
+  timersStopped: number;
   expired: number;
 }
 
@@ -52,19 +53,47 @@ export class Calls {
     const { key } = context.sessionCall;
     const turn = term.locks.acquire(key);
     // A handler that may call others must not tell them about changes that could still be lost.
-    if (turn !== undefined || (!method.isSynchronous && term.isChanging(key))) {
-      return this.#runLater(turn, method, input, context);
-    }
+    const mustWait = !method.isSynchronous && (term.isChanging(key) || term.handlers.isMoving);
+    if (turn !== undefined || mustWait) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
   }
 
-  /** Runs a handler on a draft, within its deadline. The caller holds the key's lock. */
+  /**
+   * Runs a handler on a draft, within its deadline. Unless the method is read-only, the caller
+   * holds the key's lock.
+   * @param context the context of the call, or undefined for a timer.
+   */
   run(invocation: Invocation, context: SessionCallContext | undefined): Eventual<Outcome> {
-    const { key, call, effects } = invocation;
+    const { key, method, call, record, effects } = invocation;
     const type = this.#type;
-    const outcome = runInSession(`${type.name}/${key}`, context, () => type.run(invocation));
+    const term = this.#term;
+    if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost?.()) {
+      throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
+    }
+    const chain = context?.sessionCall.chain ?? [];
+    const holdsKey = !method.readOnly || context === undefined ||
+      context.sessionCall.transaction !== undefined;
+    const sessions = holdsKey ? [...chain, `${type.name}/${key}`] : chain;
+    const run = new HandlerRun(type.host, call, context?.ambient ?? backgroundCall(), sessions);
+    let outcome: Eventual<Outcome> | undefined;
+    try {
+      outcome = runIn(run, () => type.run(invocation, run));
+    } finally {
+      if (!(outcome instanceof Promise)) run.finish();
+    }
     if (!(outcome instanceof Promise)) return outcome;
-    return this.#term.limit(key, outcome, call.deadline()).finally(() => effects.closed = true);
+    const finish = (): void => run.finish();
+    outcome.then(finish, finish);
+    return term.handlers.limit(key, method, run, outcome).finally(() => effects.closed = true);
+  }
+
+  /** Defers the expiry of a session that was read without its lock. */
+  touch(key: string): void {
+    const term = this.#term;
+    if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return;
+    const time = this.#type.host.wallTime();
+    const rows = this.#type.touchOf(key, term.recordOf(key), time);
+    if (rows.length > 0) this.#touch(time, rows);
   }
 
   /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
@@ -96,12 +125,17 @@ export class Calls {
     const { key } = context.sessionCall;
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
     try {
+      // A nested call is not held, because the move may be waiting for its parent.
+      const isNested = context.sessionCall.chain.length > 0;
+      const held = isNested ? undefined : term.handlers.hold(method, context.deadline());
+      if (held !== undefined) await held;
       if (term.isOpen && !method.isSynchronous && term.isChanging(key)) await term.answer(null);
       if (!term.isOpen) throw term.notOwner(false);
       if (context.deadline() <= 0) {
         const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
         throw new CallError("deadline_exceeded", message);
       }
+      context.signal.throwIfAborted();
     } catch (error) {
       term.locks.release(key);
       throw error;
@@ -109,24 +143,14 @@ export class Calls {
     return await this.#runAndRelease(method, input, context);
   }
 
-  /** Gives up just before the deadline, so that the caller learns why it waited. */
   #awaitTurn(turn: Promise<void>, key: string, deadlineMs: number): Promise<void> {
-    if (deadlineMs === Infinity) return turn;
-    const waitMs = deadlineMs - Math.min(deadlineMs / 20, answerMs);
-    return new Promise((resolve, reject) => {
-      let isLate = false;
-      const deadline = this.#term.deadlines.add(waitMs, () => {
-        isLate = true;
-        const message = `the key was busy for ${Math.round(waitMs)} ms with an earlier call, a ` +
-          "timer or a transaction, so the handler did not run";
-        const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
-        reject(new CallError("deadline_exceeded", message, { remedy }));
-      });
-      turn.then(() => {
-        deadline.cancel();
-        if (isLate) this.#term.locks.release(key);
-        resolve();
-      });
+    const { locks } = this.#term;
+    return this.#term.beforeDeadline(turn, deadlineMs, (waitMs) => {
+      turn.then(() => locks.release(key));
+      const message = `the key was busy for ${waitMs} ms with an earlier call, a ` +
+        "timer or a transaction, so the handler did not run";
+      const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
+      return new CallError("deadline_exceeded", message, { remedy });
     });
   }
 

@@ -5,15 +5,17 @@ import type { Principal } from "@mycnet/protocols/identity";
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { CallContext } from "../../../core/contracts/services.ts";
 import {
+  type RepeatingSessionTimer,
   type SessionContext,
   type SessionDefinition,
   sessionLimits,
   type SessionMethods,
   type SessionTimer,
 } from "../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { freeMethods } from "../../../core/kit/free_methods.ts";
+import { notFinalized } from "../../shared/cluster_format.ts";
+import { scheduleOf, timerPolicyFormat } from "./timers.ts";
 
 /** A handler's changes besides those to the state. */
 export class Effects {
@@ -36,6 +38,8 @@ export class Effects {
 export interface DraftOwner {
   readonly definition: SessionDefinition;
   readonly host: { wallTime(): number };
+  /** Returns the cluster's format. */
+  format(): number;
 }
 
 /** The context that a handler gets. */
@@ -108,21 +112,27 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     events.push(value);
   }
 
-  setTimer(name: string, { method, input, after }: SessionTimer<SessionMethods>): void {
+  setTimer(
+    name: string,
+    timer: SessionTimer<SessionMethods> | RepeatingSessionTimer<SessionMethods>,
+  ): void {
+    const { method, input } = timer;
     const effects = this.#open("setTimer");
     if (typeof name !== "string") throw new TypeError("setTimer: the name must be a string");
     if (method === "subscribe" || !Object.hasOwn(this.#owner.definition.methods, method)) {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }
-    const due = after instanceof Date
-      ? after.getTime()
-      : this.#owner.host.wallTime() + (after === 0 ? 0 : parseDuration(after, "setTimer: after"));
-    if (!Number.isFinite(due)) throw new TypeError(`setTimer: after is ${after}, which is no time`);
+    const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
+    if (policy !== undefined && this.#owner.format() < timerPolicyFormat) {
+      const { code, message } = notFinalized(timerPolicyFormat, "A timer with every or attempts");
+      throw new CallError(code, message);
+    }
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
     const others = effects.timers.filter((it) => it[0] !== name);
     checkLimit("the session", others.length + 1, sessionLimits.timers, "timers");
-    effects.timers = [...others, [name, due, method, bytes, 0]];
+    const stored = [name, due, method, bytes, 0] as const;
+    effects.timers = [...others, policy === undefined ? stored : [...stored, policy]];
   }
 
   clearTimer(name: string): void {
@@ -136,9 +146,19 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   }
 
   #open(what: string): Effects {
+    if (this.#owner.definition.methods[this.method]?.readOnly) {
+      throw readOnlyError(this, `called ${what}`);
+    }
     if (!this.#effects.closed) return this.#effects;
     throw new TypeError(`${what} was called after ${this.service}/${this.method} had ended`);
   }
+}
+
+/** Returns the error for a change by a read-only method. */
+export function readOnlyError({ service, method }: CallContext, what: string): CallError {
+  return new CallError("internal", `${service}/${method} is read-only, but ${what}`, {
+    remedy: "Nothing was changed. Remove the change from the handler, or readOnly from the method.",
+  });
 }
 
 /** @throws `too_large` if the amount exceeds the limit. */

@@ -1,18 +1,27 @@
 /** A session type on this node: its service, its replication log, and the shards between them. */
 import type { Principal } from "@mycnet/protocols/identity";
 import { type HotKey, HotKeys } from "@mycnet/protocols/sessions";
-import type { LogRoutes, ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type { Services } from "../../../core/contracts/services.ts";
+import type {
+  HostedLog,
+  LogRoutes,
+  ReplicationLog,
+} from "../../../core/contracts/replication_log.ts";
+import type { ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import type { HostSessionOptions, SubscribeInput } from "../../../core/contracts/sessions.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
-import { notOwner, type SessionCallContext } from "../../../core/kit/session_call.ts";
+import {
+  notOwner,
+  type SessionCall,
+  type SessionCallContext,
+} from "../../../core/kit/session_call.ts";
 import { Deadlines, TurnClock } from "../../../core/kit/time.ts";
 import type { TransactionParts } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
+import { Semaphore } from "./semaphore.ts";
 import type { SessionMethod, SessionType } from "./session_type.ts";
 import { type Primary, Shard, type ShardParts } from "./shard.ts";
 import { ShardCopy } from "./shard_copy.ts";
@@ -54,13 +63,14 @@ export class HostedType implements AsyncDisposable {
   readonly #hotKeys = new HotKeys();
   readonly #clock: TurnClock;
   readonly #routes: LogRoutes;
-  readonly #served: AsyncDisposable;
-  readonly #hostLog: () => AsyncDisposable;
-  #hosted: AsyncDisposable;
+  readonly #served: AsyncDisposable & ReadinessProbe;
+  readonly #hostLog: () => HostedLog;
+  #hosted: HostedLog;
   #isStopping = false;
 
   /** @throws as `Services.serve` and `ReplicationLog.host`. */
-  constructor(type: SessionType, node: HostParts, { allow, rate }: HostSessionOptions) {
+  constructor(type: SessionType, node: HostParts, options: HostSessionOptions) {
+    const { allow, rate, maxConcurrentTimers = Infinity } = options;
     const { name, host, definition } = type;
     const { shards, durability, ifLost } = definition.session;
     this.#type = type;
@@ -70,8 +80,16 @@ export class HostedType implements AsyncDisposable {
       self: node.self,
       transactions: node.transactions,
       signal: node.signal,
-      counters: { changes: 0, duplicates: 0, timersFired: 0, timersFailed: 0, expired: 0 },
+      counters: {
+        changes: 0,
+        duplicates: 0,
+        timersFired: 0,
+        timersFailed: 0,
+        timersStopped: 0,
+        expired: 0,
+      },
       log: new RareLog(host),
+      timerSlots: new Semaphore(maxConcurrentTimers),
       deadlines: new Deadlines(host),
     };
     const service = withControlMethod(definition);
@@ -79,7 +97,8 @@ export class HostedType implements AsyncDisposable {
     try {
       this.#routes = node.log.routes(name);
       const open = (shard: number): Promise<Shard> => this.#open(node.database(), shard);
-      this.#hostLog = () => node.log.host({ name, shards, durability, ifLost }, open);
+      const version = type.deployVersion;
+      this.#hostLog = () => node.log.host({ name, shards, durability, ifLost, version }, open);
       this.#hosted = this.#hostLog();
     } catch (error) {
       void this.#served[Symbol.asyncDispose]();
@@ -90,6 +109,11 @@ export class HostedType implements AsyncDisposable {
   /** Why the database cannot be written, if it cannot. */
   get problem(): string | undefined {
     return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem;
+  }
+
+  /** Returns why this node or a shard cannot answer yet, or else undefined. */
+  notReady(): string | undefined {
+    return this.#hosted.notReady?.() ?? this.#served.notReady?.();
   }
 
   /** Returns the current statistics. */
@@ -140,18 +164,23 @@ export class HostedType implements AsyncDisposable {
         this.#call(method, input, context);
     }
     if (this.#type.definition.session.events !== undefined) {
-      handlers.subscribe = (input: SubscribeInput, { sessionCall: { key } }: SessionCallContext) =>
-        this.#primaryOf(key).subscriptions.open(key, input?.after);
+      handlers.subscribe = (input: SubscribeInput, { sessionCall }: SessionCallContext) =>
+        this.#primaryFor(sessionCall).subscriptions.open(sessionCall.key, input?.after);
     }
-    handlers[controlMethod] = (input: Control, context: SessionCallContext) =>
-      this.#primaryOf(context.sessionCall.key).participant.control(input, context);
+    handlers[controlMethod] = (input: Control, context: SessionCallContext) => {
+      const { term, participant } = this.#primaryOf(context.sessionCall.key);
+      if (input[0] !== "move") return participant.control(input, context);
+      const isNeeded = Number(input[1]) > this.#type.definition.version;
+      return isNeeded && (term.primary.requestNewerHost?.() ?? false);
+    };
     return handlers;
   }
 
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const { key, chain, transaction } = context.sessionCall;
     const { name } = this.#type;
-    if (chain.length > 0 && chain.includes(`${name}/${key}`)) {
+    const isRead = method.readOnly && transaction === undefined;
+    if (!isRead && chain.length > 0 && chain.includes(`${name}/${key}`)) {
       const path = [...chain, `${name}/${key}`].join(" -> ");
       throw new CallError("too_deep", `the call returns to a session that waits for it: ${path}`, {
         remedy: chain.includes("transaction")
@@ -159,9 +188,17 @@ export class HostedType implements AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
-    const { calls, participant } = this.#primaryOf(key);
+    const { calls, reads, participant } = this.#primaryFor(context.sessionCall);
     this.#hotKeys.count(key, this.#clock.now());
-    return (transaction === undefined ? calls : participant).call(method, input, context);
+    const runner = isRead ? reads : transaction === undefined ? calls : participant;
+    return runner.call(method, input, context);
+  }
+
+  /** A caller that did not know this host's version learns it from the directory, and retries. */
+  #primaryFor({ key, version = 1 }: SessionCall): Primary {
+    const own = this.#type.definition.version;
+    if (version <= own) return this.#primaryOf(key);
+    throw notOwner(`this node hosts version ${own}, but the caller has version ${version}`, false);
   }
 
   #primaryOf(key: string): Primary {

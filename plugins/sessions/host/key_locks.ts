@@ -31,6 +31,11 @@ export class KeyLocks {
     return new Promise((resolve) => waiters.push(resolve));
   }
 
+  /** True while a key is locked. */
+  isHeld(key: string): boolean {
+    return this.#held.has(key);
+  }
+
   /** Passes a key's lock to the next waiter. */
   release(key: string): void {
     const next = this.#held.get(key)?.shift();

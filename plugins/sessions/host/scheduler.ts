@@ -9,17 +9,19 @@ import {
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
 import type { CallContext } from "../../../core/contracts/services.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
 import type { RareLog } from "../../../core/kit/rare_log.ts";
+import { CallError } from "../../../core/kit/failure.ts";
 import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../core/kit/time.ts";
 import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "./calls.ts";
 import { Effects } from "./draft.ts";
+import type { Semaphore } from "./semaphore.ts";
 import { type SessionMethod, type SessionType, validated } from "./session_type.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
+import { afterFailure, afterSuccess, isRepeating } from "./timers.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
@@ -32,6 +34,8 @@ const retryMs = 1000;
 /** A larger change of the wall clock against the monotonic one is a jump, in ms. */
 const jumpMs = 5000;
 const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
+/** A timer has no caller who could cancel it. */
+const neverAborted = new AbortController().signal;
 
 /** What the scheduler of a term works with. */
 export interface SchedulerParts {
@@ -41,6 +45,8 @@ export interface SchedulerParts {
   readonly subscriptions: Subscriptions;
   readonly counters: Counters;
   readonly log: RareLog;
+  /** Limits the type's running timers on this node. */
+  readonly timerSlots: Semaphore;
   /** Returns this node, which is the caller of timers. */
   readonly self: () => Principal;
 }
@@ -127,7 +133,14 @@ export class Scheduler {
   }
 
   async #handleSession(key: string): Promise<void> {
-    const { type, term } = this.#parts;
+    const { type, term, timerSlots } = this.#parts;
+    // A slot is not taken while the key is busy, and the key is not locked while slots are.
+    await term.locks.acquire(key);
+    term.locks.release(key);
+    using _slot = await timerSlots.acquire();
+    const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
+    const method = first && type.methods.get(first[2]);
+    if (method !== undefined) await term.handlers.hold(method, Infinity);
     await term.locks.acquire(key);
     try {
       // This also keeps a former primary that was paused from running handlers.
@@ -135,9 +148,11 @@ export class Scheduler {
       const record = term.isOpen ? term.recordOf(key) : undefined;
       if (record === undefined) return;
       const time = this.#host.wallTime();
-      const timer = record.timers.toSorted((a, b) => a[1] - b[1])[0];
-      if (timer !== undefined && timer[1] <= time) await this.#fire(key, record, timer);
-      else if (type.expiryOf(record) <= time) this.#expire(key, record, time);
+      const timer = firstTimer(record);
+      const isExpired = type.expiryOf(record) <= time;
+      if (timer !== undefined && timer[1] <= time && !(isExpired && isRepeating(timer))) {
+        await this.#fire(key, record, timer);
+      } else if (isExpired) this.#expire(key, record, time);
       // The due time is out of date, for example because `expireAfter` has been raised.
       else term.append({ time, rows: [type.write(key, record)] });
     } finally {
@@ -154,43 +169,63 @@ export class Scheduler {
   }
 
   async #fire(key: string, record: SessionRecord, timer: StoredTimer): Promise<void> {
-    const { type, term, calls, counters, log } = this.#parts;
-    const [name, , methodName, encoded, failures] = timer;
+    const { type, term, calls, counters } = this.#parts;
+    const method = type.methods.get(timer[2]);
+    const isTooOld = method === undefined || type.isNewer(record);
+    if (isTooOld && term.primary.requestNewerHost?.()) {
+      throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
+    }
     const others = record.timers.filter((it) => it !== timer);
-    const controller = new AbortController();
     try {
-      const method = type.methods.get(methodName);
-      if (method === undefined) throw new TypeError(`${type.name} has no method "${methodName}"`);
-      const parsing = Promise.resolve(validated(method.input, decode(encoded), "the input"));
-      const input = await term.limit(key, parsing, defaultTimeoutMs);
-      const call = this.#contextOf(method, controller.signal);
-      const invocation = { key, method, input, call, record, effects: new Effects(others) };
+      if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
+      const parsing = Promise.resolve(validated(method.input, decode(timer[3]), "the input"));
+      const input = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
+        return new CallError("deadline_exceeded", "the schema of the input did not answer");
+      });
+      if (!term.isOpen) return;
+      const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
+      const call = this.#contextOf(method);
+      const keepsExpiry = isRepeating(timer);
+      const invocation = { key, method, input, call, record, effects, keepsExpiry };
       calls.store(invocation, await calls.run(invocation, undefined), undefined);
       counters.timersFired++;
     } catch (error) {
-      abortFor(controller, error, (thrown) => this.#report(thrown));
-      if (term.primary.signal.aborted) return;
-      counters.timersFailed++;
-      const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
-      const fields = { type: type.name, key, timer: name, failures: failures + 1, delayMs };
-      const line = "A session timer failed and will be retried";
-      log.say("error", line, { ...fields, ...errorFields(error) }, `${type.name}/${methodName}`);
+      // A handler that was given up for a move has not failed.
+      if (!term.isOpen) return;
       const time = this.#host.wallTime();
-      const timers = [
-        ...others,
-        [name, time + delayMs, methodName, encoded, failures + 1] as const,
-      ];
-      term.append({ time, rows: [type.write(key, { ...record, timers })] });
+      const retry = this.#afterFailure(key, timer, error, !isTooOld && !term.isRefusal(error));
+      term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
     }
   }
 
-  #contextOf({ name, timeout }: SessionMethod, signal: AbortSignal): CallContext {
+  /** Reports a failed run, and returns the timer that retries it, if any. */
+  #afterFailure(key: string, timer: StoredTimer, error: unknown, counts: boolean): StoredTimer[] {
+    const { type, counters, log } = this.#parts;
+    const [name, , method, , failures] = timer;
+    const time = this.#host.wallTime();
+    const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
+    const retry = afterFailure(timer, time, delayMs, counts);
+    const fields = { type: type.name, key, timer: name, failures: failures + 1 };
+    counters.timersFailed++;
+    if (retry.length === 0) {
+      counters.timersStopped++;
+      // Not rate-limited: this line is the only record of which timer is gone.
+      const line = "A session timer has used up its attempts and is stopped";
+      this.#host.log.error(line, { ...fields, method, ...errorFields(error) });
+    } else {
+      const all = { ...fields, delayMs: retry[0][1] - time, ...errorFields(error) };
+      log.say("error", "A session timer failed and will be retried", all, `${type.name}/${method}`);
+    }
+    return retry;
+  }
+
+  #contextOf({ name, timeout }: SessionMethod): CallContext {
     const deadlineAt = this.#host.now() + parseDuration(timeout ?? defaultTimeoutMs);
     return {
       service: this.#parts.type.name,
       method: name,
       caller: this.#parts.self(),
-      signal,
+      signal: neverAborted,
       metadata: {},
       priority: "normal",
       affinity: undefined,
@@ -204,4 +239,9 @@ export class Scheduler {
     const fields = { type: type.name, ...errorFields(error) };
     log.say("warn", "Session timers and expiry are delayed", fields, type.name);
   }
+}
+
+/** Returns the timer that is due first. */
+function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
+  return record?.timers.toSorted((a, b) => a[1] - b[1])[0];
 }

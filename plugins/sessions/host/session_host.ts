@@ -1,7 +1,7 @@
 /** All session types that a node hosts, and the databases that they share. */
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type { Services } from "../../../core/contracts/services.ts";
+import type { ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import type { HostSessionOptions, SessionDefinition } from "../../../core/contracts/sessions.ts";
 import type { Databases } from "../../../core/contracts/store.ts";
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
@@ -42,12 +42,13 @@ export class SessionHost implements AsyncDisposable {
     definition: SessionDefinition,
     handlers: AnyHandlers,
     options: HostSessionOptions = {},
-  ): AsyncDisposable {
+  ): AsyncDisposable & ReadinessProbe {
     if (this.#closed) throw new MycnetError("closed", "the sessions plugin has stopped");
     if (!isSessionType(definition)) {
       throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
     }
-    const type = new SessionType(definition, handlers, this.#node.host);
+    const format = (): number => this.#node.log.routes(definition.name).format ?? Infinity;
+    const type = new SessionType(definition, handlers, this.#node.host, format);
     const own = definition.session.durability === "memory" ? openInMemory() : undefined;
     let hosted: HostedType;
     try {
@@ -64,7 +65,7 @@ export class SessionHost implements AsyncDisposable {
     let stopped: Promise<void> | undefined;
     const dispose = (): Promise<void> => stopped ??= stop();
     this.#hosted.set(hosted, { type, [Symbol.asyncDispose]: dispose });
-    return { [Symbol.asyncDispose]: dispose };
+    return { notReady: () => hosted.notReady(), [Symbol.asyncDispose]: dispose };
   }
 
   /** Returns the statistics of each hosted type. */

@@ -22,8 +22,9 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
-import { checkLimit, Draft, type Effects } from "./draft.ts";
+import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
 import { decodeState } from "./stored_state.ts";
+import { hasStrippedFields, withStoredFields } from "./unknown_fields.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
 export type Eventual<T> = T | Promise<T>;
@@ -37,9 +38,12 @@ export interface SessionMethod {
   readonly input: AnySchema;
   readonly output: AnySchema;
   readonly timeout: number | string | undefined;
+  readonly readOnly: boolean;
   readonly handler: (input: unknown, draft: Draft) => unknown;
   /** Undefined until the handler first returns. False once it has returned a promise. */
   isSynchronous: boolean | undefined;
+  /** How long its slowest recent run took, in ms. */
+  recentMs: number;
 }
 
 /** One run of a handler. */
@@ -51,6 +55,8 @@ export interface Invocation {
   /** The session before the call, or undefined if it does not exist. */
   readonly record: SessionRecord | undefined;
   readonly effects: Effects;
+  /** True for a repeating timer, which must not keep its session from expiring. */
+  readonly keepsExpiry?: boolean;
 }
 
 /** The validated outcome of a handler. */
@@ -83,16 +89,24 @@ export class SessionType {
   readonly definition: SessionDefinition;
   readonly host: Host;
   readonly methods: ReadonlyMap<string, SessionMethod>;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
   readonly #handlers: AnyHandlers;
   readonly #version: number;
   readonly #expireMs: number;
 
   /** @throws `invalid_argument` if a handler is missing. */
-  constructor(definition: SessionDefinition, handlers: AnyHandlers, host: Host) {
+  constructor(
+    definition: SessionDefinition,
+    handlers: AnyHandlers,
+    host: Host,
+    format: () => number,
+  ) {
     const { stateVersion = 1, expireAfter } = definition.session;
     this.name = definition.name;
     this.definition = definition;
     this.host = host;
+    this.format = format;
     this.#handlers = handlers;
     this.#version = stateVersion;
     this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
@@ -102,33 +116,44 @@ export class SessionType {
       if (typeof handlers?.[name] === "function") continue;
       throw new MycnetError("invalid_argument", `${this.name}: the handler "${name}" is missing`);
     }
-    this.methods = new Map(declared.map(([name, { input, output, timeout }]) => {
+    this.methods = new Map(declared.map(([name, { input, output, timeout, readOnly = false }]) => {
       const handler = handlers[name]!.bind(handlers);
-      return [name, { name, input, output, timeout, handler, isSynchronous: undefined }];
+      const method = { name, input, output, timeout, readOnly, handler };
+      return [name, { ...method, isSynchronous: undefined, recentMs: 0 }];
     }));
   }
 
+  /** Orders the deploys of a type: it rises with `version` and with `stateVersion`. */
+  get deployVersion(): number {
+    return this.definition.version + this.#version;
+  }
+
+  /** True if the type has `expireAfter`. */
+  get expires(): boolean {
+    return this.#expireMs !== Infinity;
+  }
+
+  /** True if a record was stored under a higher `stateVersion` than this host's. */
+  isNewer({ stateVersion }: SessionRecord): boolean {
+    return stateVersion > this.#version;
+  }
+
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
-  run(invocation: Invocation): Eventual<Outcome> {
+  run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
     const { record } = invocation;
-    if (record?.stateVersion === this.#version) return this.#runOn(record.state, invocation);
+    if (record?.stateVersion === this.#version) return this.#runOn(record.state, invocation, call);
     const state = record === undefined
       ? this.#created(invocation)
       : this.#migrated(invocation.key, record);
-    return andThen(state, (it) => this.#runOn(it, invocation));
+    return andThen(state, (it) => this.#runOn(it, invocation, call));
   }
 
   /** Returns the writes that store an outcome. A read has none, unless it defers the expiry. */
   writesOf(invocation: Invocation, { state }: Outcome, time: number, read: ReadRow): Row[] {
     const { key, record, effects } = invocation;
+    if (state === undefined) return this.touchOf(key, record, time);
     const rows: Row[] = [];
-    const usedAt = this.#expireMs === Infinity ? 0 : time;
-    if (state === undefined) {
-      if (record !== undefined && time - record.usedAt >= this.#expireMs * touchFraction) {
-        rows.push(this.write(key, { ...record, usedAt }));
-      }
-      return rows;
-    }
+    const usedAt = !this.expires ? 0 : invocation.keepsExpiry ? record!.usedAt : time;
     const events = effects.events === undefined
       ? record?.events
       : appendEvents(key, record?.events, effects.events, retention, read, rows);
@@ -139,6 +164,12 @@ export class SessionType {
       rows.push(this.write(key, { stateVersion: this.#version, state, usedAt, timers, events }));
     }
     return rows;
+  }
+
+  /** Returns the write that defers a session's expiry after a read, if one is due. */
+  touchOf(key: string, record: SessionRecord | undefined, time: number): Row[] {
+    const isDue = record !== undefined && time - record.usedAt >= this.#expireMs * touchFraction;
+    return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
   }
 
   /** Returns the write that stores a record. */
@@ -171,15 +202,23 @@ export class SessionType {
     }
     try {
       const migrated = this.#handlers.migrate!(decodeState(state), stateVersion);
-      const encoded = this.#encodeState(eventual(migrated) ?? migrated, "the state from migrate");
+      const encoded = this.#encodeState(
+        eventual(migrated) ?? migrated,
+        "the state from migrate",
+        state,
+      );
       return encoded instanceof Promise ? encoded.catch((error) => ({ error })) : encoded;
     } catch (error) {
       return { error };
     }
   }
 
-  #runOn(before: Uint8Array | Unreadable, invocation: Invocation): Eventual<Outcome> {
-    const { key, method, input, call, effects } = invocation;
+  #runOn(
+    before: Uint8Array | Unreadable,
+    invocation: Invocation,
+    call: CallContext,
+  ): Eventual<Outcome> {
+    const { key, method, input, effects } = invocation;
     const draft = new Draft(this, call, key, undefined, effects);
     if (before instanceof Uint8Array) {
       try {
@@ -213,10 +252,20 @@ export class SessionType {
       (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
     if (isSame && !hasEffects) return { result, state: undefined };
+    if (method.readOnly && !isSame) {
+      // Decoding alone changes some states of earlier releases.
+      if (!sameBytes(encode(decodeState(before)), encodeShared(state, "state"))) {
+        throw readOnlyError(draft, "changed the state");
+      }
+      if (!hasEffects) return { result, state: undefined };
+    }
     // The services layer checks the result too, but only after the change has been committed.
     let checked = validated(method.output, result, "the result");
     if (hasEffects) checked = andThen(checked, () => this.#checkEffects(effects, timers));
-    const encoded = andThen(checked, () => isSame ? before : this.#encodeState(state, "the state"));
+    const encoded = andThen(
+      checked,
+      () => isSame ? before : this.#encodeState(state, "the state", before),
+    );
     return andThen(encoded, (state) => ({ result, state }));
   }
 
@@ -234,9 +283,18 @@ export class SessionType {
     return checked;
   }
 
-  #encodeState(state: Eventual<unknown>, what: string): Eventual<Uint8Array> {
-    if (state instanceof Promise) return state.then((it) => this.#encodeState(it, what));
-    return andThen(validated(this.definition.session.state, state, what), encodeState);
+  /** @param stored the state that this one was derived from. Its unknown fields are kept. */
+  #encodeState(state: Eventual<unknown>, what: string, stored?: Uint8Array): Eventual<Uint8Array> {
+    if (state instanceof Promise) return state.then((it) => this.#encodeState(it, what, stored));
+    const schema = this.definition.session.state;
+    return andThen(validated(schema, state, what), (parsed) => {
+      if (stored === undefined || !hasStrippedFields(state, parsed)) return encodeState(parsed);
+      const before = decodeState(stored);
+      return andThen(parseValue(schema, before), (result) => {
+        const known = result.issues === undefined ? result.value : undefined;
+        return encodeState(withStoredFields(state, parsed, before, known));
+      });
+    });
   }
 }
 

@@ -1,9 +1,14 @@
 /** One shard of a session type, as the replication log sees it. */
 import { decodeChange } from "@mycnet/protocols/sessions";
-import type { ShardPrimary, ShardState } from "../../../core/contracts/replication_log.ts";
+import type {
+  PendingMove,
+  ShardPrimary,
+  ShardState,
+} from "../../../core/contracts/replication_log.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
 import { ShardParticipant, type TransactionParts } from "../participant/shard_participant.ts";
 import { Calls } from "./calls.ts";
+import { Reads } from "./reads.ts";
 import { Scheduler, type SchedulerParts } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
 import { Subscriptions } from "./subscriptions.ts";
@@ -11,7 +16,9 @@ import { Term } from "./term.ts";
 
 /** What all shards of a type share. */
 export interface ShardParts
-  extends TransactionParts, Pick<SchedulerParts, "type" | "counters" | "log" | "self"> {
+  extends
+    TransactionParts,
+    Pick<SchedulerParts, "type" | "counters" | "log" | "self" | "timerSlots"> {
   readonly deadlines: Deadlines;
 }
 
@@ -19,6 +26,7 @@ export interface ShardParts
 export interface Primary {
   readonly term: Term;
   readonly calls: Calls;
+  readonly reads: Reads;
   readonly subscriptions: Subscriptions;
   readonly scheduler: Scheduler;
   readonly participant: ShardParticipant;
@@ -66,21 +74,26 @@ export class Shard implements ShardState {
     if (log.signal.aborted) return;
     this.copy.catchUp();
     const { type, counters, deadlines } = this.#parts;
-    const term = new Term(type.name, log, this.copy, deadlines);
+    const term = new Term(type, log, this.copy, deadlines);
     const subscriptions = new Subscriptions(type.name, term);
     const calls = new Calls(type, term, subscriptions, counters);
     const participant = new ShardParticipant({ ...this.#parts, term, calls, subscriptions });
     const scheduler = new Scheduler({ ...this.#parts, term, calls, subscriptions });
-    const primary = this.primary = { term, calls, subscriptions, scheduler, participant };
+    const reads = new Reads(term, calls, participant);
+    const primary = this.primary = { term, calls, reads, subscriptions, scheduler, participant };
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
     }, { once: true });
   }
 
+  postponeMove(move: PendingMove): boolean {
+    return this.primary?.term.handlers.postpone(move) ?? false;
+  }
+
   async quiesce(): Promise<void> {
     const term = this.primary?.term;
     if (term === undefined) return;
-    term.isOpen = false;
+    term.close();
     this.primary!.participant.close();
     await term.locks.idle();
   }

@@ -21,6 +21,8 @@ import { notOwner } from "../../../core/kit/session_call.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
 import { KeyLocks } from "./key_locks.ts";
+import { RunningHandlers } from "./running_handlers.ts";
+import type { SessionType } from "./session_type.ts";
 import type { ShardCopy } from "./shard_copy.ts";
 
 /** An appended change. */
@@ -29,8 +31,8 @@ export interface PendingChange extends Change {
   readonly onCommit?: (() => void) | undefined;
 }
 
-/** The longest time for which a handler may hold its key, whatever its deadline, in ms. */
-const maxHandlerMs = 10 * 60_000;
+/** The time that an answer gets to reach its caller before the deadline, in ms. */
+const answerMs = 100;
 
 /** The errors with which a shard has refused an append. */
 const refusals = new WeakSet<object>();
@@ -41,6 +43,7 @@ export class Term {
   readonly copy: ShardCopy;
   readonly locks: KeyLocks;
   readonly deadlines: Deadlines;
+  readonly handlers: RunningHandlers;
   /** False once the shard is about to move or the term has ended. No handler starts then. */
   isOpen = true;
   readonly #type: string;
@@ -48,19 +51,21 @@ export class Term {
   readonly #rows = new ChurnMap<string, Row>();
   /** The uncommitted results, by call number. */
   readonly #receipts = new ChurnMap<number, Receipt[]>();
-  /** Gives up each asynchronous handler that is running. */
-  readonly #running = new Set<(error: unknown) => void>();
 
-  constructor(type: string, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
-    this.#type = type;
+  constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
+    this.#type = type.name;
     this.primary = primary;
     this.copy = copy;
     this.deadlines = deadlines;
-    this.locks = new KeyLocks(type);
-    primary.signal.addEventListener("abort", () => {
-      this.isOpen = false;
-      for (const giveUp of this.#running) giveUp(this.notOwner(true));
-    }, { once: true });
+    this.locks = new KeyLocks(type.name);
+    this.handlers = new RunningHandlers(type.host, deadlines);
+    primary.signal.addEventListener("abort", () => this.close(), { once: true });
+  }
+
+  /** Takes no more work, and gives up the running handlers. */
+  close(): void {
+    this.isOpen = false;
+    this.handlers.close(() => this.notOwner(true));
   }
 
   /** Returns the latest value of a row, committed or not. */
@@ -123,25 +128,29 @@ export class Term {
     return this.primary.committed().then(() => result, this.#lost);
   }
 
+  /** True if `append` threw the error because the shard takes no changes for now. */
+  isRefusal(error: unknown): boolean {
+    return refusals.has(error as object);
+  }
+
   /** Rejects with an error once everything that it may depend on is committed. */
   fail(error: unknown): Promise<never> {
     // A shard that refuses appends cannot commit either, and the refusal depends on no state.
-    if (refusals.has(error as object)) return Promise.reject(error);
+    if (this.isRefusal(error)) return Promise.reject(error);
     return this.primary.committed().then(() => Promise.reject(error), this.#lost);
   }
 
-  /** Waits for a handler, but no longer than its deadline or the term. */
-  limit<T>(key: string, work: Promise<T>, deadlineMs: number): Promise<T> {
-    const { promise, resolve, reject } = Promise.withResolvers<T>();
-    const deadline = this.deadlines.add(Math.min(deadlineMs, maxHandlerMs), () => {
-      const message = `the handler of ${this.#type}/${key} did not return before its deadline`;
-      reject(new CallError("deadline_exceeded", message));
-    });
-    this.#running.add(reject);
-    work.then(resolve, reject);
-    return promise.finally(() => {
-      deadline.cancel();
-      this.#running.delete(reject);
+  /** Waits for `work`, but fails just before the deadline, so that the caller learns the reason. */
+  beforeDeadline<T>(
+    work: Promise<T>,
+    deadlineMs: number,
+    late: (waitMs: number) => CallError,
+  ): Promise<T> {
+    if (deadlineMs === Infinity) return work;
+    const waitMs = deadlineMs - Math.min(deadlineMs / 20, answerMs);
+    return new Promise((resolve, reject) => {
+      const deadline = this.deadlines.add(waitMs, () => reject(late(Math.round(waitMs))));
+      work.finally(() => deadline.cancel()).then(resolve, reject);
     });
   }
 

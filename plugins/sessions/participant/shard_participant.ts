@@ -4,7 +4,7 @@
  * Until it is prepared, a branch exists only in this term's memory: its locks, and its changes
  * over the shard's rows. Prepare replicates both, so that the next primary can restore them.
  */
-import { decodeRecord, recordRow, type Row } from "@mycnet/protocols/sessions";
+import { decodeRecord, recordRow, type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { globalXidOf, parseGlobalXid, xidTag } from "@mycnet/protocols/transactions";
 import { peerDown } from "../../../core/contracts/peers.ts";
 import type { RecoverableParticipant, Transactions } from "../../../core/contracts/transactions.ts";
@@ -78,6 +78,8 @@ export class ShardParticipant {
   readonly #store: PreparedStore;
   readonly #branches = new Map<string, Branch>();
   readonly #prepared = new Map<string, PreparedWork>();
+  /** For each row that prepared work changes: resolves when its outcome is committed here. */
+  readonly #outcomes = new Map<string, PromiseWithResolvers<void>>();
   /** Exists from the shard's first transaction on, so that other shards cost nothing. */
   #recovery: DisposableStack | undefined;
 
@@ -91,7 +93,7 @@ export class ShardParticipant {
     for (const work of found ?? []) {
       for (const key of work.keys) this.#locks.acquire(work.id, key);
       this.#locks.prepare(work.id);
-      this.#prepared.set(work.id, work);
+      this.#addPrepared(work);
     }
     // An earlier term may have seen a first transaction that never prepared, but has a record.
     if (found !== undefined || term.primary.epoch > 1) this.#startRecovery();
@@ -106,6 +108,10 @@ export class ShardParticipant {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const { term } = this.#parts;
     const header = parseHeader(context.sessionCall.transaction);
+    if (term.handlers.isMoving && !this.#branches.has(header.id)) {
+      await term.handlers.hold(method, context.deadline());
+      if (!term.isOpen) throw term.notOwner(false);
+    }
     const branch = this.#branchOf(header, context) ?? this.#begin(header, context);
     // This is a retry, or the coordinator has given up the earlier call.
     while (branch.running !== undefined) await branch.running;
@@ -140,12 +146,37 @@ export class ShardParticipant {
     return this.#parts.term.answer(!isLost);
   }
 
+  /** Returns a promise while a prepared transaction that changes a key has no committed outcome. */
+  outcomeFor(key: string): Promise<void> | undefined {
+    return this.#outcomes.get(recordRow(key))?.promise;
+  }
+
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
   close(): void {
     const moved = () => this.#parts.term.notOwner(true);
     for (const id of [...this.#branches.keys()]) this.#drop(id, "the shard is moving");
     for (const id of this.#prepared.keys()) this.#locks.release(id, moved);
+    for (const outcome of this.#outcomes.values()) outcome.resolve();
     this.#recovery?.dispose();
+  }
+
+  #addPrepared(work: PreparedWork): void {
+    this.#prepared.set(work.id, work);
+    const outcome = Promise.withResolvers<void>();
+    for (const { key } of recordsOf(work)) this.#outcomes.set(key, outcome);
+  }
+
+  /** Releases the reads that wait for work whose outcome has just been appended. */
+  #releaseReads(work: PreparedWork): void {
+    const rows = recordsOf(work);
+    const outcome = rows.length === 0 ? undefined : this.#outcomes.get(rows[0].key);
+    if (outcome === undefined) return;
+    this.#parts.term.primary.committed().then(() => {
+      for (const { key } of rows) {
+        if (this.#outcomes.get(key) === outcome) this.#outcomes.delete(key);
+      }
+      outcome.resolve();
+    }, () => outcome.resolve());
   }
 
   #branchOf({ id }: CallHeader, { caller }: SessionCallContext): Branch | undefined {
@@ -259,7 +290,7 @@ export class ShardParticipant {
     const work = { id, xid, coordinator, keys, rows: [...branch.rows.values()], notices };
     this.#store.prepare(work);
     this.#locks.prepare(id);
-    this.#prepared.set(id, work);
+    this.#addPrepared(work);
     this.#branches.delete(id);
     branch.deadline.cancel();
   }
@@ -277,6 +308,7 @@ export class ShardParticipant {
     else this.#store.abort(work.id);
     if (commit && work.rows.length > 0) counters.changes++;
     this.#prepared.delete(work.id);
+    this.#releaseReads(work);
     this.#locks.release(work.id, () => branchLost("it has ended"));
   }
 
@@ -318,6 +350,10 @@ export class ShardParticipant {
     });
     stack.defer(() => void each[Symbol.asyncDispose]());
   }
+}
+
+function recordsOf({ rows }: PreparedWork): Row[] {
+  return rows.filter((it) => sessionOfRow(it.key) !== undefined);
 }
 
 function sizeOf(row: Row | undefined): number {

@@ -12,13 +12,13 @@ import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
 import { transactionLimits } from "../../../core/contracts/transactions.ts";
 import { partsOf } from "../../../core/kernel/errors.ts";
 import { CallError } from "../../../core/kit/failure.ts";
+import { controlMethod } from "../../../core/kit/session_call.ts";
 
-/** The method for prepare, commit and abort. */
-export const controlMethod = "mycnetTransaction";
+export { controlMethod };
 
-const controlInput = z.tuple([z.enum(["prepare", "commit", "abort"]), z.string().max(199)]);
+const controlInput = z.tuple([z.enum(["prepare", "commit", "abort", "move"]), z.string().max(199)]);
 
-/** A verb and its xid, which is empty for an abort. */
+/** A verb and its xid, which is empty for an abort. `move` has the version that a call needs. */
 export type Control = z.infer<typeof controlInput>;
 
 /** The coordinator's view of a branch, which the primary compares with its own. */

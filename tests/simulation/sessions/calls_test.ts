@@ -146,8 +146,9 @@ Deno.test("a final error names the session and its shard, and says whether the c
     await sim.run(500);
     owners.move("b");
     await restarting;
-    const newer = desk.session(defineSession("journal", { ...parts, version: 2 }), "k");
-    await assert.rejects(newer.add("z"), { mayHaveRun: false, message: /b hosts version 1/ });
+    const methods = { append: journal.methods.add };
+    const newer = desk.session(defineSession("journal", { ...parts, version: 2, methods }), "k");
+    await assert.rejects(newer.append("z"), { mayHaveRun: false, message: /b hosts version 1/ });
   }));
 
 Deno.test("a key's queue is bounded, and all of it fails when the shard is lost", () =>
