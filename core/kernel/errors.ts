@@ -90,7 +90,8 @@ export const errorCodes = {
   state_lost:
     "Bring back a node that has a copy, or give the data up with `mycnet sessions accept-loss`.",
   transaction_aborted: "Nothing was changed. Run the transaction again, or raise its attempts.",
-  transaction_unknown: "It commits everywhere or nowhere. Read the data before you run it again.",
+  transaction_unknown:
+    "It commits everywhere or nowhere. Repeat it only with an idempotencyKey, or read the data first.",
   transaction_incomplete: "Do not run it again. Recovery applies it when the participant is back.",
   // Admin and gateways
   method_not_allowed: "Use one of the methods in the Allow header.",

@@ -41,6 +41,7 @@ const parts = {
   state: z.object({ value: z.int(), changes }),
   methods: {
     read: { input: z.void(), output: z.int() },
+    peek: { input: z.void(), output: z.int(), readOnly: true },
     increment: { input: z.int(), output: z.int() },
     swap: { input: z.object({ id: z.int(), from: z.int() }), output: z.int() },
     changes: { input: z.void(), output: changes },
@@ -79,6 +80,7 @@ class Registers {
         node.host(definition, {
           create: () => ({ value: 0, changes: [] }),
           read: (_, { state }) => state.value,
+          peek: (_, { state }) => state.value,
           increment(id, { state }) {
             state.changes.push([id, ++state.value]);
             return state.value;
@@ -119,7 +121,7 @@ class Registers {
         ? session.swap({ id, from }, { timeout })
         : kind === "increment"
         ? session.increment(id, { timeout })
-        : session.read(undefined, { timeout }));
+        : (id % 4 < 2 ? session.read : session.peek)(undefined, { timeout }));
       this.#unanswered.delete(input);
       this.#answered.push({ client: node.name, input, output, begin: id, end: ++this.#clock });
       if (output !== refused) {
