@@ -20,9 +20,19 @@ interface StrippedField {
   readonly path: string | undefined;
 }
 
-/** Returns true if parsing has stripped a field from a value. */
+/** Returns false if parsing has stripped no field. It runs for every change, so it is kept cheap. */
 export function hasStrippedFields(value: unknown, parsed: unknown): boolean {
-  return strippedFields(value, parsed).length > 0;
+  if (typeof value !== "object" || value === parsed) return false;
+  if (isRecord(value)) {
+    if (!isRecord(parsed)) return true;
+    for (const name in value) {
+      if (value[name] === undefined) continue;
+      if (!Object.hasOwn(parsed, name) || hasStrippedFields(value[name], parsed[name])) return true;
+    }
+    return false;
+  }
+  const outputs = listOf(parsed);
+  return listOf(value).some((it, at) => hasStrippedFields(it, outputs[at]));
 }
 
 function strippedFields(value: unknown, parsed: unknown): StrippedField[] {
@@ -84,6 +94,7 @@ function compare(value: unknown, parsed: unknown, path: unknown[], found: Stripp
     for (const [key, it] of value) descend(key, it, parsed instanceof Map && parsed.get(key));
   } else if (Array.isArray(value) || value instanceof Set) {
     const items = listOf(value);
+    if (!items.some((it) => typeof it === "object" && it !== null)) return;
     const outputs = outputsOf(items, listOf(parsed));
     items.forEach((it, at) => descend(item, it, outputs[at]));
   }
@@ -91,16 +102,15 @@ function compare(value: unknown, parsed: unknown, path: unknown[], found: Stripp
 
 /** Returns the parsed form of each item. A schema's transform may have sorted or filtered them. */
 function outputsOf(items: readonly unknown[], parsed: readonly unknown[]): readonly unknown[] {
-  if (items.length === parsed.length) {
-    // A single difference is no reordering, but a value that the schema has normalized.
-    if (items.filter((it, at) => !agrees(it, parsed[at])).length <= 1) return parsed;
-  }
   const left = new Set(parsed);
-  return items.map((it) => {
+  const outputs = items.map((it) => {
     const output = left.values().find((candidate) => agrees(it, candidate));
     left.delete(output);
     return output;
   });
+  // If nothing has moved, an item without a match only has values that the schema has normalized.
+  const isInPlace = outputs.every((it, at) => it === undefined || it === parsed[at]);
+  return isInPlace && items.length === parsed.length ? parsed : outputs;
 }
 
 /** True if a parsed value differs from another only by added and stripped fields. */
@@ -117,10 +127,15 @@ function agrees(value: unknown, parsed: unknown): boolean {
 }
 
 function listOf(value: unknown): readonly unknown[] {
-  return Array.isArray(value) ? value : value instanceof Set ? [...value] : [];
+  return Array.isArray(value)
+    ? value
+    : value instanceof Set || value instanceof Map
+    ? [...value.values()]
+    : [];
 }
 
 function isRecord(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null &&
-    [Object.prototype, null].includes(Object.getPrototypeOf(value));
+  if (typeof value !== "object" || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === Object.prototype || prototype === null;
 }

@@ -1,12 +1,13 @@
 // deno-lint-ignore-file no-explicit-any -- handlers change fields that their schema does not know.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { withStoredFields } from "./unknown_fields.ts";
+import { hasStrippedFields, withStoredFields } from "./unknown_fields.ts";
 
 /** Returns the state that is stored after a handler has changed `stored`. */
 function change(schema: z.ZodType, stored: object, handler: (state: any) => unknown): any {
   const draft = structuredClone(stored);
   const state = handler(draft) ?? draft;
+  if (!hasStrippedFields(state, schema.parse(state))) return schema.parse(state);
   return withStoredFields(state, schema.parse(state), stored, schema.safeParse(stored).data);
 }
 
@@ -50,6 +51,12 @@ Deno.test("a schema that sorts or filters items does not mix up their fields", (
   const before = { items: stored.items.toReversed() };
   const after = change(z.object({ items: sorted }), before, (it) => void it.items.push({ id: 4 }));
   assert.deepEqual(after.items, [{ id: 4 }, { id: 3, note: "c" }, { id: 2 }]);
+});
+
+Deno.test("items keep their unknown fields when the schema normalizes their values", () => {
+  const rounded = z.object({ items: z.array(z.object({ id: z.number().overwrite(Math.floor) })) });
+  const after = change(rounded, stored, (it) => it.items.forEach((one: any) => one.id += 10.5));
+  assert.deepEqual(after.items, stored.items.map((it) => ({ ...it, id: it.id + 10 })));
 });
 
 Deno.test("unknown fields survive in maps, sets and records, and in a state of another layout", () => {
