@@ -232,7 +232,11 @@ export class LogHost implements HostedLog, PlacementContext {
     this.#plan(false);
     const isDone = () =>
       this.state === undefined ||
-      this.placers.every((it) => !it.canHandOver && (returns || it.dependence !== "replaceable"));
+      this.placers.every((it) =>
+        !it.canHandOver && (returns || it.dependence !== "replaceable") &&
+        // A shard that has no other host to move to finishes its work here.
+        !it.moveWait.isPostponed()
+      );
     using _lastCall = this.host.after(waitMs, () => this.planLater());
     const leftMs = () => sinceMs + timeoutMs - this.host.now();
     // A node that returns does not wait long for moves that fail, only for those that work delays.
@@ -254,6 +258,8 @@ export class LogHost implements HostedLog, PlacementContext {
 
   async #close(): Promise<void> {
     await this.leave(closeMs, true);
+    const waitedFor = this.placers.filter((it) => it.moveWait.wasPostponed);
+    if (waitedFor.length > 0) await Promise.all(waitedFor.map((it) => it.finishWork()));
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     this.#following[Symbol.dispose]();
     this.#announce();

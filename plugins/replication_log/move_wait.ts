@@ -26,6 +26,7 @@ export class MoveWait {
 
   /** Returns true if the move should not start yet. */
   isPostponed(): boolean {
+    if (this.#shard.primary === undefined) return false;
     const { host, moveByMs } = this.#context;
     const nowMs = host.now();
     this.#sinceMs ??= nowMs;

@@ -158,6 +158,17 @@ export class ShardPlacer {
     });
   }
 
+  /** Has a primary's state take no more work, and waits briefly until its work is committed. */
+  async finishWork(): Promise<void> {
+    const { state, primary } = this.shard;
+    if (primary === undefined) return;
+    const finished = (async () => {
+      await state.quiesce?.();
+      await primary.committed();
+    })();
+    await atMost(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
+  }
+
   #isAnswering(view: PlacementView, record: ShardRecord): boolean {
     const up = record.members.filter((it) => !it.lost && view.stateOf(it.node) === "up");
     if (record.unverified || !canCommit(view, record, up.map((it) => it.node))) return false;
@@ -294,7 +305,7 @@ export class ShardPlacer {
     if (preferred !== record.preferred) return () => this.#write(record, { preferred });
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
-    if (this.shard.primary !== undefined && this.moveWait.isPostponed()) return undefined;
+    if (this.moveWait.isPostponed()) return undefined;
     return () => this.#handOver(record, successor);
   }
 
@@ -312,15 +323,8 @@ export class ShardPlacer {
   /** Lets the work in progress finish, so that none of it runs twice, and names the successor. */
   async #handOver(record: ShardRecord, successor: ShardMember): Promise<boolean> {
     const { shard } = this;
-    const { primary } = shard;
     try {
-      if (primary !== undefined) {
-        const finished = (async () => {
-          await shard.state.quiesce?.();
-          await primary.committed();
-        })();
-        await atMost(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
-      }
+      await this.finishWork();
       const members = ledBy(successor, record);
       const epoch = record.epoch + 1;
       return await this.#write(record, { epoch, handover: epoch, members });

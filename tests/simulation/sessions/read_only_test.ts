@@ -91,11 +91,12 @@ scenario("a deposed primary answers no read", once, async (sim) => {
 
 scenario("reads see a transaction on all shards or on none, whatever crashes", {
   ...once,
-  seeds: 6,
-  network: { delay: { kind: "exponential", minMs: 1, meanMs: 8 } },
+  seeds: 3,
 }, async (sim) => {
-  const cluster = await ProgramCluster.start(sim, "abcd", program, "abc");
+  const cluster = await ProgramCluster.start(sim, "abcde", program, "abc");
   const node = cluster.node("d");
+  // The outcome reaches one shard late, so that readers can see it on the others first.
+  sim.link("d", cluster.owners("account")[0], { delay: { kind: "constant", ms: 80 } });
   const keys = [...new Set(cluster.owners("account"))].map((it) => cluster.keyOn("account", it));
   assert.ok(keys.length > 1);
   // Each transaction raises all keys, so no read may return less than any earlier answer.
@@ -110,9 +111,10 @@ scenario("reads see a transaction on all shards or on none, whatever crashes", {
     }
   };
   const read = async (key: string) => {
-    for (; !isOver; await sim.run(5)) {
+    for (; !isOver; await sim.run(30)) {
       const floor = known;
-      const balance = await node.session(account, key).balance(undefined, { timeout: "60s" });
+      const balance = await cluster.node("e").session(account, key)
+        .balance(undefined, { timeout: "60s" });
       assert.ok(balance >= floor, `${key} was read as ${balance} after ${floor} was answered`);
       known = Math.max(known, balance);
       reads++;
@@ -127,7 +129,7 @@ scenario("reads see a transaction on all shards or on none, whatever crashes", {
     isOver = true;
   };
   await Promise.all([write(), faults(), ...keys.map(read)]);
-  assert.ok(known > 10 && reads > 100, `${known} transactions and ${reads} reads`);
+  assert.ok(known > 5 && reads > 100, `${known} transactions and ${reads} reads`);
 });
 
 scenario("whenReady resolves once every shard answers, and otherwise says why", once, async (

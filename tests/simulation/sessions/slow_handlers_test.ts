@@ -134,6 +134,21 @@ scenario("a stop gives handlers the configured drain timeout", once, async (sim)
   assert.equal(runs.length, 1);
 });
 
+scenario("the only host also waits for its handlers when it stops hosting", once, async (sim) => {
+  const { runs, program } = payments(sim);
+  const cluster = await ProgramCluster.start(sim, "a", program);
+  const session = (key = "k") => cluster.node("a").session(order, key);
+  await session().payLater(3000);
+  await sim.run(500);
+  await cluster.deploy("a", program);
+  assert.equal(await session().pay(0), 2);
+  const call = session("other").pay(3000);
+  await sim.run(500);
+  await cluster.hosted.get("a")![Symbol.asyncDispose]();
+  assert.equal(await call, 1);
+  assert.deepEqual(runs.map((it) => it.signal.aborted), [false, false]);
+});
+
 // The same handler runs in a service, a session and a timer, which must behave alike.
 
 const method = { input: z.void(), output: z.void(), timeout: "1s" };
