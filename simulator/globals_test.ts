@@ -158,6 +158,19 @@ test("promise timers and timeout signals take virtual time", async (sim) => {
   assert.throws(() => AbortSignal.timeout(-1), TypeError);
 });
 
+test("an abort listener runs on the node that added it, once, unless it is removed", async (sim) => {
+  const controller = new AbortController();
+  const seen: number[] = [];
+  const a = await program(sim, "a", () => {
+    const [kept, removed] = [() => seen.push(Date.now()), () => seen.push(-1)];
+    for (const it of [kept, kept, removed]) controller.signal.addEventListener("abort", it);
+    controller.signal.removeEventListener("abort", removed);
+  });
+  a.clock.step(1000);
+  controller.abort();
+  assert.deepEqual(seen, [startMs + 1000]);
+});
+
 test("a timer's number works with Deno.unrefTimer, as delay of @std/async needs", async (sim) => {
   await new Promise((resolve) => Deno.unrefTimer(Number(setTimeout(resolve, 100))));
   assert.equal(sim.now, 100);

@@ -22,8 +22,18 @@ export interface SimProcess {
   guard(callback: () => void): void;
 }
 
+/** Deno's internal functions that read and restore the whole async context. */
+interface ContextAccess {
+  getAsyncContext?(): unknown;
+  setAsyncContext?(context: unknown): void;
+}
+
+const { getAsyncContext, setAsyncContext }: ContextAccess =
+  Reflect.get(Deno, Reflect.get(Deno, "internal"))?.core ?? {};
 const storage = new AsyncLocalStorage<SimProcess>();
 const processes = new WeakMap<object, SimProcess>();
+/** For each process, the async context that it was last entered from, and the resulting one. */
+const lastEntries = new WeakMap<SimProcess, { readonly outer: unknown; readonly inner: unknown }>();
 const bound = new WeakSet<object>();
 
 /** Returns the running process, or undefined in code that started outside the simulation. */
@@ -39,7 +49,27 @@ export function registerProcess(loop: object, parts: Omit<SimProcess, "timeOrigi
 /** Runs `work` and its continuations in the process of an event loop, if it has one. */
 export function runOnLoop<T>(loop: object, work: () => T): T {
   const process = processes.get(loop);
-  return process === undefined ? work() : storage.run(process, work);
+  return process === undefined ? work() : runAs(process, work);
+}
+
+/**
+ * Equivalent to `storage.run`, which builds a new context each time and would slow a simulation down
+ * by 5%. All events enter from the driver's context, so the last result can usually be reused.
+ */
+export function runAs<T>(process: SimProcess, work: () => T): T {
+  if (process === storage.getStore()) return work();
+  if (!getAsyncContext || !setAsyncContext) return storage.run(process, work);
+  const outer = getAsyncContext();
+  let entry = lastEntries.get(process);
+  if (entry === undefined || entry.outer !== outer) {
+    lastEntries.set(process, entry = { outer, inner: storage.run(process, getAsyncContext) });
+  }
+  setAsyncContext(entry.inner);
+  try {
+    return work();
+  } finally {
+    setAsyncContext(outer);
+  }
 }
 
 /** The methods of `Node` that return an object through which application code is reached. */
@@ -71,7 +101,7 @@ function bindMethods(
     if (typeof method !== "function") continue;
     const isFactory = factories?.has(key) ?? false;
     const value = (...args: unknown[]): unknown => {
-      const result = storage.run(process, () => method.apply(target, args));
+      const result = runAs(process, () => method.apply(target, args));
       // A generator resumes in the context of its reader, so streams are bound as well.
       const isStream = result?.[Symbol.asyncIterator] !== undefined;
       if (isFactory || isStream) bindMethods(result, process);

@@ -13,7 +13,7 @@
  */
 import { setImmediate, setTimeout as realSetTimeout } from "node:timers";
 import { MycnetError } from "../core/kernel/errors.ts";
-import { currentProcess, type SimProcess } from "./process.ts";
+import { currentProcess, runAs, type SimProcess } from "./process.ts";
 import type { Random } from "./random.ts";
 import { longestDelayMs, TimerIds, toDelayMs, VirtualTimer } from "./timers.ts";
 
@@ -69,6 +69,7 @@ export function simulateGlobals(onTrap: (what: string) => void): Disposable {
     ...virtualTimers(ids),
     ...virtualNodeTimers(ids, stack),
     ...seededRandomness(),
+    ...boundAbortListeners(),
   ]));
   return stack;
 }
@@ -309,6 +310,32 @@ function virtualNodeTimers(ids: TimerIds, cleanup: DisposableStack): Replacement
     cleanup.defer(() => void this.close());
     return arm.call(this);
   })];
+}
+
+/**
+ * Runs an abort listener in the process that added it. Otherwise a scenario that cancels a call
+ * would run the node's reaction, such as the next queued handler, as its own code.
+ */
+function boundAbortListeners(): Replacement[] {
+  type Args = [type: string, listener: EventListenerOrEventListenerObject, options?: never];
+  const { prototype } = AbortSignal;
+  // Not those of EventTarget: these also protect a signal of `AbortSignal.any` from collection.
+  const { addEventListener: add, removeEventListener: remove } = prototype;
+  const wrappers = new WeakMap<AbortSignal, WeakMap<object, EventListener>>();
+  return [
+    replace(prototype, "addEventListener", function (this: AbortSignal, ...args: Args): void {
+      const [type, listener, options] = args;
+      const process = currentProcess();
+      if (process === undefined || typeof listener !== "function") return add.apply(this, args);
+      const wrapper = wrappers.getOrInsertComputed(this, () => new WeakMap())
+        .getOrInsert(listener, (event) => runAs(process, () => listener.call(this, event)));
+      add.call(this, type, wrapper, options);
+    }),
+    replace(prototype, "removeEventListener", function (this: AbortSignal, ...args: Args): void {
+      const [type, listener, options] = args;
+      remove.call(this, type, wrappers.get(this)?.get(listener) ?? listener, options);
+    }),
+  ];
 }
 
 function seededRandomness(): Replacement[] {

@@ -119,3 +119,37 @@ Deno.test("sessions, their timers, transactions, cron jobs, leaders and store up
     assert.deepEqual(seen, { session: 1, timer: 1, cron: 1, leader: 1, transaction: 1, update: 1 });
   });
 });
+
+Deno.test("a queued handler runs on its node's clock after the scenario cancels the call before it", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
+    sim.clock("a").skew(hourMs);
+    const seen: number[] = [];
+    node.host(seat, {
+      create: () => ({ at: new Date() }),
+      async hold(_, { state }) {
+        seen.push(await hoursAhead(sim));
+        await delay(100);
+        return state.at;
+      },
+      expire: () => {},
+    });
+    await sim.run(6000);
+    const { hold } = node.session(seat, "A1");
+    const blockers = [
+      (signal: AbortSignal) => hold(undefined, { signal }),
+      (signal: AbortSignal) =>
+        node.transaction((tx) => tx.session(seat, "A1").hold().then(() => delay(500)), { signal }),
+    ];
+    for (const block of blockers) {
+      const controller = new AbortController();
+      const cancelled = assert.rejects(block(controller.signal));
+      await sim.run(50);
+      const queued = hold();
+      await sim.run(10);
+      controller.abort();
+      await Promise.all([cancelled, queued]);
+    }
+    assert.deepEqual(seen, [1, 1, 1, 1]);
+  });
+});
