@@ -79,7 +79,7 @@ export interface ShardState {
 
 /** A planned move of a shard's primary that has not started yet. */
 export interface PendingMove {
-  /** True if this node is draining or stopping. */
+  /** True in a drain or a stop, while work waits for the move, and shortly before it is forced. */
   readonly isUrgent: boolean;
   /** Has the log ask again now, instead of at its next tick. */
   retry(): void;

@@ -57,7 +57,8 @@ export function defineSession<
   V extends AnySchema | undefined = undefined,
 >(name: string, parts: SessionParts<S, M, E, V>): SessionDefinition<S, M, E, V> {
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
-  const { version, methods, errors, httpStatuses, ...session } = parts;
+  const { version, methods: given, errors, httpStatuses, ...session } = parts;
+  const methods = withoutSubscribe(given);
   const plain = mapMethods(methods, ({ readOnly: _, ...method }) => method);
   const service = defineService<M, E>(name, { version, methods: plain, errors, httpStatuses });
   checkSchema(`${name}: state`, session.state);
@@ -78,6 +79,16 @@ export function defineSession<
     ? own
     : { ...own, subscribe: subscribeMethod(session.events) };
   return Object.freeze({ ...service, methods: all, session: Object.freeze(session) });
+}
+
+/** The `subscribe` methods that definitions were given. */
+const subscribeMethods = new WeakSet<object>();
+
+/** Drops the `subscribe` that comes along when another definition's methods are spread. */
+function withoutSubscribe<M extends SessionMethods>(methods: M): M {
+  if (!subscribeMethods.has(methods?.subscribe)) return methods;
+  const { subscribe: _, ...own } = methods;
+  return own as M;
 }
 
 /** Converts each method. What is not an object is left for `defineService` to refuse. */
@@ -112,7 +123,9 @@ function subscribeMethod(events: AnySchema): StreamMethod {
     const properties = { sequence: position, value };
     return { type: "object", properties, required: ["sequence", "value"], ...($defs && { $defs }) };
   });
-  return { input, stream, endless: true, idempotent: true };
+  const method: StreamMethod = { input, stream, endless: true, idempotent: true };
+  subscribeMethods.add(method);
+  return method;
 }
 
 function schemaOf(validate: AnySchema["~standard"]["validate"], json: () => JsonSchema): AnySchema {

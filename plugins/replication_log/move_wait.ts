@@ -4,6 +4,8 @@ import type { Shard } from "./shard.ts";
 
 /** How long a move that only balances the hosts may be put off, in ms. */
 const maxPostponeMs = 5 * 60_000;
+/** How long before that limit the move becomes urgent, in ms. */
+const urgentMs = 2 * 60_000;
 /** More than a tick and a handover take, in ms. */
 const recentMs = 1500;
 
@@ -24,15 +26,19 @@ export class MoveWait {
     return this.#context.host.now() - this.#postponedMs < recentMs;
   }
 
-  /** Returns true if the move should not start yet. */
-  isPostponed(): boolean {
+  /**
+   * Returns true if the move should not start yet.
+   * @param isAwaited true if work waits for the move.
+   */
+  isPostponed(isAwaited = false): boolean {
     if (this.#shard.primary === undefined) return false;
     const { host, moveByMs } = this.#context;
     const nowMs = host.now();
     this.#sinceMs ??= nowMs;
-    if (nowMs >= (moveByMs ?? this.#sinceMs + maxPostponeMs)) return false;
+    const leftMs = (moveByMs ?? this.#sinceMs + maxPostponeMs) - nowMs;
+    if (leftMs <= 0) return false;
     const isBusy = this.#shard.state.postponeMove?.({
-      isUrgent: moveByMs !== undefined,
+      isUrgent: isAwaited || moveByMs !== undefined || leftMs <= urgentMs,
       retry: () => this.#context.planLater(this.#shard),
     }) ?? false;
     if (isBusy) this.#postponedMs = nowMs;

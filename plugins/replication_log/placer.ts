@@ -305,16 +305,20 @@ export class ShardPlacer {
     if (preferred !== record.preferred) return () => this.#write(record, { preferred });
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
-    if (this.moveWait.isPostponed()) return undefined;
+    if (this.moveWait.isPostponed(this.#isRequested)) return undefined;
     return () => this.#handOver(record, successor);
+  }
+
+  /** True while work waits for a newer host. */
+  get #isRequested(): boolean {
+    return this.#context.host.now() - this.#requestedMs < requestMs;
   }
 
   /** Returns the host that the record should prefer. */
   #preferred(record: ShardRecord): string | undefined {
     const context = this.#context;
     const view = this.#view!;
-    const isRequested = context.host.now() - this.#requestedMs < requestMs;
-    const newer = isRequested ? newerHost(view, record, context) : undefined;
+    const newer = this.#isRequested ? newerHost(view, record, context) : undefined;
     const preferred = newer ?? record.preferred;
     const isKept = preferred && keepsPreference(view, { ...record, preferred }, context);
     return isKept ? preferred : undefined;

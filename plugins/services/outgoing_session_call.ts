@@ -182,9 +182,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     }
     const needed = Math.max(minVersion, offer.version + 1);
     if (this.parts.sessions.isOffered(this.#type.name, needed)) this.#askToMove(link, call, needed);
-    this.#wait(
-      `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`,
-    );
+    const problem =
+      `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`;
+    // Later calls may not overtake this one, and the older host may be able to answer them.
+    if (!this.#type.queued(this.#lane).some((it) => it.isNearDeadline)) return this.#wait(problem);
+    this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
+  }
+
+  get isNearDeadline(): boolean {
+    return this.parts.clock.now() - this.startedAtMs >= 0.75 * this.plan.timeoutMs;
   }
 
   #askToMove(link: PeerLink, call: SessionCall, version: number): void {

@@ -31,6 +31,8 @@ export interface RoutedCall extends Member {
   review(): void;
   /** The node is stopping. */
   nodeStopped(): void;
+  /** True once less than a quarter of the call's timeout is left. */
+  readonly isNearDeadline: boolean;
 }
 
 /** A node as the host of one type. */
@@ -98,6 +100,11 @@ export class SessionType {
     queue.push(call);
     this.#lanes.set(lane, queue);
     return true;
+  }
+
+  /** Returns the calls that wait behind a lane's active call. */
+  queued(lane: string | undefined): readonly RoutedCall[] {
+    return (lane === undefined ? undefined : this.#lanes.get(lane)) ?? [];
   }
 
   /** Removes a finished call. If it was its lane's active call, the next one starts. */

@@ -3,7 +3,8 @@
  * when the term ends, and finds a moment without any for a planned move.
  *
  * While a move is pending, new asynchronous handlers wait briefly, so that the running ones can
- * finish. Behind a slow handler that would be useless, so they then start as usual.
+ * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
+ * move holds slow handlers back, for as long as their deadlines allow.
  */
 import type { PendingMove } from "../../../core/contracts/replication_log.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -85,7 +86,7 @@ export class RunningHandlers {
     if (move === undefined || method.isSynchronous) return undefined;
     const [oldest] = this.#writers;
     const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
-    // In a drain, another slow handler would only be given up.
+    // Another slow handler would only delay an urgent move, or be given up.
     const wouldBeSlow = move.isUrgent && (method.recentMs >= slowMs ||
       (isBehindSlow && oldest.method === method));
     if (isBehindSlow && !wouldBeSlow) return undefined;
@@ -94,13 +95,19 @@ export class RunningHandlers {
       (deadlineMs - method.recentMs) / 2,
     );
     if (waitMs <= 0) return undefined;
+    const untilMs = this.#host.now() + waitMs;
     return new Promise((resolve) => {
       const release = (): void => {
         deadline.cancel();
         this.#held.delete(release);
         resolve();
       };
-      const deadline = this.#deadlines.add(waitMs, release);
+      const review = (): void => {
+        const leftMs = untilMs - this.#host.now();
+        if (leftMs <= 0 || (wouldBeSlow && !this.#move?.isUrgent)) return release();
+        deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), review);
+      };
+      let deadline = this.#deadlines.add(Math.min(waitMs, pendingMs), review);
       this.#held.add(release);
     });
   }

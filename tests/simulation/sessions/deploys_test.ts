@@ -41,6 +41,7 @@ const v2 = defineSession("cart", {
   state,
   events: common.events.extend({ note: z.string().optional() }),
   methods: {
+    ...v1.methods,
     add: { input: line.extend({ note: z.string().optional() }), output: z.int() },
     get: { input: z.void(), output: state },
     remindIn: { input: z.int(), output: z.void() },

@@ -66,18 +66,76 @@ for (const [handlerMs, movedWithinMs] of [[800, 10_000], [10_000, 320_000]]) {
     const cluster = await ProgramCluster.start(sim, "abc", program, "a");
     const calls = [];
     const hostedAt = sim.now + 2 * handlerMs;
+    let at = 0;
     for (let isAdded = false; new Set(cluster.owners("order")).size === 1;) {
-      calls.push(cluster.node("b").session(order, `k${calls.length}`).pay(handlerMs));
-      await sim.run(handlerMs / 20);
+      // The shards take turns, so that none is ever idle.
+      while (cluster.routes("order").shardOf(`k${++at}`) !== calls.length % 4);
+      calls.push(cluster.node("b").session(order, `k${at}`).pay(handlerMs));
+      await sim.run(handlerMs / 12);
       if (!isAdded && (isAdded = sim.now >= hostedAt)) {
         for (const it of "bc") program(cluster.node(it));
       }
       assert.ok(sim.now < hostedAt + movedWithinMs, "no shard has moved");
     }
     assert.deepEqual(new Set(await Promise.all(calls)), new Set([1]));
-    if (handlerMs < 2000) assert.equal(runs.length, calls.length);
+    assert.equal(runs.length, calls.length);
   });
 }
+
+const orderWithNotes = defineSession("order", {
+  ...order.session,
+  version: 2,
+  methods: { ...order.methods, note: { input: z.void(), output: z.void() } },
+});
+
+/** Upgrades node a, and returns its client of a key on an old host, and other keys of that shard. */
+async function besideCanary(sim: Simulation, program: Program) {
+  const cluster = await ProgramCluster.start(sim, "abc", program);
+  await cluster.deploy("a", (node) =>
+    node.host(orderWithNotes, {
+      create: () => ({ paid: 0 }),
+      pay: (ms, { state }) => sleep(ms).then(() => ++state.paid),
+      payLater() {},
+      note() {},
+    }));
+  const key = cluster.keyOn("order", "c");
+  const routes = cluster.routes("order");
+  const neighbours = Array.from({ length: 400 }, (_, at) => `n${at}`)
+    .filter((it) => routes.shardOf(it) === routes.shardOf(key))
+    .map((it) => cluster.node("b").session(order, it));
+  return { session: cluster.node("a").session(orderWithNotes, key), neighbours };
+}
+
+scenario("a new method is answered beside a stream of slow calls", once, async (sim) => {
+  const { runs, program } = payments(sim);
+  const { session, neighbours } = await besideCanary(sim, program);
+  const calls: Promise<unknown>[] = [];
+  for (const [at, neighbour] of neighbours.slice(0, 20).entries()) {
+    calls.push(neighbour.pay(3000));
+    if (at === 6) calls.push(session.note(), session.payLater(0));
+    await sim.run(1000);
+  }
+  await Promise.all(calls);
+  assert.ok(runs.every((it) => !it.signal.aborted));
+});
+
+scenario("a call that waits for a newer host fails no later call of its key", once, async (sim) => {
+  const { runs, program } = payments(sim);
+  const { session, neighbours: [earlier, slow, timed] } = await besideCanary(sim, program);
+  await earlier.pay(2500);
+  const payment = slow.pay(120_000);
+  await sim.run(100);
+  const note = assert.rejects(session.note(), {
+    code: "unavailable",
+    mayHaveRun: false,
+    message: /needs version 2.*later calls/,
+  });
+  await sim.run(500);
+  await Promise.all([note, session.payLater(0, { timeout: "2s" }), timed.payLater(1)]);
+  // Slow handlers are held back only while a call waits for the move.
+  await sim.until(() => runs.length === 3, 5000);
+  await payment;
+});
 
 scenario(
   "a drain waits for its timeout, and then aborts a handler before it runs again",
