@@ -1,0 +1,153 @@
+/** The ticket shop. Every node runs this program; README.md has the commands. */
+import {
+  defineService,
+  defineSession,
+  type Handlers,
+  type Node,
+  serviceError,
+  type SessionHandlers,
+} from "@mycnet/runtime";
+import { z } from "zod";
+
+export const showName = z.enum(["hamlet", "macbeth", "othello", "tempest"]);
+const seat = z.string().regex(/^[A-J](1[0-6]|[1-9])$/);
+/** A random id that stands in for a login. It is a secret, so no seat map includes it. */
+const customer = z.uuid();
+const purchase = z.object({ customer, seats: z.array(seat).min(1).max(160) });
+const ticket = z.object({ show: showName, seat });
+
+export const holdInput = z.object({ customer, seat, seconds: z.int().min(1).max(300).default(60) });
+/** A held or sold seat. A sold one has no `heldUntil`. */
+export const takenSeat = z.object({ customer, heldUntil: z.number().optional() });
+export const seatView = z.object({ seat, status: z.enum(["free", "held", "sold"]) });
+export const seatEvent = seatView.extend({ revision: z.int() });
+
+/** The seats of one show. `revision` counts events, so a page can skip those that its map has. */
+export const show = defineSession("show", {
+  version: 1,
+  shards: 4,
+  state: z.object({ revision: z.int(), seats: z.record(z.string(), takenSeat) }),
+  events: seatEvent,
+  errors: { soldOut: z.object({ seat }) },
+  methods: {
+    map: {
+      input: z.void(),
+      output: z.object({ revision: z.int(), seats: z.array(seatView) }),
+      readOnly: true,
+    },
+    hold: { input: holdInput, output: z.void() },
+    sell: { input: purchase, output: z.void() },
+    expire: { input: z.void(), output: z.void() },
+  },
+});
+
+/** The tickets of one customer. */
+export const wallet = defineSession("wallet", {
+  version: 1,
+  shards: 4,
+  state: z.object({ tickets: z.array(ticket) }),
+  methods: {
+    add: { input: z.array(ticket), output: z.void() },
+    list: { input: z.void(), output: z.array(ticket), readOnly: true },
+  },
+});
+
+/** Browsers make all their changes through this service. */
+export const shop = defineService("shop", {
+  version: 1,
+  errors: { soldOut: show.errors.soldOut },
+  httpStatuses: { soldOut: 409 },
+  methods: {
+    hold: { input: holdInput.extend({ show: showName }), output: z.void(), idempotent: true },
+    checkout: {
+      input: purchase.extend({ show: showName, order: z.uuid() }),
+      output: z.array(ticket),
+      idempotent: true,
+      timeout: "10s",
+    },
+    tickets: { input: customer, output: z.array(ticket), idempotent: true },
+  },
+});
+
+type ShowState = z.infer<typeof show.session.state>;
+
+/** The part of a handler's context that is used here. The context of a later version fits it. */
+interface ShowContext {
+  readonly state: ShowState;
+  publish(event: z.infer<typeof seatEvent>): void;
+  setTimer(name: string, timer: { method: "expire"; after: Date }): void;
+}
+
+export function viewOf({ seats }: ShowState, seat: string): z.infer<typeof seatView> {
+  return { seat, status: !seats[seat] ? "free" : seats[seat].heldUntil ? "held" : "sold" };
+}
+
+/** Gives a seat to a customer: until `heldUntil`, or for good. */
+function take(context: ShowContext, seat: string, customer: string, heldUntil?: number): void {
+  const { state } = context;
+  const taken = state.seats[seat];
+  if (taken && (taken.customer !== customer || !taken.heldUntil)) {
+    throw serviceError(show, "soldOut", { seat });
+  }
+  // The spread keeps the fields that a later version has stored.
+  state.seats[seat] = { ...taken, customer, heldUntil };
+  context.publish({ ...viewOf(state, seat), revision: ++state.revision });
+}
+
+/** Frees the seats whose holds have ended. One timer serves all: a session can have only 64. */
+function expire(context: ShowContext): void {
+  const { state } = context;
+  let next = Infinity;
+  for (const [seat, { heldUntil = Infinity }] of Object.entries(state.seats)) {
+    if (heldUntil > Date.now()) {
+      next = Math.min(next, heldUntil);
+      continue;
+    }
+    delete state.seats[seat];
+    context.publish({ ...viewOf(state, seat), revision: ++state.revision });
+  }
+  if (next < Infinity) context.setTimer("expire", { method: "expire", after: new Date(next) });
+}
+
+export const showHandlers = {
+  create: () => ({ revision: 0, seats: {} }),
+  map: (_, { state }: ShowContext) => ({
+    revision: state.revision,
+    seats: Object.keys(state.seats).map((seat) => viewOf(state, seat)),
+  }),
+  hold({ customer, seat, seconds }, context: ShowContext) {
+    take(context, seat, customer, Date.now() + seconds * 1000);
+    expire(context);
+  },
+  sell({ customer, seats }, context: ShowContext) {
+    for (const seat of seats) take(context, seat, customer);
+  },
+  expire: (_, context: ShowContext) => expire(context),
+} satisfies SessionHandlers<typeof show>;
+
+export const walletHandlers: SessionHandlers<typeof wallet> = {
+  create: () => ({ tickets: [] }),
+  add: (tickets, { state }) => void state.tickets.push(...tickets),
+  list: (_, { state }) => state.tickets,
+};
+
+/** No handler catches `soldOut`: the shop declares it too, so it reaches the caller. */
+export function shopHandlers(node: Node): Handlers<typeof shop> {
+  return {
+    hold: ({ show: key, ...hold }) => node.session(show, key).hold(hold),
+    checkout: ({ show: key, customer, order, seats }) =>
+      node.transaction(async (tx) => {
+        const tickets = seats.map((seat) => ({ show: key, seat }));
+        await tx.session(show, key).sell({ customer, seats });
+        await tx.session(wallet, customer).add(tickets);
+        return tickets;
+      }, { idempotencyKey: `checkout/${customer}/${order}` }),
+    tickets: (customer) => node.session(wallet, customer).list(),
+  };
+}
+
+export default async function start(node: Node): Promise<void> {
+  const hosted = [node.host(show, showHandlers), node.host(wallet, walletHandlers)];
+  await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));
+  node.serve(shop, shopHandlers(node));
+}

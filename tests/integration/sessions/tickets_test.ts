@@ -1,0 +1,106 @@
+// examples/tickets on three processes, through a deploy and a rollback under load, and its page.
+// Test weight: 0.75
+import assert from "node:assert/strict";
+import { client, sessions } from "../../../client/mod.ts";
+import type { show } from "../../../examples/tickets/v1.ts";
+import { browserTest } from "../../harness/chromium.ts";
+import { ask, running, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
+import { freePort } from "../../harness/ports.ts";
+import { nodeArguments, rootPath, startDeno, startMycnet } from "../../harness/processes.ts";
+import {
+  Customers,
+  deployAndRollBack,
+  type Deployment,
+  ids,
+  type Version,
+} from "../../harness/ticket_load.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
+
+const example = `${rootPath}examples/tickets`;
+
+Deno.test("the ticket shop is deployed and rolled back with no failed call", async () => {
+  await using cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
+  await using processes = new AsyncDisposableStack();
+  const gateways = new Map(ids.map((id) => [id, `127.0.0.1:${freePort()}`]));
+  for (const [id, bindAddress] of gateways) {
+    await cluster.declare(id, ids, {
+      node: { stateDir: cluster.stateDir },
+      plugins: { greeter: undefined, swim: undefined, "public-gateway": { bindAddress } },
+    });
+  }
+
+  /** The nodes to which a load balancer would send new calls. */
+  const ready = new Map<string, RunningProcess>();
+  async function start(id: string, version: Version): Promise<void> {
+    const child = processes.use(startMycnet(
+      [...nodeArguments, "--config", `${example}/mycnet.jsonc`, `${example}/v${version}.ts`],
+      { env: { MYCNET_CONFIG_OVERLAY: cluster.configPath(id) } },
+    ));
+    ready.set(id, await running(child, cluster.stateDir));
+  }
+  let turn = 0;
+  const url = (service: string): string =>
+    `http://${gateways.get([...ready.keys()][turn++ % ready.size])}/services/${service}`;
+  const shop: Deployment = {
+    call: (version, method, input) =>
+      Reflect.get(client(url("shop"), { attempts: 1, version }), method)(input),
+    map: (key) => sessions<typeof show>(url("show"), { attempts: 1 })(key).map(),
+    async replace(id, version) {
+      const { child } = ready.get(id)!;
+      child.signal("SIGTERM");
+      ready.delete(id);
+      assert.equal((await child.ended()).code, 0, child.stderr.join("\n"));
+      await start(id, version);
+    },
+    until: (what, condition) => waitFor(what, condition),
+  };
+
+  await Promise.all(ids.map((id) => start(id, 1)));
+  await waitFor(
+    "three Raft voters",
+    async () => await (await ask(ready.get("a")!, "/api/v1/coordination")).json(),
+    ({ voters }) => voters.length === 3,
+  );
+  using customers = new Customers(shop, 300);
+  await deployAndRollBack(shop, customers);
+  console.log(`${customers.calls} calls, of which ${customers.soldOut} were sold out`);
+});
+
+browserTest("one customer's hold and purchase appear on another's seat map", async (browser) => {
+  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
+  const [port, bindAddress] = [freePort(), `127.0.0.1:${freePort()}`];
+  const site = `http://127.0.0.1:${port}`;
+  await cluster.declare("a", [], {
+    node: { stateDir: cluster.stateDir },
+    plugins: { greeter: undefined, "public-gateway": { bindAddress, origins: [site] } },
+  });
+  await using node = startMycnet(
+    [...nodeArguments, "--config", `${example}/mycnet.jsonc`, `${example}/v2.ts`],
+    { env: { MYCNET_CONFIG_OVERLAY: cluster.configPath("a") } },
+  );
+  await using _site = startDeno([
+    "run",
+    "-A",
+    `${example}/site.ts`,
+    `${port}`,
+    `http://${bindAddress}`,
+  ]);
+  await running(node, cluster.stateDir);
+  await waitFor("the site", async () => await (await fetch(site)).text());
+  const [buyer, watcher] = [await browser.newPage(), await browser.newPage()];
+  for (const page of [buyer, watcher]) {
+    page.setDefaultTimeout(patienceMs);
+    await page.goto(site);
+  }
+
+  // The first hold may be in the map that the watcher loads. Later changes can only be events.
+  for (const seat of ["#A1", "#A2"]) {
+    await buyer.click(seat);
+    await watcher.waitForSelector(`${seat}.held`);
+  }
+  await watcher.click("#A2");
+  await watcher.getByText("A2 is taken.").waitFor();
+  await buyer.getByText("A2 is yours").waitFor();
+  await buyer.click("#buy");
+  await watcher.waitForSelector("#A2.sold");
+});
