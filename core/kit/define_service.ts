@@ -202,7 +202,7 @@ export function describeMethod(
   const output = jsonSchema(method.output, "output");
   const streamItem = jsonSchema(method.stream, "output");
   const rough = (side: "input" | "output", exact: JsonSchema | undefined) => {
-    const schema = isSession && !exact ? jsonSchema(method[side], side, anyForUnknown) : undefined;
+    const schema = isSession && !exact ? approximateSchema(method[side], side) : undefined;
     const { $schema: _dialect, ...rest } = schema ?? {};
     return schema && { [side]: rest };
   };
@@ -222,7 +222,25 @@ export function describeMethod(
   };
 }
 
-const anyForUnknown = { libraryOptions: { unrepresentable: "any" } };
+/** Describes a zod set by its items, a map by its entries, and dates and the like as any. */
+function approximateSchema(
+  schema: AnySchema | undefined,
+  side: "input" | "output",
+  parents: readonly unknown[] = [],
+): JsonSchema | undefined {
+  type Container = { def?: { type: string; keyType?: AnySchema; valueType?: AnySchema } };
+  const unrepresentable = ({ zodSchema }: { zodSchema: Container }) => {
+    const { type, keyType, valueType } = zodSchema.def ?? {};
+    if (type !== "map" && type !== "set") return "any";
+    if (parents.includes(zodSchema)) return { $ref: "#" };
+    const [key, value] = [keyType, valueType].map((it) =>
+      approximateSchema(it, side, [...parents, zodSchema])
+    );
+    const entry = { type: "object", properties: { 0: key ?? {}, 1: value ?? {} } };
+    return { type, items: type === "map" ? entry : value ?? {} };
+  };
+  return jsonSchema(schema, side, { libraryOptions: { unrepresentable } });
+}
 
 /** The JSON Schema of what one writes or reads; undefined where the library has none for it (a transform, a Date). */
 export function jsonSchema(

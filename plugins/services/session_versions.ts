@@ -52,9 +52,10 @@ function understands(older: Schema, newer: Schema, value: unknown): boolean {
       wanted.every((it) => offered.some((old) => understands(old, it, value)));
   }
   if (older.enum && newer.enum) return older.enum.includes(value);
-  if (older.items && newer.items && Array.isArray(value)) {
+  const isList = Array.isArray(value) || value instanceof Set || value instanceof Map;
+  if (older.items && newer.items && isList) {
     return isSameBut(older, newer, "items") &&
-      value.every((it) => understands(older.items!, newer.items!, it));
+      [...value].every((it) => understands(older.items!, newer.items!, it));
   }
   if (!older.properties || !newer.properties || !isContainer(value)) return false;
   const fields = value as Record<string, unknown>;
@@ -85,7 +86,9 @@ function satisfies(older: Schema, newer: Schema): boolean {
     return oldVariants.every((old) => newVariants.some((it) => satisfies(old, it)));
   }
   if (older.enum && newer.enum) return older.enum.every((it) => newer.enum!.includes(it));
-  if (older.items && newer.items) return satisfies(older.items, newer.items);
+  if (older.items && newer.items) {
+    return older.type === newer.type && satisfies(older.items, newer.items);
+  }
   if (older.type !== "object" || newer.type !== "object") return false;
   const [oldRest, newRest] = [older.additionalProperties, newer.additionalProperties];
   if (typeof oldRest === "object" && typeof newRest === "object" && !satisfies(oldRest, newRest)) {

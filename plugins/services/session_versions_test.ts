@@ -64,3 +64,43 @@ Deno.test("an unchanged method always goes to an older host, also with a recursi
     assert.ok(takes(schema, schema, input) && returns(schema, schema));
   }
 });
+
+Deno.test("maps and sets are compared by their contents", () => {
+  const containers: [(it: z.ZodType) => z.ZodType, (it: unknown) => unknown][] = [
+    [(it) => z.set(it), (it) => new Set([it])],
+    [(it) => z.map(z.string(), it), (it) => new Map([["a", it]])],
+    [(it) => z.map(it, z.int()), (it) => new Map([[it, 1]])],
+    [
+      (it) => z.object({ all: z.map(z.int(), z.array(z.set(it))).nullable() }),
+      (it) => ({ all: new Map([[1, [new Set([it])]]]) }),
+    ],
+  ];
+  for (const [wrap, fill] of containers) {
+    assert.ok(takes(wrap(line), wrap(noted), fill({ id: 1 })));
+    assert.ok(!takes(wrap(line), wrap(noted), fill({ id: 1, note: "gift" })));
+    assert.ok(!takes(wrap(z.enum(["a"])), wrap(z.enum(["a", "b"])), fill("b")));
+    assert.ok(returns(wrap(line), wrap(noted)));
+    assert.ok(!returns(wrap(line), wrap(noted.required())));
+  }
+  assert.ok(!returns(z.array(line), z.set(line)));
+});
+
+Deno.test("a new field is noticed in any container, also in a recursive one", () => {
+  const tree = (base: z.ZodObject) => {
+    const node: z.ZodType = base.extend({ kids: z.set(z.lazy(() => node)).optional() });
+    return node;
+  };
+  const gift = { id: 1, note: "gift" };
+  const parentOf = (kid: unknown) => ({ id: 0, kids: new Set([kid]) });
+  const cases: [(it: z.ZodObject) => z.ZodType, unknown][] = [
+    [tree, parentOf(parentOf(parentOf(gift)))],
+    [(it) => z.record(z.string(), z.set(it)), { a: new Set([gift]) }],
+    [(it) => z.tuple([z.date()], z.set(it)), [new Date(), new Set([gift])]],
+    [(it) => z.object({}).catchall(it), { a: gift }],
+    [(it) => z.union([z.date(), z.set(it).readonly()]), new Set([gift])],
+  ];
+  for (const [wrap, input] of cases) {
+    assert.ok(takes(wrap(line), wrap(line), input));
+    assert.ok(!takes(wrap(line), wrap(noted), input));
+  }
+});
