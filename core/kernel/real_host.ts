@@ -240,7 +240,7 @@ class RealTimers {
 
 function nothing(): void {}
 
-/** The monotonic clock, for signal handlers that may run while a simulation traps the global one. */
+/** The monotonic clock, for signal handlers that may run while a simulation replaces the global one. */
 export const untrappedNow: () => number = performance.now.bind(performance);
 
 // The one computed `import()` of the project. A specifier from a configuration
