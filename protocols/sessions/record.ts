@@ -16,6 +16,8 @@ export type StoredTimer = readonly [
   input: Uint8Array,
   failures: number,
   policy?: TimerPolicy,
+  /** The type's `version` that set it, and how many fields of the input that version strips. */
+  origin?: readonly [version: number, strippedFields: number],
 ];
 
 /** A timer's period in ms, its first due time, and its limit on attempts. 0 means none. */

@@ -14,14 +14,16 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
 import type { RareLog } from "../../../core/kit/rare_log.ts";
 import { CallError } from "../../../core/kit/failure.ts";
+import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
 import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../core/kit/time.ts";
 import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "./calls.ts";
 import { Effects } from "./draft.ts";
 import type { Semaphore } from "./semaphore.ts";
-import { type SessionMethod, type SessionType, validated } from "./session_type.ts";
+import type { SessionMethod, SessionType } from "./session_type.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
 import { afterFailure, afterSuccess, isRepeating } from "./timers.ts";
+import { strippedFields } from "./unknown_fields.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
@@ -33,6 +35,8 @@ const maxSleepMs = 60_000;
 const retryMs = 1000;
 /** A larger change of the wall clock against the monotonic one is a jump, in ms. */
 const jumpMs = 5000;
+/** How long a timer keeps its slot while its key is busy, so that a hot key gets a turn, in ms. */
+const slotGraceMs = 100;
 const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
 /** A timer has no caller who could cancel it. */
 const neverAborted = new AbortController().signal;
@@ -122,26 +126,42 @@ export class Scheduler {
     const time = this.#wallTime();
     const stored = term.read(key);
     if (stored === undefined) return;
-    const [fingerprint, result, expires] = decode(stored) as KeyedResult;
+    const [fingerprint, result, expires, ...rest] = decode(stored) as KeyedResult;
     if (expires > time) return;
     // Its expiry may come from another clock: an earlier primary's, or this one's before a jump.
     const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
     const row = due > time
-      ? { key, value: encode([fingerprint, result, due] satisfies KeyedResult), due }
+      ? { key, value: encode([fingerprint, result, due, ...rest] satisfies KeyedResult), due }
       : { key, value: undefined, due: 0 };
     term.append({ time, rows: [row] });
   }
 
-  async #handleSession(key: string): Promise<void> {
+  /** Takes a key's lock and a timer slot. It never holds one during a long wait for the other. */
+  async #lockWithSlot(key: string): Promise<Disposable> {
     const { type, term, timerSlots } = this.#parts;
-    // A slot is not taken while the key is busy, and the key is not locked while slots are.
     await term.locks.acquire(key);
-    term.locks.release(key);
-    using _slot = await timerSlots.acquire();
-    const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
-    const method = first && type.methods.get(first[2]);
-    if (method !== undefined) await term.handlers.hold(method, Infinity);
-    await term.locks.acquire(key);
+    for (;;) {
+      term.locks.release(key);
+      using slot = new DisposableStack();
+      slot.use(await timerSlots.acquire());
+      const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
+      const method = first && type.methods.get(first[2]);
+      if (method !== undefined) await term.handlers.hold(method, Infinity);
+      const turn = term.locks.acquire(key);
+      if (turn === undefined) return slot.move();
+      const busy = () => new CallError("deadline_exceeded", "the key is busy");
+      const isLocked = term.beforeDeadline(turn, slotGraceMs, busy).then(() => true, () => false);
+      if (await isLocked) return slot.move();
+      slot.dispose();
+      await turn;
+      const free = timerSlots.tryAcquire();
+      if (free !== undefined) return free;
+    }
+  }
+
+  async #handleSession(key: string): Promise<void> {
+    const { type, term } = this.#parts;
+    using _slot = await this.#lockWithSlot(key);
     try {
       // This also keeps a former primary that was paused from running handlers.
       await term.answer(null);
@@ -171,18 +191,26 @@ export class Scheduler {
   async #fire(key: string, record: SessionRecord, timer: StoredTimer): Promise<void> {
     const { type, term, calls, counters } = this.#parts;
     const method = type.methods.get(timer[2]);
-    const isTooOld = method === undefined || type.isNewer(record);
-    if (isTooOld && term.primary.requestNewerHost?.()) {
-      throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
-    }
+    let isTooOld = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== timer);
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
-      const parsing = Promise.resolve(validated(method.input, decode(timer[3]), "the input"));
-      const input = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
+      const parsing = Promise.resolve(parseValue(method.input, decode(timer[3])));
+      const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
         return new CallError("deadline_exceeded", "the schema of the input did not answer");
       });
       if (!term.isOpen) return;
+      const [version, stripped] = timer[6] ?? [0, 0];
+      const isFromNewer = version > type.definition.version;
+      if (parsed.issues !== undefined) {
+        isTooOld ||= isFromNewer;
+        throw new TypeError(`the input does not match its schema: ${sentenceOf(parsed.issues)}`);
+      }
+      const input = parsed.value;
+      if (isFromNewer && strippedFields(decode(timer[3]), input).length !== stripped) {
+        isTooOld = true;
+        throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
+      }
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
       const keepsExpiry = isRepeating(timer);
@@ -192,6 +220,9 @@ export class Scheduler {
     } catch (error) {
       // A handler that was given up for a move has not failed.
       if (!term.isOpen) return;
+      if (isTooOld && term.primary.requestNewerHost?.()) {
+        throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
+      }
       const time = this.#host.wallTime();
       const retry = this.#afterFailure(key, timer, error, !isTooOld && !term.isRefusal(error));
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });

@@ -14,6 +14,13 @@ export class Semaphore {
     return { [Symbol.dispose]: () => this.#release() };
   }
 
+  /** Takes a permit if one is free. */
+  tryAcquire(): Disposable | undefined {
+    if (this.#free <= 0) return undefined;
+    this.#free--;
+    return { [Symbol.dispose]: () => this.#release() };
+  }
+
   #release(): void {
     const [next] = this.#waiters;
     if (next === undefined) return void this.#free++;

@@ -24,7 +24,7 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
 import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
 import { decodeState } from "./stored_state.ts";
-import { hasStrippedFields, withStoredFields } from "./unknown_fields.ts";
+import { hasStrippedFields, strippedFields, withStoredFields } from "./unknown_fields.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
 export type Eventual<T> = T | Promise<T>;
@@ -269,16 +269,25 @@ export class SessionType {
     return andThen(encoded, (state) => ({ result, state }));
   }
 
-  #checkEffects({ events, timers }: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
+  #checkEffects(effects: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
+    const { events, timers } = effects;
+    const { version } = this.definition;
     let checked: Eventual<unknown>;
     for (const event of events ?? []) {
       const schema = this.definition.session.events!;
       checked = andThen(checked, () => validated(schema, decode(event), "an event"));
     }
-    for (const [name, , method, input] of timers.filter((it) => !old.includes(it))) {
+    for (const timer of timers.filter((it) => !old.includes(it))) {
+      const [name, due, method, input, failures, policy] = timer;
       const schema = this.methods.get(method)!.input;
       const what = `the input of timer "${name}"`;
       checked = andThen(checked, () => validated(schema, decode(input), what));
+      if (version <= 1) continue;
+      checked = andThen(checked, (parsed) => {
+        const origin = [version, strippedFields(decode(input), parsed).length] as const;
+        const stamped = [name, due, method, input, failures, policy, origin] as const;
+        effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
+      });
     }
     return checked;
   }

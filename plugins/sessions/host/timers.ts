@@ -57,8 +57,10 @@ function nextDue([everyMs, start]: TimerPolicy, time: number): number {
 
 /** Returns the timer that remains after a successful run at `time`, if it repeats. */
 export function afterSuccess(timer: StoredTimer, time: number): StoredTimer[] {
-  const [name, , method, input, , policy] = timer;
-  return isRepeating(timer) ? [[name, nextDue(policy!, time), method, input, 0, policy]] : [];
+  const [name, , method, input, , policy, ...origin] = timer;
+  return isRepeating(timer)
+    ? [[name, nextDue(policy!, time), method, input, 0, policy, ...origin]]
+    : [];
 }
 
 /**
@@ -71,12 +73,13 @@ export function afterFailure(
   delayMs: number,
   counts: boolean,
 ): StoredTimer[] {
-  const [name, , method, input, failures, policy] = timer;
-  if (policy === undefined) return [[name, time + delayMs, method, input, failures + 1]];
+  const [name, , method, input, failures, ...rest] = timer;
+  const [policy] = rest;
+  if (policy === undefined) return [[name, time + delayMs, method, input, failures + 1, ...rest]];
   const attempts = policy[2];
   const failed = counts || attempts === 0 ? failures + 1 : failures;
   if (attempts > 0 && failed >= attempts) return [];
   if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
   const due = Math.min(time + delayMs, isRepeating(timer) ? nextDue(policy, time) : Infinity);
-  return [[name, due, method, input, failed, policy]];
+  return [[name, due, method, input, failed, ...rest]];
 }

@@ -35,7 +35,8 @@ export function hasStrippedFields(value: unknown, parsed: unknown): boolean {
   return listOf(value).some((it, at) => hasStrippedFields(it, outputs[at]));
 }
 
-function strippedFields(value: unknown, parsed: unknown): StrippedField[] {
+/** Returns the fields of a value that parsing has stripped. */
+export function strippedFields(value: unknown, parsed: unknown): StrippedField[] {
   const found: StrippedField[] = [];
   compare(value, parsed, [], found);
   return found;

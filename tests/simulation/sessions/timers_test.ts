@@ -133,3 +133,36 @@ scenario("maxConcurrentTimers holds across shards, and waiting timers block no c
     },
   );
 });
+
+scenario("a timer that waits for its key leaves its slot to other keys", once, async (sim) => {
+  const none = { input: z.void(), output: z.void() };
+  const till = defineSession("till", {
+    version: 1,
+    state: z.object({}),
+    methods: { set: { ...none, input: z.int() }, tick: none, pay: { ...none, input: z.int() } },
+  });
+  const started: string[] = [];
+  const cluster = await ProgramCluster.start(sim, "a", (node) =>
+    node.host(till, {
+      create: () => ({}),
+      set: (after, { setTimer }) => setTimer("t", { method: "tick", after }),
+      tick: async (_, { key }) => void await sleep(started.push(key) && 1000),
+      pay: async (ms) => void await sleep(ms),
+    }, { maxConcurrentTimers: 1 }));
+  const session = (key: string) => cluster.node("a").session(till, key);
+  await session("first").set(100);
+  await session("busy").set(300);
+  await session("idle").set(2000);
+  await sim.run(600);
+  // The key is taken while its timer waits for the slot, and then is never free.
+  let isOver = false;
+  const payers = [1, 2].map(async () => {
+    while (!isOver) await session("busy").pay(5000, { timeout: "60s" });
+  });
+  await sim.run(2000);
+  assert.deepEqual(started, ["first", "idle"]);
+  await sim.run(10_000);
+  assert.deepEqual(started, ["first", "idle", "busy"]);
+  isOver = true;
+  await Promise.all(payers);
+});
