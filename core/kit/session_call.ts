@@ -42,6 +42,8 @@ export function isNotOwner(details: unknown): boolean {
 export interface SessionCallContext extends CallContext {
   /** The validated session fields of the call. */
   readonly sessionCall: SessionCall;
+  /** The input before parsing, in canonical form. Only a call with an idempotency key has it. */
+  readonly sentInput?: Uint8Array | undefined;
   /** The served call, whose deadline and metadata nested calls inherit. */
   readonly ambient: Ambient;
 }

@@ -15,6 +15,7 @@
  */
 import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
+import { inputBytes } from "../shared/keyed.ts";
 import { textOf } from "@mycnet/protocols/text";
 import type { IncomingExchange, IncomingHandlers, PeerLink } from "../../core/contracts/peers.ts";
 import type {
@@ -125,6 +126,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   sessions: readonly string[] | undefined;
   /** The session fields, once the body of a session call has been decoded. */
   sessionCall: SessionCall | undefined;
+  /** See `SessionCallContext.sentInput`. */
+  sentInput: Uint8Array | undefined;
   /** True once the exchange is over. */
   over = false;
   /** True once the handler has finished. */
@@ -225,6 +228,13 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
       return this.#answerFailure({ code: "invalid_argument", message, mayHaveRun: false });
     }
     this.sessionCall = decoded.call;
+    if (decoded.call.idempotencyKey !== undefined) {
+      try {
+        this.sentInput = inputBytes(decoded.input);
+      } catch {
+        // An input that cannot be encoded again is compared only in its parsed form.
+      }
+    }
     this.#dispatch(decoded.input);
   }
 
@@ -665,11 +675,13 @@ class UploadingContext extends Context {
 
 class SessionContext extends Context implements SessionCallContext {
   readonly sessionCall: SessionCall;
+  readonly sentInput: Uint8Array | undefined;
   readonly ambient: Ambient;
 
   constructor(call: ServedCall) {
     super(call);
     this.sessionCall = call.sessionCall!;
+    this.sentInput = call.sentInput;
     this.ambient = call;
   }
 }

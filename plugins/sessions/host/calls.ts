@@ -20,8 +20,16 @@ const graceMs = 10_000;
 /** The longest time for which an unacknowledged result is kept, in ms. */
 const maxRetentionMs = 60 * 60_000;
 
-/** The value of an idempotency key's row. */
-export type KeyedResult = [fingerprint: Uint8Array, result: Uint8Array, expires: number];
+/**
+ * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
+ * input changes with the schema, but is the only one that release 3 reads and writes.
+ */
+export type KeyedResult = [
+  fingerprint: Uint8Array,
+  result: Uint8Array,
+  expires: number,
+  sentFingerprint?: Uint8Array,
+];
 
 /** Counts what happens to the sessions of one type. */
 export interface Counters {
@@ -109,6 +117,7 @@ export class Calls {
       const { key, method, input } = invocation;
       const due = time + idempotencyMs;
       const value: KeyedResult = [fingerprintOf(method, input), receipt!.result, due];
+      if (context!.sentInput) value.push(fingerprintOf(method, context!.sentInput));
       rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
     }
     this.#term.append({ time, rows, receipt, onCommit });
@@ -198,7 +207,7 @@ export class Calls {
   #earlierResult(
     method: SessionMethod,
     input: unknown,
-    { sessionCall: { key, client, sequence, idempotencyKey } }: SessionCallContext,
+    { sessionCall: { key, client, sequence, idempotencyKey }, sentInput }: SessionCallContext,
   ): Uint8Array | undefined {
     const found = this.#term.resultOf(client, sequence);
     if (found === "gone") {
@@ -209,7 +218,8 @@ export class Calls {
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
-    const [fingerprint, result] = decode(stored) as KeyedResult;
+    const [fingerprint, result, , sent] = decode(stored) as KeyedResult;
+    if (sent && sentInput && sameBytes(sent, fingerprintOf(method, sentInput))) return result;
     if (sameBytes(fingerprint, fingerprintOf(method, input))) return result;
     const message = `idempotencyKey: "${idempotencyKey}" was already used for ` +
       `${this.#type.name}/${key} with another method or input`;
