@@ -41,8 +41,8 @@ export function parseDuration(value: number | string, name = "duration"): number
     throw new MycnetError("invalid_argument", message);
   }
   // Only a program can pass a number, so a string's error does not suggest one.
-  const forms = `"5s", "100ms", "2m"` +
-    (typeof value === "string" ? ` or "1h"` : `, "1h" or a number of milliseconds`);
+  const forms = `"5s", "100ms", "2m", "1h"` +
+    (typeof value === "string" ? ` or "7d"` : `, "7d" or a number of milliseconds`);
   throw new MycnetError(
     "invalid_argument",
     `${name}: ${JSON.stringify(value)} is not a duration; write ${forms}`,

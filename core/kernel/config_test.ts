@@ -24,7 +24,7 @@ Deno.test("what is no duration is refused, naming the field and what would be on
   assert.equal(durationMs(`${"9".repeat(400)}d`), undefined);
   assert.throws(() => parseDuration("soon", "timeout"), {
     code: "invalid_argument",
-    message: `timeout: "soon" is not a duration; write "5s", "100ms", "2m" or "1h"`,
+    message: `timeout: "soon" is not a duration; write "5s", "100ms", "2m", "1h" or "7d"`,
   });
   assert.throws(() => parseDuration("5", "--delay"), {
     message: `--delay: "5" has no unit; write "5s" or "5ms"`,

@@ -36,7 +36,10 @@ export function withReadiness<T>(
     };
   });
   const notReady = (): string | undefined => {
-    if (isDisposed) throw new MycnetError("closed", `${subject} was disposed of`);
+    if (isDisposed) {
+      const remedy = "Serve or host it again, and wait for that result.";
+      throw new MycnetError("closed", `${subject} was disposed of`, { remedy });
+    }
     if (isDraining()) {
       const message = `${subject} takes no calls: this node is draining or has stopped`;
       throw new MycnetError("closed", message);
@@ -69,7 +72,9 @@ async function untilReady(
     if (reason === undefined) return;
     const leftMs = endMs - host.now();
     if (leftMs <= 0) {
-      throw new MycnetError("timeout", `${subject} was not ready within ${limitMs} ms: ${reason}`);
+      throw new MycnetError("timeout", `${subject} was not ready within ${limitMs} ms: ${reason}`, {
+        remedy: "Remove that cause, or raise the timeout of whenReady.",
+      });
     }
     await host.sleep(Math.min(pollMs, leftMs), signal).catch(() => {});
   }

@@ -90,7 +90,9 @@ export const config = z.strictObject({
     .describe("Number of trusted proxies that append to X-Forwarded-For. 0 ignores the header."),
   origins: z.array(z.string().refine(isOrigin, "must be an origin such as https://shop.example"))
     .max(1000).default([])
-    .describe("Origins allowed to call from browsers (CORS), such as https://shop.example."),
+    .describe(
+      "Origins allowed to call from browsers (CORS), such as https://shop.example. No wildcards.",
+    ),
   credentials: z.boolean().default(false).describe(
     "Let pages of the listed origins send cookies (Access-Control-Allow-Credentials), and " +
       "refuse all requests that other pages cause.",

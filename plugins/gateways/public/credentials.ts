@@ -19,7 +19,8 @@ const clockTolerance = 30;
 
 /** The refusal of a client that is not known. */
 export function unauthenticated(message: string): MycnetError {
-  const remedy = "Send a valid gateway token as `Authorization: Bearer <token>`.";
+  const remedy = "Send a valid gateway token as `Authorization: Bearer <token>`, or the " +
+    "credentials that the gateway's own authenticator expects.";
   return new MycnetError("unauthenticated", message, { remedy });
 }
 

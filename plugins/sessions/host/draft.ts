@@ -12,10 +12,12 @@ import {
   type SessionMethods,
   type SessionTimer,
 } from "../../../core/contracts/sessions.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { validateOptions } from "../../../core/kit/options.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { freeMethods } from "../../../core/kit/free_methods.ts";
 import { notFinalized } from "../../shared/cluster_format.ts";
-import { scheduleOf, timerPolicyFormat } from "./timers.ts";
+import { scheduleOf, timerPolicyFormat, timerRules } from "./timers.ts";
 
 /** A handler's changes besides those to the state. */
 export class Effects {
@@ -37,7 +39,7 @@ export class Effects {
 /** What a draft needs to know of its session type. */
 export interface DraftOwner {
   readonly definition: SessionDefinition;
-  readonly host: { wallTime(): number };
+  readonly host: Pick<Host, "wallTime" | "log">;
   /** Returns the cluster's format. */
   format(): number;
 }
@@ -119,6 +121,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     const { method, input } = timer;
     const effects = this.#open("setTimer");
     if (typeof name !== "string") throw new TypeError("setTimer: the name must be a string");
+    validateOptions(this.#owner.host, "setTimer", timer, timerRules);
     if (method === "subscribe" || !Object.hasOwn(this.#owner.definition.methods, method)) {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }

@@ -2,6 +2,7 @@
 import type { StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
 import type { RepeatingSessionTimer, SessionMethods } from "../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
+import { option, type OptionRules } from "../../../core/kit/options.ts";
 
 /** The format that stores a timer's policy. Release 3 would ignore it. */
 export const timerPolicyFormat = 4;
@@ -9,6 +10,15 @@ export const timerPolicyFormat = 4;
 const uncountedRetryMs = 30_000;
 /** The latest time that a `Date` can hold, in ms. */
 const latestMs = 8.64e15;
+
+/** The options of `setTimer`. */
+export const timerRules: OptionRules<RepeatingSessionTimer<SessionMethods>> = {
+  method: option.delegated,
+  input: option.delegated,
+  after: option.delegated,
+  every: option.delegated,
+  attempts: option.delegated,
+};
 
 /**
  * Returns a new timer's due time, and its policy if it repeats or has a limit on attempts.
@@ -80,6 +90,7 @@ export function afterFailure(
   const failed = counts || attempts === 0 ? failures + 1 : failures;
   if (attempts > 0 && failed >= attempts) return [];
   if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
-  const due = Math.min(time + delayMs, isRepeating(timer) ? nextDue(policy, time) : Infinity);
+  const next = isRepeating(timer) ? nextDue(policy, time) : Infinity;
+  const due = Math.min(time + delayMs, counts ? next : Math.max(next, time + uncountedRetryMs));
   return [[name, due, method, input, failed, ...rest]];
 }
