@@ -18,7 +18,7 @@ export * from "./joining/mod.ts";
 export * from "./policy.ts";
 export * from "./linearizability.ts";
 export * from "./link/mod.ts";
-export * from "./negotiation.ts";
+export * from "./negotiation/mod.ts";
 export * from "./serf/mod.ts";
 export * from "./sessions/mod.ts";
 export * from "./pages/mod.ts";

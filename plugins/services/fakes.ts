@@ -42,7 +42,8 @@ import { LinkExchange } from "../spores/latent.ts";
 import { NodeSpores } from "../spores/spores.ts";
 import { NodePolicy } from "../identity/policy.ts";
 import { CallError, defineService } from "../../service.ts";
-import { type LayerSettings, ServiceNode } from "./plugin.ts";
+import { ServiceNode } from "./service_node.ts";
+import type { LayerSettings } from "./config.ts";
 
 /** The settings of a test node. */
 const testSettings: LayerSettings = {

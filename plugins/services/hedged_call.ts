@@ -8,7 +8,7 @@
  */
 import { RetryAllowance, UsualTime } from "@mycnet/protocols/balancing";
 import type { CallArguments, CallParts, CallPlan } from "./attempts.ts";
-import { UnaryCall } from "./outgoing_call.ts";
+import { UnaryCall } from "./unary_call.ts";
 
 /** So many answers allow for one call that is made twice. */
 const answersPerHedge = 20;

@@ -56,16 +56,14 @@ import {
   nobodyServes,
   type ParkedCall,
   Retries,
-  takenOver,
   unreached,
   wireDeadline,
 } from "./attempts.ts";
 import type { NestedCall } from "../../core/kit/call_context.ts";
-import { ItemQueue, UploadSender } from "./items.ts";
+import { UploadSender } from "./items.ts";
 import type { Choice } from "./routing.ts";
 import type { Route } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
-import { decodeBody } from "./wire.ts";
 
 /** What a hedge takes over from the call that it repeats. */
 export interface FirstAttempt {
@@ -77,7 +75,7 @@ export interface FirstAttempt {
 const callType = messageTypes["service.call"];
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
-abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
+export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
   protected readonly parts: CallParts;
   protected readonly plan: CallPlan;
   protected readonly args: CallArguments;
@@ -703,84 +701,5 @@ abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall 
     this.exchange = undefined;
     const { streaming, uploads } = this.plan.target;
     this.#node!.released(streaming || uploads);
-  }
-}
-
-/** A call with one answer. */
-export class UnaryCall extends OutgoingCall {
-  /** The answer. */
-  readonly result: Promise<unknown>;
-  #resolve!: (value: unknown) => void;
-  #reject!: (error: CallError) => void;
-
-  /** Starts at once. */
-  constructor(
-    parts: CallParts,
-    plan: CallPlan,
-    args: CallArguments,
-    body: Uint8Array,
-    first?: FirstAttempt,
-  ) {
-    super(parts, plan, args, body, first);
-    this.result = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
-    this.begin();
-  }
-
-  /** Nobody wants the answer any more, and nobody gets one. */
-  drop(): void {
-    this.abandon();
-  }
-
-  protected override answered(body: Uint8Array): void {
-    let value: unknown;
-    try {
-      value = decodeBody(body);
-    } catch {
-      return this.#reject(this.unreadable());
-    }
-    this.#resolve(value);
-  }
-
-  protected override failed(error: CallError): void {
-    const again = takenOver(this.plan, this.args, error, this.spentMs);
-    if (again === undefined) this.#reject(error);
-    else this.#resolve(again);
-  }
-}
-
-/** A call that is answered by items. It starts when the first is asked for. */
-export class StreamCall extends OutgoingCall {
-  /** The items. */
-  readonly items: ItemQueue<unknown>;
-
-  /** Does not start yet. */
-  constructor(parts: CallParts, plan: CallPlan, args: CallArguments, body: Uint8Array) {
-    super(parts, plan, args, body);
-    this.items = new ItemQueue({
-      begin: () => this.begin(),
-      consumed: (bytes) => this.exchange?.grant(bytes),
-      abandoned: () => this.abandon(),
-    });
-  }
-
-  override item(body: Uint8Array): void {
-    if (this.over) return;
-    this.flowing();
-    try {
-      this.items.push(decodeBody(body), body.length);
-    } catch {
-      this.fail("internal", "a stream item could not be decoded");
-    }
-  }
-
-  protected override answered(): void {
-    this.items.end();
-  }
-
-  protected override failed(error: CallError): void {
-    this.items.fail(error);
   }
 }

@@ -16,18 +16,11 @@
 import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import { inputBytes } from "../shared/keyed.ts";
-import { textOf } from "@mycnet/protocols/text";
 import type { IncomingExchange, IncomingHandlers, PeerLink } from "../../core/contracts/peers.ts";
-import type {
-  AnySchema,
-  CallContext,
-  MethodDefinition,
-  MiddlewareCall,
-  ServiceDefinition,
-} from "../../core/contracts/services.ts";
+import type { AnySchema } from "../../core/contracts/services.ts";
 import type { Span } from "../../core/contracts/telemetry.ts";
 import { abortFor, eventual } from "../../core/kernel/callback.ts";
-import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../core/kernel/errors.ts";
+import { codeOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host, type LogFields } from "../../core/kernel/host.ts";
 import type { SchemaIssue, SchemaResult } from "../../core/kernel/schema.ts";
 import type { Member } from "../shared/bag.ts";
@@ -38,24 +31,21 @@ import {
   type ExchangeLoss,
   type Failure,
 } from "../../core/kit/failure.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
 import { parseValue, sentenceOf } from "../../core/kit/parsing.ts";
 import { copyOf } from "../../core/kit/slab.ts";
 import type { Deadline, Deadlines, TurnClock } from "../../core/kit/time.ts";
 import { type Ambient, type NestedCall, serveWithin } from "../../core/kit/call_context.ts";
 import { inputError } from "../../core/kit/define_service.ts";
-import {
-  isNotOwner,
-  type SessionCall,
-  type SessionCallContext,
-} from "../../core/kit/session_call.ts";
+import type { SessionCall } from "../../core/kit/session_call.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
 import { type Source, sourceOf } from "../../core/kit/item_source.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { decodeBody, encodeBody, encodeBodyShared, unread } from "./wire.ts";
-import { isRuntimeService } from "./runtime_services.ts";
+import { contextOf, middlewareCallOf } from "./handler_context.ts";
+import { isEndless, type ServedMethod } from "./served_method.ts";
+import { meantForCaller } from "./handler_errors.ts";
 
 const nothing = new Uint8Array(0);
 /** Retries that a caller who names no budget grants to nested calls. */
@@ -81,22 +71,6 @@ export type ServerExchange =
     /** The handler has finished, whether it answered or not. */
     released?(): void;
   };
-
-/** A method that is served. */
-export interface ServedMethod {
-  readonly service: ServiceDefinition;
-  readonly name: string;
-  readonly definition: MethodDefinition;
-  readonly streaming: boolean;
-  readonly uploads: boolean;
-  readonly kind: MiddlewareCall["kind"];
-  /** True for a method of a session type, whose calls carry a `SessionCall`. */
-  readonly isSession?: boolean;
-  /** True once a call of it may go on after its handler has returned (core/kit/call_context.ts). */
-  lasting: boolean;
-  // deno-lint-ignore no-explicit-any -- the types of handlers were checked where they were passed to serve.
-  readonly handler: (input: any, context: any) => unknown;
-}
 
 /** What a served call needs of the server. */
 export interface ServedCallOwner {
@@ -602,174 +576,4 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     this.#exchange.released?.();
     this.#owner.released(this, this.#failure?.code);
   }
-}
-
-/** Whether a drain need not wait for a stream. The runtime's own clients reopen theirs elsewhere. */
-function isEndless({ definition, service }: ServedMethod): boolean {
-  return definition.stream !== undefined &&
-    (definition.endless ?? isRuntimeService(service.name));
-}
-
-/** The part of a call that is its handler's to see. */
-function contextOf(call: ServedCall): CallContext {
-  if (call.sessionCall !== undefined) return new SessionContext(call);
-  return call.method.uploads ? new UploadingContext(call) : new Context(call);
-}
-
-class Context implements CallContext {
-  static {
-    freeMethods(this);
-  }
-
-  readonly #call: ServedCall;
-
-  constructor(call: ServedCall) {
-    this.#call = call;
-  }
-
-  get service(): string {
-    return this.#call.method.service.name;
-  }
-
-  get method(): string {
-    return this.#call.method.name;
-  }
-
-  get caller(): Principal {
-    return this.#call.caller;
-  }
-
-  get signal(): AbortSignal {
-    return this.#call.signal;
-  }
-
-  get metadata(): Readonly<Record<string, string>> {
-    return this.#call.metadata;
-  }
-
-  get priority(): Priority {
-    return this.#call.priority;
-  }
-
-  get affinity(): string | undefined {
-    return this.#call.affinity;
-  }
-
-  get fencingEpoch(): number | undefined {
-    return this.#call.fencingEpoch;
-  }
-
-  deadline(): number {
-    return this.#call.deadline();
-  }
-}
-
-class UploadingContext extends Context {
-  readonly upload: ParsedUpload;
-
-  constructor(call: ServedCall) {
-    super(call);
-    this.upload = call.upload;
-  }
-}
-
-class SessionContext extends Context implements SessionCallContext {
-  readonly sessionCall: SessionCall;
-  readonly sentInput: Uint8Array | undefined;
-  readonly ambient: Ambient;
-
-  constructor(call: ServedCall) {
-    super(call);
-    this.sessionCall = call.sessionCall!;
-    this.sentInput = call.sentInput;
-    this.ambient = call;
-  }
-}
-
-/** A served call as middleware sees it. */
-function middlewareCallOf(
-  call: ServedCall,
-  metadata: Record<string, string>,
-  input: unknown,
-): MiddlewareCall {
-  const { method: { kind, name, service }, priority, affinity, fencingEpoch, caller } = call;
-  return {
-    side: "server",
-    service: service.name,
-    method: name,
-    kind,
-    priority,
-    affinity,
-    fencingEpoch,
-    metadata,
-    caller,
-    input,
-    ...(call.sessionCall && { key: call.sessionCall.key }),
-    // Made only when asked for: a signal costs a deadline of its own.
-    get signal() {
-      return call.signal;
-    },
-  };
-}
-
-/** What helps against an error that a service or its middleware made, unless it says so itself. */
-const serviceSaysSo = "The service returned this error; see its message for the cause.";
-
-const trueOfOuterCall: ReadonlySet<string> = new Set([
-  "deadline_exceeded",
-  "cancelled",
-  "overloaded",
-  "unavailable",
-]);
-
-/** What is no fault of the server and may pass, in words that name no lock and no node. */
-const ofCoordination: Partial<Record<string, string>> = {
-  lock_held: "a lock that the service needs is held",
-  no_quorum: "the service cannot reach a quorum",
-};
-
-/**
- * What a caller learns of something that was thrown on the server.
- *
- * A `CallError` that a handler or a middleware made says what it means to say.
- * One that came out of a nested call says something about *that* call: only
- * what is as true of this one (too late, too much, nobody there) passes on; an
- * `invalid_argument` from below is this server's own fault. What helps against a
- * code of the runtime's is advice about the runtime ("present the token"), so an
- * error of the service's own says instead that it is one. `lock_held` and
- * `no_quorum` keep their code: as `internal` they would open the breaker of a
- * sound server. Everything else is
- * `internal` and its text stays here, since it may name what callers should
- * not know.
- */
-function meantForCaller(error: unknown, started: boolean, inChain: boolean): Failure | undefined {
-  const code = codeOf(error);
-  if (code === undefined || code === "application" || !Object.hasOwn(errorCodes, code)) {
-    return undefined;
-  }
-  const { name, message, method, details, remedy } = partsOf(
-    error,
-    "name",
-    "message",
-    "method",
-    "details",
-    "remedy",
-  );
-  const told = ofCoordination[code];
-  if (told !== undefined && (name !== "CallError" || method !== undefined)) {
-    return { code: code as ErrorCode, message: told, mayHaveRun: started };
-  }
-  if (name !== "CallError") return undefined;
-  const failure = {
-    code: code as ErrorCode,
-    message: textOf(message),
-    // A session's host knows whether it ran the handler before it lost the shard.
-    mayHaveRun: isNotOwner(details) ? partsOf(error, "mayHaveRun").mayHaveRun !== false : started,
-    details,
-  };
-  // A cycle of sessions is reported to the caller that started it.
-  if (inChain && code === "too_deep") return failure;
-  if (method !== undefined) return trueOfOuterCall.has(code) ? failure : undefined;
-  const own = typeof remedy === "string" && remedy !== errorCodes[failure.code];
-  return { ...failure, remedy: own ? remedy : serviceSaysSo };
 }

@@ -5,7 +5,7 @@
  * the method, or when the caller has as many under way as it may. Such refusals say
  * `mayHaveRun: false`, so that the caller can go elsewhere. Who is let in while there is much to do
  * waits for its turn (backlog.ts). A service leaves
- * once nobody chooses it any more (plugin.ts sees to that): it goes on taking
+ * once nobody chooses it any more (service_node.ts sees to that): it goes on taking
  * calls, which were on their way, until none is under way, and then takes no
  * more. Endless streams end at their next pause, so that subscribers can move to another node.
  * When its time is over before that, what is still running is told to
@@ -24,21 +24,9 @@ import type {
 } from "../../core/contracts/services.ts";
 import { type ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import type { Schema } from "../../core/kernel/schema.ts";
 import { Bag } from "../shared/bag.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
-import {
-  type Answerable,
-  cameToNothing,
-  type Entrance,
-  inputBytes,
-  type KeyedRequests,
-  type Outcome,
-  type Recorder,
-  type Refusal,
-  type Repeat,
-  type ResultLimits,
-} from "../shared/keyed.ts";
+import type { KeyedRequests, ResultLimits } from "../shared/keyed.ts";
 import { Shares } from "../../core/kit/shares.ts";
 import type { Deadlines, TurnClock } from "../../core/kit/time.ts";
 import type { Tracing } from "../shared/tracing.ts";
@@ -49,15 +37,12 @@ import { serveWithin } from "../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../core/kit/define_service.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
-import { fullLoad } from "./server_node.ts";
-import {
-  ServedCall,
-  type ServedCallOwner,
-  type ServedMethod,
-  type ServerExchange,
-} from "./served_call.ts";
-import { decodeBody, decodeMetadata, noMetadata, unread } from "./wire.ts";
+import { ServedCall, type ServedCallOwner, type ServerExchange } from "./served_call.ts";
+import type { ServedMethod } from "./served_method.ts";
+import { decodeMetadata, noMetadata } from "./wire.ts";
 import { isRuntimeService } from "./runtime_services.ts";
+import { LoadMeter } from "./load_meter.ts";
+import { enterKeyed } from "./keyed_call.ts";
 
 /**
  * Inputs of one caller that may be in their handlers at once, in bytes, and half of those of all
@@ -135,37 +120,6 @@ interface ServerParts {
   readonly policy: Policy;
   /** The id of this node. */
   readonly self: string;
-}
-
-/** How long a reading of the processor time holds, in ms: it costs some 15 us. */
-const loadLastsMs = 250;
-/** A sixteenth of full: what is less is not worth saying with every answer. */
-const leastLoad = fullLoad / 16;
-
-/** How busy this process is: the part of one processor that it uses, since one thread runs the handlers. */
-class LoadMeter {
-  readonly #host: Host;
-  #hint: number | undefined;
-  #atMs: number;
-  #usedMs: number;
-
-  constructor(host: Host) {
-    this.#host = host;
-    this.#atMs = host.now();
-    this.#usedMs = host.processorTime();
-  }
-
-  /** As the frame has it; undefined for idle. */
-  read(nowMs: number): number | undefined {
-    const passedMs = nowMs - this.#atMs;
-    if (passedMs < loadLastsMs) return this.#hint;
-    const usedMs = this.#host.processorTime();
-    const load = Math.round(fullLoad * Math.min(1, (usedMs - this.#usedMs) / passedMs));
-    this.#hint = load < leastLoad ? undefined : load;
-    this.#atMs = nowMs;
-    this.#usedMs = usedMs;
-    return this.#hint;
-  }
 }
 
 const notReady = "the service has not passed its health check on this node yet";
@@ -576,186 +530,3 @@ function rateKey({ id, type }: Principal, { metadata }: MessageFields): string {
 function isAsyncFunction(handler: unknown): boolean {
   return Object.prototype.toString.call(handler) !== "[object Function]";
 }
-
-/** What a call with a key is served with. */
-interface KeyedCall<M extends ServedMethod> {
-  readonly method: M;
-  readonly exchange: ServerExchange;
-  /** What the link is to tell of the exchange. */
-  handlers(call: IncomingHandlers): IncomingHandlers;
-}
-
-/**
- * Served calls with an idempotency key (plugins/shared/keyed.ts says what is promised).
- *
- * The first call of a key is served as any other, through an exchange that
- * notes its answer, and goes on when its link is lost. If its caller gives up, its
- * signal aborts, and what the handler answers all the same is noted. A repeat is served as a
- * call as well, so that it passes through the middleware, which may refuse it,
- * and takes a place under the limit while it waits; in place of the method's
- * own handler stands one that waits for the first, and whatever comes back
- * through the middleware, the first's answer is what is sent.
- */
-function enterKeyed<M extends ServedMethod>(
-  requests: KeyedRequests,
-  method: M,
-  caller: string,
-  key: string,
-  exchange: ServerExchange,
-  body: Uint8Array,
-): KeyedCall<M> | Refusal {
-  const subject = `${method.service.name}/${method.name}`;
-  if (method.streaming || method.uploads) {
-    const message =
-      `${subject} is a streaming method, so its response is not cached; omit idempotencyKey`;
-    return { code: "invalid_argument", message, mayHaveRun: false };
-  }
-  const roomy = new RoomyExchange(exchange);
-  const entrance: Entrance = requests.enter(caller, subject, key, said(body), roomy);
-  if (entrance.kind === "refused") return entrance.refusal;
-  if (entrance.kind === "first") return new FirstCall(method, entrance.recorder);
-  return new RepeatedCall(method, subject, roomy, entrance);
-}
-
-/** What an input says; one that cannot be read is refused later, by its bytes as good as any. */
-function said(body: Uint8Array): Uint8Array {
-  try {
-    return inputBytes(decodeBody(body));
-  } catch {
-    return body;
-  }
-}
-
-/** Answers when there is room: what waits for it is what a peer that does not read costs. */
-class RoomyExchange implements Answerable {
-  readonly #exchange: ServerExchange;
-
-  constructor(exchange: ServerExchange) {
-    this.#exchange = exchange;
-  }
-
-  respond(body: Uint8Array, fields?: MessageFields): boolean {
-    const { link } = this.#exchange;
-    if (!link?.full) return this.#exchange.respond(body, fields);
-    link.writable(undefined, body.length).then(
-      () => this.#exchange.respond(body, fields),
-      // The exchange of a link that is gone does nothing any more.
-      () => this.#exchange.fail(encodeFailure(unread)),
-    );
-    return false;
-  }
-
-  fail(body: Uint8Array, fields?: MessageFields): void {
-    this.#exchange.fail(body, fields);
-  }
-}
-
-class FirstCall<M extends ServedMethod> implements KeyedCall<M>, ServerExchange {
-  readonly method: M;
-  readonly exchange = this;
-  readonly keeps = true;
-  readonly #recorder: Recorder;
-
-  constructor(method: M, recorder: Recorder) {
-    this.method = method;
-    this.#recorder = recorder;
-  }
-
-  respond(body: Uint8Array, fields?: MessageFields): boolean {
-    return this.#recorder.respond(body, fields);
-  }
-
-  fail(body: Uint8Array, fields?: MessageFields): void {
-    this.#recorder.fail(body, fields);
-  }
-
-  part(failure: Uint8Array): void {
-    this.#recorder.part(failure);
-  }
-
-  released(): void {
-    this.#recorder.released();
-  }
-
-  handlers(call: IncomingHandlers): IncomingHandlers {
-    return {
-      item: () => {},
-      end: () => {},
-      writable: () => {},
-      closed: (reason) => {
-        this.#recorder.detach();
-        if (reason.code !== "link_lost") call.closed(reason);
-      },
-    };
-  }
-
-  // It has no items.
-  item(): boolean {
-    return true;
-  }
-  grant(): void {}
-}
-
-class RepeatedCall<M extends ServedMethod> implements KeyedCall<M>, ServerExchange {
-  readonly method: M;
-  readonly exchange = this;
-  readonly #subject: string;
-  readonly #way: Answerable;
-  readonly #repeat: Repeat;
-  #reached = false;
-  #outcome: Outcome | undefined;
-
-  constructor(method: M, subject: string, way: Answerable, repeat: Repeat) {
-    this.#repeat = repeat;
-    this.#subject = subject;
-    this.#way = way;
-    this.method = {
-      ...method,
-      definition: { input: anything, output: anything },
-      lasting: true,
-      handler: async (_input, { signal }: Pick<ServedCall, "signal">) => {
-        signal.addEventListener("abort", repeat.leave);
-        this.#outcome = await repeat.outcome;
-        this.#reached = true;
-        return this.#outcome?.ok ? decodeBody(this.#outcome.body) : undefined;
-      },
-    };
-  }
-
-  respond(): boolean {
-    this.#answer();
-    return true;
-  }
-
-  fail(body: Uint8Array): void {
-    if (this.#reached) this.#answer();
-    else this.#way.fail(body); // Middleware refused it, or this node stops.
-  }
-
-  /** Middleware may have refused it. */
-  released(): void {
-    this.#repeat.leave();
-  }
-
-  handlers(call: IncomingHandlers): IncomingHandlers {
-    return call;
-  }
-
-  #answer(): void {
-    const outcome = this.#outcome;
-    if (outcome === undefined) this.#way.fail(encodeFailure(cameToNothing(this.#subject)));
-    else if (outcome.ok) this.#way.respond(outcome.body);
-    else this.#way.fail(outcome.body);
-  }
-
-  // It has no items.
-  item(): boolean {
-    return true;
-  }
-  grant(): void {}
-}
-
-/** The first call's values were parsed with the method's own schemas. */
-const anything: Schema = {
-  "~standard": { version: 1, vendor: "mycnet", validate: (value) => ({ value }) },
-};

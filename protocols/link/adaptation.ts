@@ -17,7 +17,7 @@ import type {
   AdaptationStrategy,
   CompressionLevel,
   Profile,
-} from "../negotiation.ts";
+} from "../negotiation/mod.ts";
 
 /** One compression setting. */
 export interface CompressionStep {

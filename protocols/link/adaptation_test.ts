@@ -8,7 +8,7 @@ import {
   defaultProfile,
   type Profile,
   type ProfileOverride,
-} from "../negotiation.ts";
+} from "../negotiation/mod.ts";
 import { adaptationPlan, AdaptationPolicy, type Sample, type Setting } from "./adaptation.ts";
 import { Renegotiation } from "./renegotiation.ts";
 import { capabilities, control, Pair } from "./testing.ts";

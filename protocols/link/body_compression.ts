@@ -8,7 +8,7 @@
  * algorithm, and the link accepts all that the handshake agreed on.
  */
 import type { Compressor } from "../frame/fragment.ts";
-import type { CompressionLevel, NegotiatedProfile } from "../negotiation.ts";
+import type { CompressionLevel, NegotiatedProfile } from "../negotiation/mod.ts";
 import { textOf } from "../text.ts";
 import type { LinkCompression } from "./types.ts";
 import { Violation } from "./violation.ts";

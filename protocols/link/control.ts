@@ -15,7 +15,7 @@ import { FrameError, headerBytes, readU32, writeHeader, writeU32 } from "../fram
 import { messageTypes, type ResetCode } from "../frame/types.ts";
 import type { OutputLane } from "../frame/writer.ts";
 import { isCount, isRecord } from "../identity.ts";
-import type { ProfileInForce } from "../negotiation.ts";
+import type { ProfileInForce } from "../negotiation/mod.ts";
 import { textOf } from "../text.ts";
 import { decodeUtf8, writeUtf8 } from "../utf8.ts";
 

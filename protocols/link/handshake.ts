@@ -30,7 +30,7 @@ import {
   protocolVersion,
   transcriptBytes,
   versionText,
-} from "../negotiation.ts";
+} from "../negotiation/mod.ts";
 import {
   type Accept,
   decodeAccept,

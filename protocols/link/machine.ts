@@ -27,7 +27,7 @@ import { type MessageTypeName, messageTypeName, messageTypes } from "../frame/ty
 import { FrameWriter } from "../frame/writer.ts";
 import type { HealthStatus } from "../health.ts";
 import type { NodeDescription } from "../identity.ts";
-import { type NegotiatedProfile, protocolVersion } from "../negotiation.ts";
+import { type NegotiatedProfile, protocolVersion } from "../negotiation/mod.ts";
 import { adaptationPlan } from "./adaptation.ts";
 import { BodyCompression, isAlgorithm } from "./body_compression.ts";
 import {

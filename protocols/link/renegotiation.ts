@@ -13,7 +13,7 @@
 import { FrameError, readU16, readU32, writeU16, writeU32 } from "../frame/format.ts";
 import { messageTypes } from "../frame/types.ts";
 import { type NodeDescription, nodeTypes } from "../identity.ts";
-import type { AdaptationMode, AdaptedProfile } from "../negotiation.ts";
+import type { AdaptationMode, AdaptedProfile } from "../negotiation/mod.ts";
 import { type AdaptationPlan, AdaptationPolicy, type Setting } from "./adaptation.ts";
 import { needPayload } from "./control.ts";
 

@@ -33,7 +33,7 @@ import {
 } from "../frame/prefix.ts";
 import { PrefixReader } from "../frame/reader.ts";
 import type { FrameWriter, OutputLane } from "../frame/writer.ts";
-import type { AnnouncedLimits } from "../negotiation.ts";
+import type { AnnouncedLimits } from "../negotiation/mod.ts";
 import type { BodyCompression } from "./body_compression.ts";
 import { needPayload, readReset, writeCredit, writeReset } from "./control.ts";
 import { type Exchange, ExchangeTable, itemCost } from "./exchanges.ts";

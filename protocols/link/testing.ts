@@ -7,7 +7,7 @@ import { type MessageFields, noFields, writeMessage } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { FrameWriter } from "../frame/writer.ts";
 import type { NodeDescription } from "../identity.ts";
-import type { LinkCapabilities } from "../negotiation.ts";
+import type { LinkCapabilities } from "../negotiation/mod.ts";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
 import { LinkMachine } from "./machine.ts";
 import type { LinkCloseReason, LinkHandler, LinkOptions } from "./types.ts";

@@ -10,7 +10,7 @@ import type {
   LinkCapabilities,
   NegotiatedProfile,
   ProfileOverrides,
-} from "../negotiation.ts";
+} from "../negotiation/mod.ts";
 
 /** Why a link was refused before it was up. */
 export type RefuseCode =

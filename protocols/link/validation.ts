@@ -9,7 +9,7 @@ import { kind, type MessageFields, type NodeRef } from "../frame/prefix.ts";
 import type { PrefixReader } from "../frame/reader.ts";
 import { messageClassOf, messageTypeName } from "../frame/types.ts";
 import type { NodeDescription } from "../identity.ts";
-import type { ValidationLevel } from "../negotiation.ts";
+import type { ValidationLevel } from "../negotiation/mod.ts";
 import { Violation } from "./violation.ts";
 
 /** Validates the messages of one link at level `standard` or `strict`. */

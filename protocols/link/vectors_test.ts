@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { headerBytes } from "../frame/format.ts";
 import { messageKinds } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
-import { helloLimits } from "../negotiation.ts";
+import { helloLimits } from "../negotiation/mod.ts";
 import vectors from "./vectors/frames.json" with { type: "json" };
 import { read, type Vector, write } from "./vectors/frames.ts";
 

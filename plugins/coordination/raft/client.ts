@@ -11,11 +11,7 @@
  * another.
  */
 import {
-  type CommandOutcome,
-  type CommandRefusal,
-  coordinationLimits,
   nameFault,
-  packTransaction,
   quorumByDatacenter,
   selectEntries,
   type TableEntry,
@@ -23,9 +19,7 @@ import {
   type TableRange,
   type Transaction,
   transactionFault,
-  transactionSize,
 } from "@mycnet/protocols/coordination";
-import { textOf } from "@mycnet/protocols/text";
 import type {
   CommitResult,
   Coordination,
@@ -37,7 +31,6 @@ import type {
 } from "../../../core/contracts/coordination.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
 import type { CallOptions, Client, Services } from "../../../core/contracts/services.ts";
-import { OwnLease } from "../lease.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -50,9 +43,9 @@ import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
 import { LeaderRoute } from "./leader_route.ts";
 import { coordinationService, type GroupStatus, isPassing, maxReads, pauses } from "./service.ts";
+import { type AnyWait, isAwaited, Wait } from "./wait.ts";
+import { type Commit, Session, ttlMs, urgently } from "./session.ts";
 
-/** How long a session lives without its node, in ms: what a lock of a dead holder costs the next one. */
-const ttlMs = 10_000;
 /** What everything together may take unless a caller says otherwise, in ms. */
 const usualMs = 10_000;
 /** How long one member has to answer before another is asked, in ms. */
@@ -62,12 +55,6 @@ const slowMs = 60_000;
 /** The pauses of a request's first attempts, which an election usually outlasts by little. */
 const electionPauses = { ...pauses, cap: 60 };
 const electionAttempts = 12;
-/** For what must pass large writes, and still waits for what the socket holds. A lease outlasts one such try. */
-const urgently = { priority: "critical", timeout: 3500 } as const;
-/** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
-const usualBatchBytes = 56 * 1024;
-/** No more is sent while so many bytes are unanswered: reads queue behind them. */
-const windowBytes = 1 << 20;
 /** More reads than this take longer to answer than a message costs. */
 const manyReads = 128;
 
@@ -88,63 +75,11 @@ export interface ClientSetup {
   datacenterOf?(node: string): string | undefined;
 }
 
-interface Commit {
-  readonly transaction: Transaction;
-  readonly wait: Wait<CommitResult>;
-}
-
-/** Commits that go out together, numbered from `first` on. */
-interface Batch {
-  readonly first: number;
-  readonly commits: readonly Commit[];
-  /** How often it was sent. */
-  attempts: number;
-}
-
 interface Read {
   readonly table: string;
   readonly key: string;
   readonly wait: Wait<TableView>;
 }
-
-/**
- * One caller's wait for the group: it ends with the answer, its time, or its signal. It is one promise
- * and no AbortSignal, since making and aborting that costs many times what the rest of a write does.
- */
-class Wait<T> {
-  place = -1;
-  readonly promise: Promise<T>;
-  /** Set by whoever keeps it at the moment, to forget it when it fails. */
-  failed: ((reason: unknown) => void) | undefined;
-  #resolve!: (value: T) => void;
-  #reject!: (reason: unknown) => void;
-  readonly #ended: () => void;
-
-  constructor(ended: () => void) {
-    this.#ended = ended;
-    this.promise = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
-  }
-
-  get isOver(): boolean {
-    return this.place < 0;
-  }
-
-  answer(value: T): void {
-    this.#ended();
-    this.#resolve(value);
-  }
-
-  fail(reason: unknown): void {
-    this.#ended();
-    this.failed?.(reason);
-    this.#reject(reason);
-  }
-}
-
-type AnyWait = Pick<Wait<unknown>, "place" | "fail" | "failed">;
 
 /** A Raft client that sends coordination requests to the leader and retries them safely. */
 export class GroupClient implements Coordination, AsyncDisposable {
@@ -561,206 +496,4 @@ export class GroupClient implements Coordination, AsyncDisposable {
         "`mycnet coordination bootstrap`, or set plugins.raft.bootstrap on one full node.",
     });
   }
-}
-
-/** A session of this node, and the lease that comes with it. */
-class Session extends OwnLease {
-  readonly id: number;
-  readonly #client: Client<typeof coordinationService>;
-  readonly #group: GroupClient;
-  /** The number that the next commit goes out with. */
-  #next = 1;
-  /** Messages without an answer, oldest first. */
-  readonly #batches: Batch[] = [];
-  /** What they take, in bytes. */
-  #sentBytes = 0;
-  /** Commits that have yet to go out: at the end of this turn, or when the group takes more of them. */
-  #gathered: Commit[] = [];
-  /** Some of those may have been given up. */
-  #hasGivenUp = false;
-  /**
-   * A commit below this number was given up, and may be on its way. Nothing more goes out until `answered`
-   * has the group refuse it: it must not be written after what takes it back.
-   */
-  #barrier = 0;
-  readonly #gaveUp = () => {
-    this.#barrier = this.#next;
-    this.#hasGivenUp = true;
-    this.#sendSoon();
-  };
-  #isSending = false;
-
-  constructor(
-    host: Host,
-    id: number,
-    sentMs: number,
-    client: Client<typeof coordinationService>,
-    group: GroupClient,
-  ) {
-    super(host, ttlMs, sentMs);
-    this.id = id;
-    this.#client = client;
-    this.#group = group;
-    this.signal.addEventListener("abort", () => {
-      const sent = this.#batches.flatMap((it) => it.commits);
-      for (const { wait } of [...sent, ...this.#gathered]) wait.fail(this.signal.reason);
-    }, { once: true });
-    void this.#renew();
-  }
-
-  /** Writes, as soon as somebody leads. Its wait fails with `lease_lost` if this ends first. */
-  add(commit: Commit): void {
-    this.#gathered.push(commit);
-    commit.wait.failed = this.#gaveUp;
-    this.#sendSoon();
-  }
-
-  async #renew(): Promise<void> {
-    while (!this.signal.aborted) {
-      await this.host.sleep(ttlMs / 3, this.signal).catch(() => {});
-      try {
-        let sentMs = 0;
-        const lives = await this.#group.ask((to) => {
-          sentMs = this.host.now();
-          return this.#client.renew({ session: this.id }, { ...to, ...urgently });
-        }, this.signal);
-        if (lives) this.renewed(sentMs);
-        else this.end("the Raft group ended it");
-      } catch (error) {
-        if (this.signal.aborted) return;
-        this.host.log.warn("Failed to renew the session", { error: textOf(error) });
-      }
-    }
-  }
-
-  #sendSoon(): void {
-    if (this.#isSending || this.#gathered.length === 0) return;
-    this.#isSending = true;
-    queueMicrotask(() => {
-      this.#isSending = false;
-      this.#send();
-    });
-  }
-
-  /** The lowest number that anybody still waits for. */
-  get #oldest(): number {
-    for (const { first, commits } of this.#batches) {
-      const at = commits.findIndex(isAwaited);
-      if (at >= 0) return first + at;
-    }
-    return this.#next;
-  }
-
-  /** Sends what was asked for and the group takes. */
-  #send(): void {
-    if (this.#hasGivenUp) this.#gathered = this.#gathered.filter(isAwaited);
-    this.#hasGivenUp = false;
-    const oldest = this.#oldest;
-    if (oldest < this.#barrier) return;
-    const room = oldest + coordinationLimits.unanswered - this.#next;
-    let [commits, bytes]: [Commit[], number] = [[], 0];
-    let taken = 0;
-    for (const commit of this.#gathered) {
-      if (taken === room) break;
-      const size = transactionSize(commit.transaction);
-      if (bytes + size > usualBatchBytes && commits.length > 0) {
-        void this.#bring(commits, bytes);
-        [commits, bytes] = [[], 0];
-      }
-      if (this.#sentBytes >= windowBytes) break;
-      taken++;
-      commits.push(commit);
-      bytes += size;
-    }
-    this.#gathered.splice(0, taken);
-    if (commits.length > 0) void this.#bring(commits, bytes);
-  }
-
-  /** Numbers commits, and sends them until they are answered. */
-  async #bring(commits: readonly Commit[], bytes: number): Promise<void> {
-    const batch = { first: this.#next, commits, attempts: 0 };
-    this.#sentBytes += bytes;
-    this.#next += commits.length;
-    this.#batches.push(batch);
-    let orphans: Commit[] = [];
-    try {
-      orphans = await this.#group.ask((to) => this.#attempt(batch, to), this.signal, true);
-    } catch (error) {
-      for (const { wait } of commits) wait.fail(error);
-    }
-    this.#batches.splice(this.#batches.indexOf(batch), 1);
-    this.#sentBytes -= bytes;
-    if (orphans.length > 0) this.end("the Raft group ended it");
-    for (const commit of orphans.filter(isAwaited)) {
-      // What came of an earlier attempt is forgotten with the session: the next might write it twice.
-      if (batch.attempts > 1) commit.wait.fail(this.signal.reason);
-      else this.#group.submit(commit);
-    }
-    this.#sendSoon();
-  }
-
-  /** Asks one member, and tells the callers. @returns the commits that found this session ended. */
-  async #attempt(batch: Batch, to: CallOptions): Promise<Commit[]> {
-    const { first, commits: all } = batch;
-    batch.attempts++;
-    const commits: [number, unknown][] = [];
-    all.forEach((it, i) => {
-      if (isAwaited(it)) commits.push([first + i, packTransaction(it.transaction)]);
-    });
-    if (commits.length === 0) return [];
-    const asked = all.filter(isAwaited);
-    const outcomes = await this.#client.commit({
-      session: this.id,
-      answered: this.#oldest,
-      commits,
-    }, to);
-    const orphans: Commit[] = [];
-    asked.forEach((commit, i) => {
-      // One that was given up is refused if a later one overtook it, which says nothing of the session.
-      if (!isAwaited(commit)) return;
-      const it = outcomes[i];
-      const { held, revision, refused }: CommandOutcome = typeof it === "number"
-        ? { held: true, revision: it }
-        : it;
-      if (refused === undefined) return commit.wait.answer({ held, revision, lease: this });
-      const error = errorFor(refused);
-      if (error === undefined) orphans.push(commit);
-      else commit.wait.fail(error);
-    });
-    return orphans;
-  }
-}
-
-function isAwaited({ wait }: Commit | Read): boolean {
-  return !wait.isOver;
-}
-
-/** What a caller is told of a refusal; undefined: nothing, since another session may write it. */
-function errorFor(refused: CommandRefusal): Error | undefined {
-  if (refused === "full") {
-    return new MycnetError(
-      "overloaded",
-      "the coordination store is full: delete data that is no longer needed",
-    );
-  }
-  if (refused === "bound") {
-    return new CallError(
-      "permission_denied",
-      "the transaction writes a key that is held by another node",
-    );
-  }
-  if (refused === "reserved") {
-    return new CallError(
-      "permission_denied",
-      "this node is not allowed to write that system record",
-      {
-        remedy: 'Only full nodes may write spores and elections named "spores.*". Regions and ' +
-          "virtual machines require `hold` in plugins.policy.allow on the full nodes.",
-      },
-    );
-  }
-  if (refused === "early") {
-    return new MycnetError("lock_held", "locks acquired before the recovery may still be held");
-  }
-  return undefined;
 }

@@ -6,7 +6,8 @@ import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { LatencyMeter } from "../../shared/latency.ts";
 import { NodePolicy } from "../../identity/policy.ts";
 import { LinkExchange } from "./exchange.ts";
-import { type Link, Receiver } from "./link.ts";
+import type { Link } from "./link.ts";
+import { Receiver } from "./receiver.ts";
 
 const nothing = () => {};
 

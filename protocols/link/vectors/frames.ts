@@ -14,7 +14,7 @@ import {
   type ResetCode,
 } from "../../frame/types.ts";
 import { FrameWriter } from "../../frame/writer.ts";
-import { decodeHello, encodeHello, type Hello } from "../../negotiation.ts";
+import { decodeHello, encodeHello, type Hello } from "../../negotiation/mod.ts";
 import {
   type Accept,
   controlFrame,

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
-import { isNodeId, nodeTypes } from "./identity.ts";
+import { isNodeId, nodeTypes } from "../identity.ts";
 import {
   commonVersion,
   compressionLevels,
@@ -20,7 +20,7 @@ import {
   reliabilityLevels,
   transcriptBytes,
   validationLevels,
-} from "./negotiation.ts";
+} from "./mod.ts";
 
 function hello(id: string, change: Partial<Hello> = {}): Hello {
   return {

@@ -1,0 +1,305 @@
+/** Runs the handler of one message or request, and sends its response. */
+import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
+import type { Principal } from "@mycnet/protocols/identity";
+import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
+import { textOf } from "@mycnet/protocols/text";
+import type {
+  ArrivedMessage,
+  MessageContext,
+  NamedHandler,
+} from "../../../core/contracts/messenger.ts";
+import type {
+  IncomingExchange,
+  IncomingHandlers,
+  PeerLink,
+} from "../../../core/contracts/peers.ts";
+import type { SqlDatabase } from "../../../core/contracts/store.ts";
+import type { Span } from "../../../core/contracts/telemetry.ts";
+import { abortFor, eventual } from "../../../core/kernel/callback.ts";
+import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
+import { errorFields, type Logger } from "../../../core/kernel/host.ts";
+import type { Member } from "../../shared/bag.ts";
+import {
+  codeOfReset,
+  encodeFailure,
+  type ExchangeLoss,
+  failureOf,
+} from "../../../core/kit/failure.ts";
+import { freeMethods } from "../../../core/kit/free_methods.ts";
+import { RareLog } from "../../../core/kit/rare_log.ts";
+import type { Deadline, Deadlines } from "../../../core/kit/time.ts";
+import type { Tracing } from "../../shared/tracing.ts";
+
+export const nothing = new Uint8Array(0);
+/** What a caller is told whose request this node does not answer any more. */
+export const stopping = "the serving node is stopping or reloading";
+
+/** What handling a message works with. */
+export interface InvocationSetup {
+  readonly log: Logger;
+  readonly rareLog: RareLog;
+  readonly deadlines: Deadlines;
+  readonly tracing: Tracing;
+  /** How long the handler of a guaranteed message may take, in ms. */
+  longestMs(): number;
+  /** It is over, whichever way. */
+  done(invocation: Invocation): void;
+  /** The handler of a message failed, which nobody else is told. */
+  lost(): void;
+  /** Its handler is done, which may be long after that. */
+  handled(invocation: Invocation): void;
+}
+
+/**
+ * One message or request being handled. The ways that need closures are methods of their own: V8
+ * allocates what a closure captures on entering its function, whichever way is taken.
+ */
+export class Invocation implements MessageContext, IncomingHandlers, Member {
+  static {
+    freeMethods(this, "transaction");
+  }
+
+  place = -1;
+  /** How many of its sender's places it takes until its handler is done. */
+  places = 1;
+  readonly from: Principal;
+  readonly name: string;
+  readonly priority: Priority;
+  readonly affinity: string | undefined;
+  readonly fencingEpoch: number | undefined;
+  readonly timeLeftMs: number | undefined;
+  readonly reliability: ReliabilityLevel;
+  readonly redelivered: boolean;
+  /** What it came to nothing with, once it did. */
+  failure: unknown;
+  readonly #setup: InvocationSetup;
+  readonly #arrived: ArrivedMessage | undefined;
+  #finished: PromiseWithResolvers<void> | undefined;
+  readonly #exchange: IncomingExchange | undefined;
+  #deadline: Deadline | undefined;
+  /** Made when the handler asks for its signal: most never do. */
+  #abort: AbortController | undefined;
+  #ended: MycnetError | undefined;
+  #over = false;
+  /** Its transaction went through: it does not come again, whatever its handler says later. */
+  #noted = false;
+  readonly #trace: TraceContext | undefined;
+  #span: Span | undefined;
+
+  /**
+   * @param exchange absent for a message that wants no answer.
+   * @param arrived present for one that is acknowledged.
+   */
+  constructor(
+    setup: InvocationSetup,
+    from: Principal,
+    name: string,
+    fields: MessageFields,
+    exchange: IncomingExchange | undefined,
+    arrived?: ArrivedMessage,
+  ) {
+    this.#setup = setup;
+    this.#exchange = exchange;
+    this.#arrived = arrived;
+    this.from = from;
+    this.reliability = arrived?.level ?? "best-effort";
+    this.redelivered = arrived?.redelivered ?? false;
+    this.name = name;
+    this.priority = fields.priority ?? "normal";
+    this.affinity = fields.affinityKey;
+    this.fencingEpoch = fields.fencingEpoch;
+    this.timeLeftMs = fields.deadlineMs;
+    this.#trace = fields.trace;
+  }
+
+  get signal(): AbortSignal {
+    if (this.#abort === undefined) {
+      this.#abort = new AbortController();
+      if (this.#ended !== undefined) this.#abort.abort(this.#ended);
+    }
+    return this.#abort.signal;
+  }
+
+  transaction<T>(work: (database: SqlDatabase) => T): T {
+    const transaction = this.#arrived?.transaction;
+    if (transaction !== undefined) {
+      const result = transaction(work);
+      this.#noted = true;
+      return result;
+    }
+    throw new MycnetError(
+      "invalid_argument",
+      `"${this.name}" was sent with reliability ${this.reliability}; only guaranteed ` +
+        "messages have a transaction",
+    );
+  }
+
+  /** True once it was answered, failed or given up. */
+  get over(): boolean {
+    return this.#over;
+  }
+
+  /** Settles once it is over, with what it failed with. */
+  finished(): Promise<void> {
+    this.#finished ??= Promise.withResolvers();
+    return this.#finished.promise;
+  }
+
+  /** Runs the handler. Never throws. */
+  run(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
+    if (this.#setup.tracing.idle(this.#trace)) this.#handle(handler, bytes);
+    else this.#handleTraced(handler, bytes);
+  }
+
+  #handleTraced(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
+    const { tracing } = this.#setup;
+    const trace = this.#trace;
+    // A message that wants no answer is a span only where it belongs to a trace: there may be many.
+    if (this.#exchange !== undefined || trace !== undefined) {
+      const kind = this.#exchange === undefined ? "consumer" : "server";
+      const work = { service: "messenger", method: this.name, peer: this.from.id };
+      this.#span = tracing.begin({ kind, ...work }, trace);
+    }
+    tracing.run(this.#span, trace, () => this.#handle(handler, bytes));
+  }
+
+  #handle(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
+    let result: ReturnType<NamedHandler>;
+    try {
+      result = handler(bytes, this);
+    } catch (error) {
+      this.#setup.handled(this);
+      return this.#fail(error);
+    }
+    const later = eventual(result);
+    if (later !== undefined) return this.#answerLater(later);
+    this.#setup.handled(this);
+    this.#answer(result as Uint8Array | void);
+  }
+
+  #answerLater(later: Promise<Uint8Array | void>): void {
+    later.then((answer) => {
+      this.#setup.handled(this);
+      this.#answer(answer);
+    }, (error) => {
+      this.#setup.handled(this);
+      this.#fail(error);
+    });
+  }
+
+  /** Its handler is still at work: from now on its deadline ends it. */
+  kept(): void {
+    if (this.reliability === "guaranteed") {
+      this.#deadline = this.#setup.deadlines.add(this.#setup.longestMs(), () => {
+        // A code that counts as a failure of the message, unlike those that speak of the moment.
+        const why = "the handler exceeded plugins.messenger.handlerTimeout";
+        this.#end(new MycnetError("internal", why));
+      });
+      return;
+    }
+    if (this.#exchange === undefined || this.timeLeftMs === undefined) return;
+    this.#deadline = this.#setup.deadlines.add(this.timeLeftMs, () => this.#expire());
+  }
+
+  /** This node stops. */
+  stop(): void {
+    this.#exchange?.reset("shutting_down", stopping);
+    this.#end(new MycnetError("closed", "this node is stopping or reloading"));
+  }
+
+  item(body: Uint8Array): void {
+    // Requests here have no items; giving the credit back lets a sender that differs finish.
+    this.#exchange?.grant(body.length);
+  }
+  end(): void {}
+  writable(): void {}
+
+  closed({ code, message }: ExchangeLoss): void {
+    const why = message === "" ? `the sender cancelled the request (${code})` : message;
+    this.#end(new MycnetError(codeOfReset(code), why));
+  }
+
+  #expire(): void {
+    this.#exchange?.reset("deadline_exceeded", "the handler timed out");
+    this.#end(new MycnetError("deadline_exceeded", "the deadline passed"));
+  }
+
+  #answer(answer: Uint8Array | void): void {
+    if (this.#over) return;
+    if (!(answer instanceof Uint8Array) && (answer ?? undefined) !== undefined) {
+      return this.#fail(new TypeError(`the handler returned ${textOf(answer)} instead of bytes`));
+    }
+    if (this.#exchange?.link.full) this.#waitForRoom(this.#exchange.link, answer);
+    else this.#respond(answer);
+  }
+
+  /**
+   * The answer waits here, not in the link: it is what a peer that does not read costs, and the
+   * bound of exchanges bounds it.
+   */
+  #waitForRoom(link: PeerLink, answer: Uint8Array | void): void {
+    link.writable(undefined, answer?.length).then(
+      () => this.#respond(answer),
+      (error) => this.#noRoom(error),
+    );
+  }
+
+  /** The link is gone, which the exchange hears as well, or holds as many answers as it may. */
+  #noRoom(error: unknown): void {
+    if (this.#over || codeOf(error) !== "overloaded") return;
+    this.#exchange?.reset("overloaded", "too many unread responses are queued");
+    this.#end(error as MycnetError);
+  }
+
+  #respond(answer: Uint8Array | void): void {
+    if (this.#over) return;
+    this.#exchange?.respond(answer ?? nothing);
+    this.#finish();
+  }
+
+  #fail(error: unknown): void {
+    if (this.#over) return;
+    const code = codeOf(error);
+    const known = code !== undefined && Object.hasOwn(errorCodes, code);
+    // Who tries again says so, once; and who asked is told, but for what is nobody else's business.
+    const isLost = this.#exchange === undefined &&
+      (this.reliability !== "guaranteed" || this.#noted);
+    if (isLost) this.#setup.lost();
+    if (isLost || this.#exchange !== undefined && !known) this.#tell(error);
+    const failure = failureOf(error, `the handler of "${this.name}" failed`);
+    this.#exchange?.fail(encodeFailure(failure));
+    this.failure = error ?? "nothing";
+    this.#finish({ code: code ?? "internal", message: textOf(error) });
+  }
+
+  #tell(error: unknown): void {
+    const { name, from } = this;
+    const what = errorFields(error);
+    this.#setup.rareLog.say("error", "Message handler failed.", {
+      name,
+      from: from.id,
+      ...what,
+      ...(this.#noted ? { transaction: "committed: the message will not be redelivered" } : {}),
+    }, `${name} ${what.error}`);
+  }
+
+  #end(reason: MycnetError): void {
+    if (this.#over) return;
+    this.#ended = this.failure = reason;
+    this.#finish(reason);
+    if (this.#abort !== undefined) {
+      abortFor(this.#abort, reason, (error) => {
+        this.#setup.log.error("Abort listener of a message threw.", errorFields(error));
+      });
+    }
+  }
+
+  #finish(failure?: { readonly code: string; readonly message: string }): void {
+    this.#over = true;
+    this.#span?.end(failure);
+    this.#deadline?.cancel();
+    this.#setup.done(this);
+    if (this.failure === undefined) this.#finished?.resolve();
+    else this.#finished?.reject(this.failure);
+  }
+}

@@ -1,0 +1,642 @@
+/** The implementation of the `Services` capability, and the state that survives its reloads. */
+import { RetryAllowance } from "@mycnet/protocols/balancing";
+import { messageTypes } from "@mycnet/protocols/frame";
+import { textOf } from "@mycnet/protocols/text";
+import type { AdminRoutes } from "../../core/contracts/admin.ts";
+import {
+  type Identity,
+  identity,
+  type Policy,
+  policy,
+  policyChanged,
+} from "../../core/contracts/identity.ts";
+import { type GossipTag, type Member, memberEvent } from "../../core/contracts/membership.ts";
+import {
+  linkDown,
+  linkUp,
+  type NodeState,
+  peerDown,
+  type Peers,
+  peers,
+} from "../../core/contracts/peers.ts";
+import type { ReplicationLog } from "../../core/contracts/replication_log.ts";
+import {
+  type Balancer,
+  balancer,
+  type Client,
+  type ClientOptions,
+  type ErrorSchemas,
+  type Handlers,
+  type Methods,
+  type Middleware,
+  type ReadinessProbe,
+  type RouteExplanation,
+  type RouteOptions,
+  type RouteRule,
+  type RoutingRule,
+  type ServeOptions,
+  type ServiceDefinition,
+  type ServiceDescription,
+  type ServiceRecord,
+  type Services,
+  services,
+} from "../../core/contracts/services.ts";
+import {
+  type LatentExchange,
+  sporeChanged,
+  type Spores,
+  spores,
+} from "../../core/contracts/spores.ts";
+import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import { atMost, type Host } from "../../core/kernel/host.ts";
+import type { LiveList } from "../../core/kernel/plugin.ts";
+import { freeMethods } from "../../core/kit/free_methods.ts";
+import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
+import { Recent } from "../shared/recent.ts";
+import { Deadlines, TurnClock } from "../../core/kit/time.ts";
+import { Tracing } from "../shared/tracing.ts";
+import { type CallCounts, type KeyedPlace, ParkingLot } from "./attempts.ts";
+import { Caller, makeClient, type NamedOptions, noBalancer, type StreamOptions } from "./client.ts";
+import { type AppearanceOptions, appears, CallsByName } from "./calls_by_name.ts";
+import { ServiceCheck } from "./check.ts";
+import { describeService } from "../../core/kit/define_service.ts";
+import { Directory } from "./directory.ts";
+import { DirectoryGossip } from "./directory_gossip.ts";
+import { RelatedCalls } from "./failover.ts";
+import { hedgeAllowance } from "./hedged_call.ts";
+import { MiddlewareChain } from "./middleware.ts";
+import { RouteRules } from "./route_rules.ts";
+import { Routing } from "./routing.ts";
+import { routingRoutes } from "./rules/admin_routes.ts";
+import { ClusterRules } from "./rules/cluster_rules.ts";
+import { RuleCounts } from "./rules/counts.ts";
+import { RuleRouter } from "./rules/method_routes.ts";
+import { checkedRules } from "./rules/schema.ts";
+import { ServiceServer } from "./server.ts";
+import { SessionRouter } from "./session_router.ts";
+import type { LayerSettings } from "./config.ts";
+
+/** How long those who are linked may take to hear that services leave, in ms: they are a round trip away, or not well. */
+const longestHearingMs = 1000;
+/** A Raft member serves until its node stops: it may be the only voter. */
+const servedWhileDrained = "mycnet.coordination";
+
+/** What the layer needs. */
+interface LayerParts {
+  readonly host: Host;
+  readonly peers: Peers;
+  readonly identity: Identity;
+  /** Who may serve what. */
+  readonly policy: Policy;
+  readonly spores: Spores;
+  readonly latent: LatentExchange;
+  readonly balancers: LiveList<Balancer>;
+  /** Read when needed, so that they may be changed. */
+  readonly settings: () => LayerSettings;
+  /** What membership says of a node. Absent: nothing. */
+  readonly stateOf?: (id: string) => NodeState | undefined;
+  /** Of earlier layers of this node. Default: there were none. */
+  readonly memory?: ServiceMemory;
+  /** Default: no tracer. */
+  readonly tracing?: Tracing;
+}
+
+/**
+ * The service layer of a node: server, caller, directory and their links put together.
+ *
+ * It owns what must be stopped in an order. First the services leave the
+ * directory, so that nobody chooses them any more; then all who are linked say
+ * that they have heard, behind which no call of theirs can come; then what is
+ * under way drains. So a service that leaves costs nobody a call, not even one
+ * that may not be repeated. Last the directory goes quiet, and the deadlines.
+ */
+export class ServiceNode implements Services, AsyncDisposable {
+  static {
+    freeMethods(this);
+  }
+
+  readonly #parts: LayerParts;
+  readonly #deadlines: Deadlines;
+  readonly #chain = new MiddlewareChain();
+  readonly #memory: ServiceMemory;
+  readonly #server: ServiceServer;
+  readonly #routing: Routing;
+  readonly #rules: RouteRules;
+  readonly #clusterRules: ClusterRules;
+  readonly #directory: Directory;
+  readonly #gossip: DirectoryGossip;
+  readonly #caller: Caller;
+  readonly #sessions: SessionRouter;
+  readonly #byName: CallsByName;
+  readonly #calls: CallCounts = { made: 0, failed: 0, retried: 0, hedged: 0 };
+  readonly #parking = new ParkingLot();
+  readonly #descriptions = new Map<string, ServiceDescription>();
+  /** Of services that say how they do. */
+  readonly #checks = new Map<string, ServiceCheck>();
+  readonly #hints = new Map<string, { readonly addresses: string; readonly hint: Disposable }>();
+  readonly #stop = new DisposableStack();
+  /** How long calls of single services may take when they leave, in ms, where that was said. */
+  readonly #drainMs = new Map<string, number | undefined>();
+  /** Services on their way out. */
+  readonly #leaving = new Set<Promise<void>>();
+  #stopping: Promise<void> | undefined;
+
+  constructor(parts: LayerParts) {
+    this.#parts = parts;
+    const { host, peers, policy, balancers, settings, tracing = new Tracing() } = parts;
+    const { spores, latent, identity: { self } } = parts;
+    const deadlines = this.#deadlines = new Deadlines(host);
+    const chain = this.#chain;
+    const clock = new TurnClock(host, () => this.#server.turnOver());
+    const memory = this.#memory = parts.memory ?? new ServiceMemory(() => host.now());
+    const { keys, places, allowance } = memory;
+    const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
+    places.limits = () => settings().results;
+    const limits = settings;
+    const base = { host, clock, deadlines, chain, limits, keys, tracing };
+    this.#server = new ServiceServer({ ...base, policy, self: self.id });
+    const directory = this.#directory = new Directory({
+      host,
+      spores,
+      self: self.id,
+      addresses: peers.addresses,
+      policy,
+      changed: (record, gone) => this.#recordChanged(record, gone),
+    });
+    const routing = this.#routing = new Routing({
+      host,
+      peers,
+      view: directory,
+      self,
+      rules,
+      left: (id) => this.#stateOf(id) === "left",
+    });
+    this.#sessions = new SessionRouter({ host, peers, policy, directory, self: self.id });
+    const caller = this.#caller = new Caller({
+      host,
+      clock,
+      deadlines,
+      routing,
+      router: new RuleRouter({ host, routing, rules, counts: memory.ruleCounts }),
+      counts: this.#calls,
+      sessions: this.#sessions,
+      parking: this.#parking,
+      places,
+      allowance,
+      related: new RelatedCalls(),
+      hedges: hedgeAllowance(),
+      tracing,
+      chain,
+      self,
+      balancers,
+      rules,
+    });
+    this.#byName = new CallsByName({ caller, directory, routing, deadlines });
+    this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
+    this.#stop.use(host.on(policyChanged, () => directory.judgeAnew()));
+    this.#stop.use(host.on(linkUp, ({ peer }) => {
+      directory.linked(peer.id, peer.generation);
+      routing.linksChanged();
+      routing.directoryChanged(); // It may be to one that membership had given up.
+    }));
+    this.#stop.use(host.on(linkDown, () => routing.linksChanged()));
+    this.#stop.use(host.on(peerDown, ({ peer, left }) => {
+      if (left) directory.left(peer.id, peer.generation);
+    }));
+    this.#stop.use(host.on(memberEvent, ({ type, member }) => {
+      if (type === "reaped") this.#gossip.forget(member.id);
+      else this.#gossip.heard(member);
+      routing.linksChanged();
+      routing.directoryChanged(); // Whoever waits for a server looks again.
+    }));
+    this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
+    const { cluster } = self;
+    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster });
+    for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
+    const changed = (service: string) => this.#clusterRulesChanged(service);
+    this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
+  }
+
+  serve<M extends Methods, E extends ErrorSchemas>(
+    definition: ServiceDefinition<M, E>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
+    options: ServeOptions = {},
+  ): AsyncDisposable & ReadinessProbe {
+    if (this.#stopping !== undefined) {
+      throw new MycnetError("closed", "this node is stopping and cannot serve new services");
+    }
+    const { name } = definition;
+    this.#server.add(definition, handlers as Readonly<Record<string, unknown>>, options);
+    this.#descriptions.set(name, describeService(definition));
+    this.#drainMs.set(name, options.drainTimeoutMs);
+    const { check } = options;
+    try {
+      // A service with a check is published once that has passed, and must fit the record then.
+      if (check !== undefined || this.#checks.values().some((it) => !it.ready)) {
+        const services = [...this.#descriptions.values()];
+        this.#directory.assertFits({ services }, this.#ruleFields(services));
+      }
+      if (check === undefined) this.#publish();
+    } catch (error) {
+      this.#descriptions.delete(name);
+      void this.#server.drain(name, 0);
+      throw error;
+    }
+    if (check !== undefined) this.#checks.set(name, this.#checked(name, check));
+    const denied = this.#denied(name);
+    if (denied !== undefined) {
+      this.#parts.host.log.warn(
+        "Serving a service that the policy prevents other nodes from calling.",
+        {
+          service: name,
+          reason: denied,
+        },
+      );
+    }
+    let left: Promise<void> | undefined;
+    const leave = async () => {
+      if (this.#descriptions.has(name)) await this.#leave([name]);
+      else await Promise.all(this.#leaving);
+    };
+    return { notReady: () => this.#notReady(name), [Symbol.asyncDispose]: () => left ??= leave() };
+  }
+
+  client<M extends Methods, E extends ErrorSchemas>(
+    definition: ServiceDefinition<M, E>,
+    options?: ClientOptions,
+  ): Client<ServiceDefinition<M, E>> {
+    return makeClient(this.#caller, definition, options);
+  }
+
+  use(middleware: Middleware): Disposable {
+    return this.#chain.use(middleware);
+  }
+
+  route(service: string, options?: RouteOptions): string | undefined {
+    return this.#caller.route(service, options);
+  }
+
+  explain(service: string, options?: RouteOptions): RouteExplanation {
+    return this.#caller.explain(service, options);
+  }
+
+  setRoute(service: string | undefined, rule: RouteRule): void {
+    const { balancer } = rule;
+    const { balancers } = this.#parts;
+    if (balancer !== undefined && !runs(balancer, balancers)) {
+      throw new MycnetError("not_found", `balancer is ${noBalancer(balancer, balancers)}`);
+    }
+    const rules = rule.rules === undefined ? undefined : checkedRules(service, rule.rules);
+    this.#rules.set(service, { ...rule, rules });
+    this.#routing.directoryChanged();
+  }
+
+  /** Returns the admin routes of routing rules. */
+  routingRoutes(): AdminRoutes {
+    return routingRoutes(this.#rules, this.#clusterRules, this.#directory, this.#parts.host.log);
+  }
+
+  /** Returns the metric of calls by routing rule and destination. */
+  ruleMetric(): MetricFamily {
+    return this.#memory.ruleCounts.family(this.#parts.identity.self.id);
+  }
+
+  /** The configuration has changed: calls that wait for a server may have another route now. */
+  reconfigured(): void {
+    this.#routing.directoryChanged();
+  }
+
+  list(): ReturnType<Services["list"]> {
+    return this.#directory.services((id) => this.#gone(id));
+  }
+
+  figures(): ReturnType<Services["figures"]> {
+    return this.#server.figures();
+  }
+
+  records(): readonly ServiceRecord[] {
+    return this.#directory.records();
+  }
+
+  chains(): ReadonlyMap<string, readonly Uint8Array[]> {
+    return this.#directory.chains();
+  }
+
+  appears(service: string, options: AppearanceOptions): Promise<boolean> {
+    const serves = () => this.list().some((it) => it.service.name === service);
+    const parts = { routing: this.#routing, deadlines: this.#deadlines };
+    return appears(service, serves, parts, options);
+  }
+
+  call(
+    service: string,
+    method: string,
+    input: unknown,
+    options?: NamedOptions,
+  ): Promise<unknown> {
+    return this.#byName.call(service, method, input, options);
+  }
+
+  stream(
+    service: string,
+    method: string,
+    input: unknown,
+    options?: StreamOptions,
+  ): AsyncIterable<unknown> {
+    return this.#byName.stream(service, method, input, options);
+  }
+
+  /** Finds the owners of sessions in this log, until disposed. */
+  routeSessionsBy(log: ReplicationLog): Disposable {
+    return this.#sessions.use(log);
+  }
+
+  /** What gossip tells of this node's services. */
+  get tag(): GossipTag {
+    return this.#gossip;
+  }
+
+  /** Members that were there before this layer. */
+  heardOf(members: readonly Member[]): void {
+    for (const member of members) this.#gossip.heard(member);
+  }
+
+  /** Where this node can be reached, for its record. */
+  setAddresses(addresses: readonly string[]): void {
+    const own = this.#directory.own.addresses;
+    if (addresses.join(" ") !== own.join(" ")) this.#directory.publish({ addresses });
+  }
+
+  /** Degraded while most of the places for calls are taken, others will not call what is served here, or the default balancer does not run. */
+  health(): HealthReport {
+    const denied = this.#descriptions.keys().map((name) => this.#denied(name))
+      .find((it) => it !== undefined);
+    if (denied !== undefined) return { status: "degraded", reason: denied };
+    for (const name of this.#checks.keys()) {
+      const why = this.#notReady(name);
+      if (why !== undefined) {
+        return { status: "degraded", reason: `"${name}" is not ready: ${why}` };
+      }
+    }
+    const sick = Object.entries(this.#troubles ?? {})[0];
+    if (sick !== undefined) {
+      return { status: "degraded", reason: `"${sick[0]}" is not healthy: ${sick[1].reason}` };
+    }
+    const { maxConcurrentCalls } = this.#parts.settings();
+    const { balancers } = this.#parts;
+    const missing = this.#rules.named().find(({ balancer }) => !runs(balancer, balancers));
+    if (missing !== undefined) {
+      const reason =
+        `${missing.where} is ${noBalancer(missing.balancer, balancers)}; its calls use ` +
+        "adaptive balancing";
+      return { status: "degraded", reason };
+    }
+    const { active } = this.#server;
+    if (active < maxConcurrentCalls * 0.9) return { status: "healthy" };
+    const reason = `${active} calls are in flight; the limit per caller is ${maxConcurrentCalls}`;
+    return { status: "degraded", reason };
+  }
+
+  /** Counters by category. */
+  metrics(
+    category: "communication" | "failover" | "load_balancer",
+  ): Readonly<Record<string, number>> {
+    if (category === "failover") {
+      return { calls_retried: this.#calls.retried, calls_hedged: this.#calls.hedged };
+    }
+    if (category === "load_balancer") {
+      const { routed, near, stranded, rebalanced, hotSpots } = this.#routing.counts;
+      return {
+        queries_routed: routed,
+        routing_failures: stranded,
+        locality_hits: near,
+        cross_dc_queries: routed - near,
+        rebalance_operations: rebalanced,
+        hotspots_detected: hotSpots,
+      };
+    }
+    const { served, failed, refused } = this.#server.counts;
+    const records = this.#directory.counts;
+    return {
+      calls_made: this.#calls.made,
+      calls_failed: this.#calls.failed,
+      calls_served: served,
+      calls_served_failed: failed,
+      calls_refused: refused,
+      calls_being_served: this.#server.activeUserCalls,
+      calls_waiting: this.#server.waiting,
+      idempotency_keys: this.#server.keys,
+      directory_records: this.#directory.size,
+      directory_records_accepted: records.merged,
+      directory_records_rejected: records.refused,
+      directory_records_dropped: records.dropped,
+      directory_records_fetched: this.#gossip.fetches,
+    };
+  }
+
+  async drain(limitMs?: number, busy?: Promise<unknown>): Promise<void> {
+    this.#memory.drains = true;
+    const names = [...this.#descriptions.keys()].filter((it) => it !== servedWhileDrained);
+    if (names.length > 0) this.#leave(names, limitMs, busy);
+    await Promise.all(this.#leaving);
+  }
+
+  get drainTimeoutMs(): number {
+    return this.#parts.settings().drainTimeoutMs;
+  }
+
+  /** Leaves with all services, then stops. Calls still being made fail with `closed`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#stopping ??= this.#dispose();
+  }
+
+  async #dispose(): Promise<void> {
+    const names = [...this.#descriptions.keys()];
+    if (names.length > 0) this.#leave(names);
+    await Promise.all(this.#leaving);
+    this.#parking.close();
+    this.#sessions[Symbol.dispose]();
+    this.#gossip[Symbol.dispose]();
+    this.#stop.dispose();
+    for (const { hint } of this.#hints.values()) hint[Symbol.dispose]();
+    this.#hints.clear();
+    this.#server[Symbol.dispose]();
+    this.#deadlines[Symbol.dispose]();
+  }
+
+  /** Stops serving the named services and drains their in-flight calls. */
+  #leave(names: readonly string[], limitMs?: number, busy?: Promise<unknown>): Promise<void> {
+    const left = this.#withdraw(names, limitMs, busy).finally(() => this.#leaving.delete(left));
+    this.#leaving.add(left);
+    return left;
+  }
+
+  async #withdraw(
+    names: readonly string[],
+    limitMs: number | undefined,
+    busy: Promise<unknown> | undefined,
+  ): Promise<void> {
+    const { host, settings } = this.#parts;
+    const beganMs = host.now();
+    const limits = names.map((name) =>
+      limitMs ?? this.#drainMs.get(name) ?? settings().drainTimeoutMs
+    );
+    for (const name of names) {
+      this.#checks.get(name)?.[Symbol.dispose]();
+      this.#checks.delete(name);
+      this.#descriptions.delete(name);
+      this.#drainMs.delete(name);
+    }
+    this.#publish();
+    const longestMs = Math.max(...limits);
+    const heard = this.#parts.latent.heard(Math.min(longestMs, longestHearingMs));
+    await atMost<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
+    const tookMs = host.now() - beganMs;
+    await Promise.all(names.map(async (name, at) => {
+      await this.#server.drain(name, Math.max(0, limits[at] - tookMs));
+      this.#directory.gone(name);
+    }));
+  }
+
+  #notReady(name: string): string | undefined {
+    const check = this.#checks.get(name);
+    if (check === undefined || check.ready) return undefined;
+    return check.trouble?.reason ?? "its health check has not passed yet";
+  }
+
+  /** Why others do not call a service of this node, if they have the policy that this node has. */
+  #denied(name: string): string | undefined {
+    const { policy, identity: { self } } = this.#parts;
+    const reason = policy.refusal(self, "serve", name);
+    return reason &&
+      `other nodes will not call "${name}" on this node: ${reason} (plugins.policy.allow)`;
+  }
+
+  /** What membership says of a node that no link proves to be there. */
+  #stateOf(id: string): NodeState | undefined {
+    return this.#parts.peers.link(id)?.usable === true ? "alive" : this.#parts.stateOf?.(id);
+  }
+
+  /** True for a node that is not shown: to be called dead is not to be dead, so it may still be dialled. */
+  #gone(id: string): boolean {
+    const state = this.#stateOf(id);
+    return state === "dead" || state === "left";
+  }
+
+  #publish(): void {
+    const services = [...this.#descriptions.values()]
+      .filter(({ name }) => this.#checks.get(name)?.ready !== false)
+      .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
+    this.#directory.publish({ services, troubles: this.#troubles }, this.#ruleFields(services));
+  }
+
+  /** What this node's record says for the routing rules of its callers. */
+  #ruleFields(services: readonly ServiceDescription[]): Parameters<Directory["assertFits"]>[1] {
+    const { metadata = {} } = this.#parts.identity.self;
+    const ruled = services.map(({ name }) => name).filter((it) =>
+      this.#rules.cluster.get(it)?.length
+    );
+    return {
+      metadata: Object.keys(metadata).length > 0 ? metadata : undefined,
+      ruled: ruled.length > 0 ? ruled : undefined,
+    };
+  }
+
+  #clusterRulesChanged(service: string): void {
+    this.#routing.directoryChanged();
+    if (!this.#descriptions.has(service)) return;
+    // After the table of spores has finished its change.
+    Promise.resolve().then(() => this.#stopping ?? this.#publish()).catch((error) =>
+      this.#parts.host.log.warn("Failed to update this node's directory record.", {
+        error: textOf(error),
+      })
+    );
+  }
+
+  /** What services say of themselves that are not well here. */
+  get #troubles(): Readonly<Record<string, HealthReport>> | undefined {
+    const found = [...this.#checks].flatMap(([name, { ready, trouble }]) =>
+      !ready || trouble === undefined ? [] : [[name, trouble] as const]
+    );
+    return found.length === 0 ? undefined : Object.fromEntries(found);
+  }
+
+  #checked(name: string, check: NonNullable<ServeOptions["check"]>): ServiceCheck {
+    const { host, settings } = this.#parts;
+    const it: ServiceCheck = new ServiceCheck({
+      host,
+      check,
+      settings: () => settings().check,
+      changed: () => {
+        const { status = "healthy", reason } = it.trouble ?? {};
+        if (!it.ready) {
+          const message =
+            "Service is not ready; it receives no calls until its health check passes.";
+          return host.log.warn(message, { service: name, reason });
+        }
+        this.#server.markReady(name);
+        const level = status === "healthy" ? "info" : "warn";
+        host.log[level](`Service is ${status} on this node.`, { service: name, reason });
+        this.#publish();
+      },
+    });
+    return it;
+  }
+
+  #recordChanged(record: ServiceRecord, gone: boolean): void {
+    if (record.node !== this.#parts.identity.self.id) this.#hint(record, gone);
+    this.#gossip.recordChanged(record.node);
+    this.#routing.directoryChanged();
+  }
+
+  /** Tells the peers where a node says it can be reached; who answers there has to prove who it is. */
+  #hint({ node, addresses }: ServiceRecord, gone: boolean): void {
+    const known = this.#hints.get(node);
+    const wanted = gone ? "" : addresses.join(" ");
+    if ((known?.addresses ?? "") === wanted) return;
+    known?.hint[Symbol.dispose]();
+    this.#hints.delete(node);
+    if (wanted === "") return;
+    const { host, peers } = this.#parts;
+    try {
+      const hint = peers.learn({ id: node, addresses, source: "directory", keep: false });
+      this.#hints.set(node, { addresses: wanted, hint });
+    } catch (error) {
+      // The peers hold as many as they may. What the node serves is known all the same.
+      host.log.debug("Failed to add a node from the service directory as a peer.", {
+        node,
+        error: textOf(error),
+      });
+    }
+  }
+}
+
+/** Whether a balancer can be had; the rules of `adaptive` need no plugin. */
+function runs(name: string, balancers: LiveList<Balancer>): boolean {
+  return name === "adaptive" || balancers.entries().some((it) => it.plugin === name);
+}
+
+/** What the calls of a node remember over a reload, which makes the layer itself anew. */
+export class ServiceMemory {
+  /** What became of calls with an idempotency key that were served here. */
+  readonly keys: KeyedRequests;
+  /** Where calls with one went. */
+  readonly places: Recent<KeyedPlace> = new Recent<KeyedPlace>(
+    () => ({ node: undefined }),
+    () => defaultResultLimits, // Remembered are as many, for as long, as a serving node keeps its answers.
+  );
+  readonly allowance: RetryAllowance = new RetryAllowance();
+  /** How calls are shared out, where the program or an operator said so. */
+  readonly routes = new Map<string, RouteRule>();
+  /** The last valid routing rules of the cluster, by service. */
+  readonly clusterRules = new Map<string, readonly RoutingRule[]>();
+  readonly ruleCounts: RuleCounts = new RuleCounts();
+  /** This node serves others no more. */
+  drains = false;
+
+  /** @param now monotonic milliseconds. */
+  constructor(now: () => number) {
+    this.keys = new KeyedRequests({ now });
+  }
+}

@@ -1,0 +1,50 @@
+/** An outgoing call that resolves to a single response. */
+import type { CallError } from "../../core/kit/failure.ts";
+import { type CallArguments, type CallParts, type CallPlan, takenOver } from "./attempts.ts";
+import { decodeBody } from "./wire.ts";
+import { type FirstAttempt, OutgoingCall } from "./outgoing_call.ts";
+
+/** A call with one answer. */
+export class UnaryCall extends OutgoingCall {
+  /** The answer. */
+  readonly result: Promise<unknown>;
+  #resolve!: (value: unknown) => void;
+  #reject!: (error: CallError) => void;
+
+  /** Starts at once. */
+  constructor(
+    parts: CallParts,
+    plan: CallPlan,
+    args: CallArguments,
+    body: Uint8Array,
+    first?: FirstAttempt,
+  ) {
+    super(parts, plan, args, body, first);
+    this.result = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    this.begin();
+  }
+
+  /** Nobody wants the answer any more, and nobody gets one. */
+  drop(): void {
+    this.abandon();
+  }
+
+  protected override answered(body: Uint8Array): void {
+    let value: unknown;
+    try {
+      value = decodeBody(body);
+    } catch {
+      return this.#reject(this.unreadable());
+    }
+    this.#resolve(value);
+  }
+
+  protected override failed(error: CallError): void {
+    const again = takenOver(this.plan, this.args, error, this.spentMs);
+    if (again === undefined) this.#reject(error);
+    else this.#resolve(again);
+  }
+}
