@@ -10,32 +10,7 @@ import type { Kernel } from "../../core/kernel/kernel.ts";
 import type { ContractAdapter } from "../../core/kernel/plugin.ts";
 import { withMembers } from "../../core/kernel/with_members.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
-
-/** The members that a provider may lack, by capability id. */
-const addedMembers = {
-  bulk: ["pause", "resume"],
-  coordination: ["supportsRanges"],
-  delivery: ["delivered", "drop", "deadLetters", "retryDead", "deleteDead"],
-  identity: ["surpass", "removals"],
-  messenger: ["pause", "resume"],
-  node: ["draining", "reloading", "supervised", "drain", "restart"],
-  peers: ["addresses", "literalAddress", "ids", "vitals", "dialPrivate"],
-  services: [
-    "serve",
-    "client",
-    "drain",
-    "use",
-    "route",
-    "explain",
-    "setRoute",
-    "figures",
-    "chains",
-  ],
-  store: ["locate", "reserve"],
-} as const;
-
-/** The id of a capability that has defaults. */
-export type ExtendedContract = keyof typeof addedMembers;
+import { addedMembers, type ExtendedContract } from "./added_members.ts";
 
 /** Creates the adapter for a node's kernel. */
 export function contractAdapter(kernel: () => Pick<Kernel, "live">): ContractAdapter {

@@ -10,7 +10,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Kernel } from "../../core/kernel/kernel.ts";
 import type { Needs, Provided, Scope } from "../../core/kernel/plugin.ts";
 import { withMembers } from "../../core/kernel/with_members.ts";
-import type { ExtendedContract } from "./adapter.ts";
+import type { ExtendedContract } from "./added_members.ts";
 import { completePeers } from "./peers.ts";
 import { withRanges } from "../../core/node/coordination/ranges.ts";
 import { completeStore } from "./store.ts";
