@@ -13,7 +13,7 @@
  * @module
  */
 // @ts-types="./core/node/opaque.d.ts"
-import { start } from "./command_line.ts";
+import { start } from "./cli/start.ts";
 import type { Plugin } from "./core/kernel/plugin.ts";
 import type { Node } from "./core/node/node.ts";
 

@@ -53,5 +53,5 @@ if (import.meta.main) {
   // Loaded here only, so that whoever imports the library does not carry it. Not awaited: a
   // plugin that imports this module is loaded once this module has been evaluated, not before.
   /* @ts-types="./core/node/opaque.d.ts" */
-  import("./command_line.ts").then(({ start }) => start(import.meta.url));
+  import("./cli/start.ts").then(({ start }) => start(import.meta.url));
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import staticPlugin from "../plugins/discovery/static.ts";
-import { dialToJoin } from "../command_line.ts";
+import { dialToJoin } from "./start.ts";
 import { catalog } from "../plugins/mod.ts";
 import { clusterTest } from "../tests/harness/leaks.ts";
 import adminPlugin from "../plugins/admin/plugin.ts";

@@ -16,5 +16,5 @@ export declare function createNodeWith(
 /** Of plugins/mod.ts. */
 export declare const catalog: PluginCatalog;
 
-/** Of command_line.ts. */
+/** Of cli/start.ts. */
 export declare function start(entry: string, custom?: unknown): Promise<never>;

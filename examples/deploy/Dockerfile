@@ -10,7 +10,7 @@ FROM node:22-bookworm-slim AS build
 RUN npm install --global deno@2.9.6 \
   && cp "$(deno eval 'console.log(Deno.execPath())')" /usr/local/bin/deno-program
 WORKDIR /app
-COPY deno.json deno.lock package.json cli.ts command_line.ts mod.ts plugin.ts service.ts simulation.ts testing.ts ./
+COPY deno.json deno.lock package.json cli.ts mod.ts plugin.ts service.ts simulation.ts testing.ts ./
 COPY protocols/ protocols/
 COPY client/ client/
 COPY core/ core/

@@ -2,7 +2,7 @@
  * The public surface as lines of text, and its record in surface.txt. `deno task surface` runs this
  * file, which adds the new lines to the record and never removes one.
  */
-import { dialToJoin } from "../../command_line.ts";
+import { dialToJoin } from "../../cli/start.ts";
 import { allOptions } from "../../cli/command.ts";
 import { builtInCommands } from "../../cli/commands/mod.ts";
 import { cliRuntime } from "../../cli/main.ts";

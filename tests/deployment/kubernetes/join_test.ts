@@ -6,7 +6,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { issuer, nodeRemoval } from "../../../core/contracts/identity.ts";
 import { spores } from "../../../core/contracts/spores.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { dialToJoin } from "../../../command_line.ts";
+import { dialToJoin } from "../../../cli/start.ts";
 import { defineService } from "../../../mod.ts";
 import { askIssuers } from "../../../plugins/identity/enrolment/ask.ts";
 import { generatePrivateKey } from "../../../plugins/identity/keys.ts";

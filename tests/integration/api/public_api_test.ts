@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineService, messages, type NodeEvent } from "../../../mod.ts";
 import { cliRuntime } from "../../../cli/main.ts";
-import { dialToJoin } from "../../../command_line.ts";
+import { dialToJoin } from "../../../cli/start.ts";
 import { catalog } from "../../../plugins/mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { clusterTest } from "../../harness/leaks.ts";

@@ -3,7 +3,7 @@
 import { formatToken, parseToken, tokenLimits } from "@mycnet/protocols/joining";
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { dialToJoin } from "../../../command_line.ts";
+import { dialToJoin } from "../../../cli/start.ts";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { invitations } from "../../../core/contracts/identity.ts";

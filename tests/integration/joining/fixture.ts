@@ -10,7 +10,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { generatePrivateKey } from "../../../plugins/identity/keys.ts";
 import { createNode, type Node } from "../../../mod.ts";
-import { dialToJoin } from "../../../command_line.ts";
+import { dialToJoin } from "../../../cli/start.ts";
 import type { TestAuthority } from "../../harness/test_ca.ts";
 
 const host = createHost();
