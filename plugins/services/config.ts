@@ -2,7 +2,6 @@
 import { defaultBreakerConfig } from "@mycnet/protocols/balancing";
 import { defaultHealthLimits } from "@mycnet/protocols/health";
 import { z } from "zod";
-import { balancer, services } from "../../core/contracts/services.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { defaultResultLimits } from "../shared/keyed.ts";
 import { renamedServicesKeys } from "../../core/node/config/renamed_keys.ts";

@@ -3,13 +3,7 @@ import { RetryAllowance } from "@mycnet/protocols/balancing";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
-import {
-  type Identity,
-  identity,
-  type Policy,
-  policy,
-  policyChanged,
-} from "../../core/contracts/identity.ts";
+import { type Identity, type Policy, policyChanged } from "../../core/contracts/identity.ts";
 import { type GossipTag, type Member, memberEvent } from "../../core/contracts/membership.ts";
 import {
   linkDown,
@@ -17,36 +11,28 @@ import {
   type NodeState,
   peerDown,
   type Peers,
-  peers,
 } from "../../core/contracts/peers.ts";
 import type { ReplicationLog } from "../../core/contracts/replication_log.ts";
-import {
-  type Balancer,
-  balancer,
-  type Client,
-  type ClientOptions,
-  type ErrorSchemas,
-  type Handlers,
-  type Methods,
-  type Middleware,
-  type ReadinessProbe,
-  type RouteExplanation,
-  type RouteOptions,
-  type RouteRule,
-  type RoutingRule,
-  type ServeOptions,
-  type ServiceDefinition,
-  type ServiceDescription,
-  type ServiceRecord,
-  type Services,
-  services,
+import type {
+  Balancer,
+  Client,
+  ClientOptions,
+  ErrorSchemas,
+  Handlers,
+  Methods,
+  Middleware,
+  ReadinessProbe,
+  RouteExplanation,
+  RouteOptions,
+  RouteRule,
+  RoutingRule,
+  ServeOptions,
+  ServiceDefinition,
+  ServiceDescription,
+  ServiceRecord,
+  Services,
 } from "../../core/contracts/services.ts";
-import {
-  type LatentExchange,
-  sporeChanged,
-  type Spores,
-  spores,
-} from "../../core/contracts/spores.ts";
+import { type LatentExchange, sporeChanged, type Spores } from "../../core/contracts/spores.ts";
 import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { atMost, type Host } from "../../core/kernel/host.ts";

@@ -3,7 +3,7 @@
  *
  * The machine speaks in stream numbers, its users in objects, which it carries for them. What an
  * exchange is asked for goes straight to the machine's `streams`; what those tell of it comes to its
- * handlers (link.ts). It is over after exactly one of: response, failure, reset, the link's end;
+ * handlers (receiver.ts). It is over after exactly one of: response, failure, reset, the link's end;
  * from then on its methods do nothing, so that neither side needs to look before it speaks.
  */
 import { type MessageFields, noFields, type ResetCode } from "@mycnet/protocols/frame";
