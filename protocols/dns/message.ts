@@ -1,11 +1,10 @@
 /**
- * DNS messages (RFC 1035), as much of them as finding nodes takes: one question,
- * and the addresses (A, AAAA) and services (SRV, RFC 2782) of its answer.
+ * The subset of DNS messages (RFC 1035) that node discovery needs: one question, and the address
+ * (A, AAAA) and service (SRV, RFC 2782) records of its response.
  *
- * The platform's own resolver tells neither how long an answer holds nor whether a
- * name does not exist or merely nobody answered, and who follows a name needs both.
- * An answer came over a network: reading it gives undefined for what is no answer to
- * the question, and throws nothing.
+ * The platform's resolver reports no TTL, and does not distinguish a nonexistent name from a lack
+ * of response. Watching a name needs both. Responses are untrusted input, so decoding never throws:
+ * it returns undefined for anything but a valid response to the query.
  */
 
 /** The supported record types and their wire numbers. */
@@ -54,11 +53,11 @@ export interface DnsAnswer {
   readonly additional: readonly DnsRecord[];
 }
 
-/** The largest answer that comes in one packet over any network without fragments (DNS flag day 2020). */
+/** The largest response that fits in one packet without IP fragmentation (DNS flag day 2020). */
 const maxPacket = 1232;
-/** Records of one section that are looked at. */
+/** The maximum number of records kept per section. */
 const maxRecords = 10_000;
-/** Compressed names point back; no honest one does so more often. */
+/** The maximum number of compression pointers followed in one name, which stops pointer loops. */
 const maxJumps = 32;
 
 /** True for a valid DNS name: labels of 1 to 63 characters, at most 253 in total. */
@@ -104,7 +103,7 @@ export function decodeDnsAnswer(bytes: Uint8Array, question: DnsQuestion): DnsAn
   }
 }
 
-/** Reads a message from front to back. Throws a RangeError where it ends too early or makes no sense. */
+/** Reads a message sequentially. Throws a RangeError if the message is truncated or malformed. */
 class Reader {
   readonly #bytes: Uint8Array;
   #at = 0;
@@ -145,7 +144,7 @@ class Reader {
     }
   }
 
-  /** The records of a section, without those of other types. */
+  /** Reads the records of a section, skipping unsupported types. */
   records(count: number): DnsRecord[] {
     const records: DnsRecord[] = [];
     for (let i = 0; i < count; i++) {
@@ -177,7 +176,7 @@ class Reader {
   }
 }
 
-/** An IPv6 address as it is written everywhere (RFC 5952): the longest run of zeros left out. */
+/** Returns the canonical form of an IPv6 address (RFC 5952), without its longest run of zeros. */
 function shortened(address: string): string {
   const runs = address.match(/\b0(:0)+\b/g) ?? [];
   const longest = runs.reduce((a, b) => b.length > a.length ? b : a, "");

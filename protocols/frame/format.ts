@@ -1,13 +1,13 @@
 /**
- * The header of a frame, big-endian, and the numbers that frames are made of.
+ * The frame header, and the big-endian integer encoding that frames use.
  *
  * Every frame begins with a header of 12 bytes:
  *
  *     magic 4 = 0x4D59434E "MYCN" | version 2 = major << 8 | minor | type 2 | size 4
  *
  * The size is that of the payload, without these 12 bytes. The layout is the
- * same in every major version, so that even nodes that cannot talk can tell
- * each other why.
+ * same in every major version, so that even incompatible nodes can tell each other
+ * why they cannot connect.
  */
 
 /** The magic number that starts each frame: `MYCN`. */

@@ -4,13 +4,12 @@
  *     lane 1 | flags 1 | first: type 2, total 4 | compressed: original 4 | bytes
  *
  * `total` is the size of the message's whole payload, prefix and body, and `type`
- * the type it would have had in one frame. One message at a time is under way in a
- * lane. `original` is what the bytes of this one fragment were before compression. Bits 3 and 4
+ * the type it would have had in one frame. Each lane carries one fragmented message at a
+ * time. `original` is the size of this fragment before compression. Bits 3 and 4
  * of the flags name the algorithm, if a renegotiation replaced that of the handshake.
  *
- * Whoever puts them together again believes in no announced size before the bytes
- * are there: memory grows with what arrives, and never beyond the largest message
- * allowed, for each lane. Anything that does not add up is the peer's fault.
+ * The reader does not trust announced sizes: each lane's buffer grows with the bytes received,
+ * up to the maximum message size. Any inconsistency is the peer's fault.
  */
 import {
   FrameError,
@@ -33,7 +32,7 @@ export const maxSliceBytes: number = 256 * 1024;
 const algorithmShift = 3;
 const firstMessageType = 0x0100;
 const firstCapacity = 64 * 1024;
-// Copying what is held costs; so does memory for what may never come.
+// Trades the cost of copying on growth against allocating for bytes that may never arrive.
 const growth = 4;
 
 /**
@@ -68,7 +67,7 @@ export function writeFragment(
   return end;
 }
 
-/** The message under way in one lane. */
+/** The message being reassembled in one lane. */
 interface Assembly {
   type: number;
   total: number;
@@ -78,7 +77,7 @@ interface Assembly {
 
 /** A reassembled message, whose payload is `bytes` up to `end`. */
 export interface AssembledMessage {
-  /** Its type, as in the header of a frame. */
+  /** The message type, as in a frame header. */
   readonly type: number;
   /** A buffer that starts with the payload and may be longer. */
   readonly bytes: Uint8Array;
@@ -105,7 +104,7 @@ export class FragmentReader {
     this.#decompress = decompress;
   }
 
-  /** How many bytes of unfinished messages are kept. */
+  /** The number of buffered bytes of unfinished messages. */
   get heldBytes(): number {
     return this.#lanes.reduce((sum, lane) => sum + (lane?.held ?? 0), 0);
   }
@@ -197,7 +196,10 @@ export interface Compressor {
   readonly fragmentAlgorithm?: number;
   /** Bodies below this size are not compressed. */
   readonly thresholdBytes: number;
-  /** The compressed bytes, valid until the next call; undefined if it is not worth it. */
+  /**
+   * Returns the compressed bytes, valid until the next call, or undefined if compression does not
+   * pay off.
+   */
   compress(bytes: Uint8Array, type: number): Uint8Array | undefined;
 }
 
@@ -281,7 +283,7 @@ export class LargeFrame {
     return start + bytes.length;
   }
 
-  /** The first fragment: the prefix and nothing else. */
+  /** Writes the first fragment, which carries only the prefix. */
   #first(target: Uint8Array, at: number): number {
     const prefix = this.#prefix;
     const total = prefix.length + this.#body.length;
@@ -300,7 +302,7 @@ export class LargeFrame {
     return start + prefix.length;
   }
 
-  /** All of it, as an ordinary frame. */
+  /** Writes the whole message as an ordinary frame. */
   #whole(target: Uint8Array, at: number, compressor: Compressor | undefined): number {
     const prefix = this.#prefix;
     const start = at + headerBytes;

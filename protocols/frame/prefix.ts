@@ -1,13 +1,12 @@
 /**
- * What stands before the body of a message: its layout, its bounds, and how it is written;
- * reader.ts reads it.
+ * The prefix before a message body: its layout, limits and encoding. reader.ts decodes it.
  *
  * The payload of a message begins with:
  *
  *     flags 2 | headerSize 2 | kind 1 | priority 1 | stream 4 | optional fields | body
  *
  * `headerSize` counts from the flags to the body. Each flag announces one
- * optional field, and the fields stand in the order of their flags, so a reader
+ * optional field, and the fields follow the order of their flags, so a reader
  * of an older minor version reads what it knows and skips the rest by `headerSize`.
  */
 import { writeUtf8 } from "../utf8.ts";
@@ -56,7 +55,7 @@ export interface MessageFields {
   readonly durable?: boolean;
   /** With `sequence`: the sender has sent this message before, so the receiver may have seen it. */
   readonly redelivered?: boolean;
-  /** The affinity key, at most 64 bytes of UTF-8. */
+  /** The idempotency key, at most 64 bytes of UTF-8. */
   readonly idempotencyKey?: string;
   /** The affinity key, at most 64 bytes of UTF-8. */
   readonly affinityKey?: string;
@@ -145,7 +144,7 @@ export function laneOf(priority: Priority | undefined): number {
 /** The size of the last prefix field of a compressed message: algorithm and original size. */
 export const compressedFieldBytes = 5;
 
-// Everything but metadata at its longest, with three bytes for each character while it is written.
+// The maximum size of all fields but metadata, counting three bytes of UTF-8 per character.
 const worstFieldBytes = 1 + 3 * fieldLimits.route + 4 + 1 + 8 + 2 * (1 + 3 * fieldLimits.key) +
   2 * (1 + 3 * fieldLimits.nodeId + 8) + 1 + 8 + 2 + 25 + 2 + compressedFieldBytes;
 
@@ -216,7 +215,7 @@ export function writeMessage(
   target[start + 5] = priority;
   writeU32(target, start + 6, stream);
   const size = at - start + length;
-  // What the receiver has to hold in the end, compressed or not.
+  // The limit applies to the size after decompression, which the receiver must buffer.
   const held = originalSize > length ? size - length + originalSize : size;
   if (held > maxFrameBytes) {
     throw new FrameError(
@@ -237,7 +236,9 @@ export function writeMessage(
   lane.length = at + length;
 }
 
-/** Writes the flags at `start` and the fields behind the fixed part; returns where the body begins. */
+/**
+ * Writes the flags at `start` and the fields after the fixed part. Returns the offset of the body.
+ */
 function writeFields(
   target: Uint8Array,
   start: number,
@@ -251,7 +252,7 @@ function writeFields(
   }
   if (fields.deadlineMs !== undefined) {
     flags |= flag.deadline;
-    // Rounded up, so that a little time left is not no time left.
+    // Rounded up, so that a fraction of a millisecond does not become 0.
     const left = Math.ceil(fields.deadlineMs);
     if (!(left >= 1)) throw outOfRange("deadlineMs", "above 0");
     writeU32(target, at, Math.min(left, 0xffffffff));

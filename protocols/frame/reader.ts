@@ -1,12 +1,11 @@
 /**
- * The input of one link: bytes in, frames and the fields of their messages out.
+ * Parses the incoming bytes of one link into frames and message fields.
  *
- * Whole frames are handed over where they lie, as offsets into the bytes that
- * arrived. Only a frame that is cut by the end of a chunk is copied, into one
- * buffer that grows with what really arrived (never with what a header merely
- * promises) and never beyond the largest frame allowed. A wrong magic and a
- * frame too large are errors as soon as their 12 bytes are there, before any
- * payload is kept. After an error the stream is worth nothing: stop.
+ * Complete frames are passed on without a copy, as offsets into the received bytes. Only a frame
+ * that spans chunks is copied, into one buffer. That buffer grows with the bytes received (never
+ * with the size that a header announces), up to the maximum frame size. A wrong magic number or an
+ * oversized frame is rejected as soon as its 12 header bytes arrive, before any payload is
+ * buffered. The reader must not be used after an error.
  */
 import { decodeUtf8 } from "../utf8.ts";
 import { FrameError, frameMagic, headerBytes, notAFrame, readU16, readU32 } from "./format.ts";
@@ -41,7 +40,7 @@ export interface FrameSink {
 }
 
 const firstBytes = 1024;
-// A larger buffer is let go after its frame; one that a slice fits into is kept while slices come.
+// A larger buffer is released after its frame. A buffer that fits one slice is reused.
 const keptBytes = 128 * 1024;
 const none = new Uint8Array(0);
 
@@ -55,18 +54,18 @@ export class FrameReader {
   #buffer: Uint8Array<ArrayBuffer> = none;
   #held = 0;
 
-  /** A reader at the beginning of a stream. */
+  /** Creates a reader at the start of a stream. */
   constructor(sink: FrameSink, maxFrameBytes: number) {
     this.#sink = sink;
     this.maxFrameBytes = maxFrameBytes;
   }
 
-  /** How many bytes of an unfinished frame are kept. */
+  /** The number of buffered bytes of an unfinished frame. */
   get heldBytes(): number {
     return this.#held;
   }
 
-  /** How much memory is kept for unfinished frames. */
+  /** The memory allocated for unfinished frames, in bytes. */
   get capacityBytes(): number {
     return this.#buffer.length;
   }
@@ -107,7 +106,10 @@ export class FrameReader {
     return end;
   }
 
-  /** Completes the frame that is kept. Returns the offset behind it, or -1 if it is not complete or nothing more is wanted. */
+  /**
+   * Completes the buffered frame. Returns the offset after the frame, or -1 if the frame is still
+   * incomplete or the sink has stopped.
+   */
   #finish(bytes: Uint8Array): number {
     let at = 0;
     if (this.#held < headerBytes) {
@@ -155,8 +157,8 @@ export class FrameReader {
 }
 
 /**
- * Fields as received. What nearly every message has is always there, so that most objects have
- * one shape; the rest is added, in one order, to the messages that have it.
+ * The fields of a received message. The common fields are always present, so that most objects
+ * share one shape. The others are added in a fixed order, only where a message has them.
  */
 class ReceivedFields implements MessageFields {
   priority: Priority;
@@ -184,7 +186,7 @@ class ReceivedFields implements MessageFields {
 interface CachedRoute {
   readonly bytes: Uint8Array;
   readonly text: string;
-  /** The fields of a message that has this route and nothing else, by priority, once there was one. */
+  /** Cached field objects, by priority, for messages whose only field is this route. */
   readonly alone: (MessageFields | undefined)[];
 }
 
@@ -211,7 +213,9 @@ export class PrefixReader {
   upload = false;
   /** Where the body begins. */
   bodyStart = 0;
-  /** How the body is compressed; known once a compressed message's `fields` were read. */
+  /**
+   * The wire number of the body's compression algorithm; set by `fields` for a compressed message.
+   */
   algorithm = 0;
   /** The uncompressed body size in bytes; set together with `algorithm`. */
   originalSize = 0;
@@ -260,8 +264,8 @@ export class PrefixReader {
   }
 
   /**
-   * The fields of the message read last, out of the same bytes. Byte fields are
-   * copies; the object may be kept.
+   * Decodes the optional fields of the last message read, from the same `bytes`. Byte fields are
+   * copied, so the result may be kept.
    * @throws {FrameError} if a field is malformed.
    */
   fields(bytes: Uint8Array): MessageFields {
@@ -357,7 +361,7 @@ export class PrefixReader {
       this.algorithm = bytes[at]!;
       this.originalSize = readU32(bytes, at + 1);
     }
-    // What is left belongs to flags of a newer minor version.
+    // Any remaining bytes belong to flags of a newer minor version.
     return fields;
   }
 

@@ -1,4 +1,4 @@
-/** Whole message frames in and out of bytes. For tests; not exported by the package. */
+/** Test helpers that encode and decode whole message frames. Not exported by the package. */
 import { type Compressor, FragmentReader } from "./fragment.ts";
 import { laneOf, type MessageFields, writeMessage } from "./prefix.ts";
 import { FrameReader, PrefixReader } from "./reader.ts";
@@ -7,7 +7,7 @@ import { FrameWriter } from "./writer.ts";
 
 const version = 0x0100;
 
-/** A message frame, all of it. */
+/** A complete message frame. */
 export interface Message {
   readonly type: number;
   readonly kind: number;
@@ -17,7 +17,7 @@ export interface Message {
   readonly body: Uint8Array;
 }
 
-/** Queues a message in the lane of its priority and takes it out again. */
+/** Returns the bytes that a writer produces for a message. */
 export function written(message: Message, maxFrameBytes = 2 ** 24): Uint8Array<ArrayBuffer> {
   const writer = new FrameWriter();
   queue(writer, message, maxFrameBytes);
@@ -42,7 +42,9 @@ export function queue(writer: FrameWriter, message: Message, maxFrameBytes = 2 *
   );
 }
 
-/** A body of one and the same byte becomes that byte; others are not worth it. */
+/**
+ * A fake compressor that reduces a body of one repeated byte to that byte, and skips other bodies.
+ */
 export const runLength: Compressor & { decompress(bytes: Uint8Array, size: number): Uint8Array } = {
   algorithm: 1,
   thresholdBytes: 100,
@@ -54,13 +56,16 @@ export const runLength: Compressor & { decompress(bytes: Uint8Array, size: numbe
   },
 };
 
-/** The present fields alone, priority always. */
+/** Returns only the defined fields, and always a priority. */
 export function plain(fields: MessageFields): MessageFields {
   const present = Object.entries(fields).filter(([, value]) => value !== undefined);
   return { priority: "normal", ...Object.fromEntries(present) };
 }
 
-/** Reads a stream of frames, cut as told. With `whole`, no message may be unfinished at its end. */
+/**
+ * Parses a stream that is split at the offsets `cuts`. With `whole`, throws if the stream ends
+ * inside a message.
+ */
 export function readAll(
   stream: Uint8Array,
   cuts: readonly number[] = [],

@@ -1,11 +1,10 @@
 /**
- * The one registry of message types.
+ * The registry of message types.
  *
- * A type is 16 bits. The high byte is the class: link control, bulk data, and
- * five categories of messages; the low byte is a member of it. A number, once
- * given, is never given again. Names are what code and people use; some have a
- * second spelling. `custom.<anything>` is the type `custom` with the rest of
- * the name as its route.
+ * A type is 16 bits. The high byte is its class (link control, bulk data, or one of five message
+ * categories) and the low byte identifies the type within the class. Numbers are never reassigned.
+ * Code refers to types by name, and some names have aliases. `custom.<anything>` is the type
+ * `custom` with the rest of the name as its route.
  */
 
 /** The message classes. A type's high byte is its class. */
@@ -22,7 +21,7 @@ export const messageClasses = {
 /** The name of a class. */
 export type MessageClass = keyof typeof messageClasses;
 
-/** Every type by its name. */
+/** The type numbers by name. */
 export const messageTypes = {
   "link.hello": 0x0001,
   "link.accept": 0x0002,

@@ -1,22 +1,24 @@
 /**
- * The output of one link: messages are written into four lanes, one a priority, and handed
- * out in slices.
+ * The output of one link: queues messages in four lanes, one per priority, and hands them out in
+ * slices.
  *
- * Within its lane a message is first in, first out; what the link says of itself has a lane
- * of its own, before all others, so that nothing queued later overtakes it. `take` hands out
- * what to write next. As long
- * as everything queued fits into one slice, and into what TCP hands on as one piece,
- * that is everything, the most urgent first; when one lane alone holds anything, its
- * buffer leaves without a copy. Otherwise it is one slice of the lane whose turn it is
- * ({@linkcode Turns}): a closed chunk as it stands, or what a large frame and its neighbours come
- * to, cut and compressed into one buffer. So nothing urgent waits for more than the slice
- * that is being written, and no frame, however large, takes a long turn. Of a slice that
- * is a little longer than one piece, the little rest waits for the next one and stands
- * first in it; with nothing else to come, the driver gives it a moment (`lingers`).
+ * Each lane is FIFO. Control frames have their own lane, which goes before all others, so that
+ * nothing queued later overtakes them. `take` returns the next bytes to write:
  *
- * Buffers that the driver gives back are used again, a few of them. Those that are far larger
- * than what has left of late are let go (`settle`), and all of them when the link is idle, or
- * every link would keep what its one largest moment took.
+ * - If all queued bytes fit in one slice and in one TCP send unit (a "piece"), it returns them all,
+ *   the most urgent first. If only one lane has data, that lane's buffer is returned without a
+ *   copy.
+ * - Otherwise it returns one slice of the lane that the scheduler picks: either a closed chunk,
+ *   unchanged, or part of a large frame and its neighbours, fragmented and compressed into one
+ *   buffer.
+ *
+ * So an urgent frame waits for at most the slice being written, and a large frame cannot monopolize
+ * the link. If a slice is slightly longer than a piece, its tail is held back and starts the next
+ * slice. If nothing else is queued, the driver waits briefly before it sends the tail (`lingers`).
+ *
+ * A few of the buffers that the driver returns are pooled. Buffers much larger than recent output
+ * are released (`settle`), and an idle link releases all of them. Otherwise every link would keep
+ * its peak memory use.
  */
 import { type Compressor, LargeFrame, maxSliceBytes } from "./fragment.ts";
 import { laneCount } from "./prefix.ts";
@@ -27,34 +29,35 @@ export const defaultSliceBytes: number = 64 * 1024;
 // A slice's buffer has room for the prefix and the headers of its last frame too.
 const slackBytes = 12 * 1024;
 const leastSliceBytes = 1024;
-// Kept for reuse: one for each lane and one that is being written, of the usual size.
+// The pool size: one buffer for each lane, and one for the write in progress.
 const keptBuffers = laneCount + 1;
-// A chunk this full leaves alone: what stands behind it is not worth a copy.
+// A chunk that fills this share of a slice is sent by itself: appending more is not worth a copy.
 const fullShare = 0.5;
 const none = new Uint8Array(0);
-// Buffers up to this size, or so many times as large as what left of late, are no waste.
+// `settle` keeps buffers up to this size, or up to `roomyFactor` times the largest recent
+// output.
 const leastKeptBytes = 4 * 1024;
 const roomyFactor = 4;
-// What the link says of itself is mostly a ping: an idle link has no use for more.
+// Control frames are mostly pings, so an idle link needs no more than this.
 const controlBytes = 512;
 
 /**
- * What TCP hands to the network as one piece: 45 packets of an Ethernet, and a little less than one
- * of a loopback. A slice with one body of 64 KiB is some bytes longer, and those bytes would be a
- * piece by themselves that costs nearly as much as the other: without them, a stream of such slices
- * is a fifth faster.
+ * The unit that TCP hands to the network: 45 Ethernet packets, or slightly less than one loopback
+ * packet. A slice with one 64 KiB body is a few bytes longer. Those bytes would form a second unit
+ * that costs nearly as much as the first; avoiding it makes a stream of such slices a fifth faster.
  */
 const tcpPieceBytes = 45 * 1448;
-// How much of a slice may wait for the next one: what is urgent waits for that, too.
+// The share of a slice that may be held back for the next slice. Urgent frames wait behind that
+// tail too.
 const overhangShare = 1 / 16;
 
-// What the first buffer of a lane holds.
+// The size of a lane's first buffer.
 const firstBytes = 4 * 1024;
 
 /** Bodies of this size and more are not copied when they are queued; never more than a slice. */
 export const referencedBytes: number = 16 * 1024;
 
-/** Frames that leave only when all that was queued before them has left. */
+/** A frame that is sent only after everything queued before it, in any lane. */
 interface Epilogue {
   readonly frame: Uint8Array;
   readonly positions: readonly number[];
@@ -66,28 +69,28 @@ export class FrameWriter {
   readonly lanes: readonly OutputLane[];
   /** The lane of control frames: small and bounded, and written before anything else. */
   readonly control: OutputLane;
-  /** How large bodies are compressed; undefined until both ends have agreed on it. */
+  /** The compressor for large bodies; undefined until both ends have agreed on compression. */
   compressor: Compressor | undefined;
   /** The size of a slice in bytes. */
   readonly sliceBytes: number;
   readonly #pieceBytes: number;
-  // What chunks grow to, and what leaves at once when that is all there is.
+  // The maximum size of a chunk, and of output that is sent all at once.
   readonly #chunkBytes: number;
   readonly #overhangBytes: number;
   readonly #critical: OutputLane;
   readonly #high: OutputLane;
   readonly #normal: OutputLane;
   readonly #low: OutputLane;
-  // In the order in which they are written when there is room for all.
+  // All lanes, in the order in which they are written when everything fits.
   readonly #all: readonly OutputLane[];
   readonly #turns: Turns;
   readonly #waiting = (lane: number): boolean => !this.lanes[lane]!.empty;
   #spares: Uint8Array<ArrayBuffer>[] = [];
-  // The largest buffer's bytes that have left since it was last looked at.
+  // The length of the largest buffer returned since the last `settle`.
   #largest = 0;
-  // Bytes in line, in the epilogue and of the rest: whatever is in no open chunk.
+  // Queued bytes outside the open chunks: lane queues, the epilogue and the held-back tail.
   #closed = 0;
-  // What the last slice left to the next: the end of a frame, which nothing may come before.
+  // The tail held back from the last slice. It is the end of a frame, so it must be sent first.
   #rest: Uint8Array<ArrayBuffer> = none;
   #restBytes = 0;
   readonly #epilogue: Epilogue[] = [];
@@ -120,7 +123,7 @@ export class FrameWriter {
 
   /** How many bytes are queued. */
   get bytes(): number {
-    // Asked several times a message: neither the list nor a loop.
+    // Read several times per message, so the loop over the lanes is unrolled.
     return this.#closed + this.control.length + this.#critical.length + this.#high.length +
       this.#normal.length + this.#low.length;
   }
@@ -193,7 +196,7 @@ export class FrameWriter {
 
   #spare(wanted: number): Uint8Array<ArrayBuffer> | undefined {
     const spares = this.#spares;
-    // The one that came last is the warmest.
+    // The most recently returned buffer is the most likely to be in the CPU cache.
     for (let at = spares.length - 1; at >= 0; at--) {
       if (spares[at]!.length < wanted) continue;
       return at === spares.length - 1 ? spares.pop() : spares.splice(at, 1)[0];
@@ -211,7 +214,7 @@ export class FrameWriter {
       return target.subarray(0, at);
     }
     const first = lanes.find((lane) => lane.length > 0)!;
-    // Nearly always: one lane, one open chunk, which leaves as it is.
+    // The common case: a single open chunk, which is sent without a copy.
     if (first.length === bytes) return first.takeOpen();
     first.reserve(bytes - first.length);
     const target = first.buffer;
@@ -226,7 +229,7 @@ export class FrameWriter {
     return target.subarray(0, at);
   }
 
-  /** One slice of one lane. */
+  /** Takes one slice from a lane. */
   #slice(lane: OutputLane): Uint8Array<ArrayBuffer> {
     if (this.#restBytes === 0) {
       const first = lane.line[0];
@@ -242,7 +245,7 @@ export class FrameWriter {
     return target.subarray(0, end - this.#keepRest(target, end));
   }
 
-  /** Keeps what overhangs a piece by little for the next slice; returns how much. */
+  /** Holds back a short tail beyond the last full piece for the next slice. Returns its length. */
   #keepRest(target: Uint8Array, end: number): number {
     const over = end % this.#pieceBytes;
     if (over === 0 || over === end || over > this.#overhangBytes) return 0;
@@ -253,7 +256,7 @@ export class FrameWriter {
     return over;
   }
 
-  /** Writes what the last slice left; returns the end of it. */
+  /** Writes the held-back tail at the start of `target`. Returns its length. */
   #putRest(target: Uint8Array): number {
     const rest = this.#restBytes;
     if (rest === 0) return 0;
@@ -263,7 +266,7 @@ export class FrameWriter {
     return rest;
   }
 
-  /** Moves what goes into `room` bytes from a lane to `target`; returns the end of it. */
+  /** Moves up to `room` bytes from a lane to `target`. Returns the end offset. */
   #copy(lane: OutputLane, target: Uint8Array, at: number, room: number): number {
     const { line } = lane;
     for (let entry: LaneEntry | undefined; room > 0 && (entry = line[0]) !== undefined;) {
@@ -296,13 +299,13 @@ export class FrameWriter {
     this.#closed -= bytes;
   }
 
-  /** An empty buffer for that much of a slice. */
+  /** Returns a buffer for a slice of `bytes`, with slack. */
   #buffer(bytes: number): Uint8Array<ArrayBuffer> {
     const wanted = bytes + this.#overhangBytes + slackBytes;
     return this.#spare(wanted) ?? new Uint8Array(wanted);
   }
 
-  /** Moves frames that have waited for everything else into the control lane. */
+  /** Moves epilogue frames into the control lane once everything before them has been taken. */
   #queueEpilogue(): void {
     const { lanes } = this;
     for (let next; (next = this.#epilogue[0]) !== undefined;) {
@@ -424,7 +427,7 @@ export class OutputLane {
     return open;
   }
 
-  /** The open chunk's bytes have been copied; its buffer is used again. */
+  /** Marks the open chunk's bytes as taken after they were copied. Its buffer is reused. */
   copiedOpen(): void {
     this.#before += this.length;
     this.taken += this.length;
@@ -445,7 +448,7 @@ export class OutputLane {
     this.buffer = larger;
   }
 
-  /** A buffer that ends where the chunk must: at a slice, or at its one frame if that is larger. */
+  /** Returns a buffer no longer than a chunk may be: one slice, or one frame if that is larger. */
   #buffer(wanted: number): Uint8Array<ArrayBuffer> {
     const most = Math.max(wanted, this.#sliceBytes);
     const spare = this.#source.spare(wanted);

@@ -1,10 +1,10 @@
 /**
  * The payloads of link control frames.
  *
- * What is rare and may grow (accept, refuse, goodbye) is a MessagePack map;
- * what is frequent or must cost nothing (ping, pong, credit, reset) is binary:
+ * Rare, extensible frames (accept, refuse, goodbye) carry a MessagePack map.
+ * Frequent frames, which must be cheap (ping, pong, credit, reset), are binary:
  *
- *     ping, pong:  id 4 | of a ping, if nothing is heard of the peer: 1
+ *     ping, pong:  id 4 | unheard 1 (only in a ping, if nothing is received from the peer)
  *     credit:      stream 4 | bytes 4
  *     reset:       stream 4 | code 1 | message, UTF-8
  *
@@ -34,7 +34,7 @@ export const resetCodes: readonly ResetCode[] = [
 
 const maxMessageLength = 500;
 
-/** One control frame by itself. */
+/** Encodes one control frame in its own buffer. */
 export function controlFrame(
   version: number,
   type: number,
@@ -46,7 +46,7 @@ export function controlFrame(
   return frame;
 }
 
-/** Queues one control frame with a payload of its own. */
+/** Queues a control frame with the given payload. */
 export function writeControl(
   lane: OutputLane,
   version: number,
@@ -61,7 +61,7 @@ export function writeControl(
 
 /**
  * Queues a ping or a pong.
- * @param unheard of a ping: nothing is heard of the peer, which may not know.
+ * @param unheard for a ping: tells the peer that this side receives nothing from it.
  */
 export function writePing(
   lane: OutputLane,
@@ -121,7 +121,7 @@ export function readReset(
   try {
     message = decodeUtf8(bytes, start + 5, Math.min(end, start + 5 + 3 * maxMessageLength));
   } catch {
-    // The text is for people only; the reset counts without it.
+    // The message is only informative; the reset is valid without it.
   }
   return {
     stream: readU32(bytes, start),
@@ -130,20 +130,20 @@ export function readReset(
   };
 }
 
-/** Makes sure that a binary payload is long enough. */
+/** Throws if a binary payload is too short. */
 export function needPayload(name: string, at: number, end: number): void {
   if (at > end) throw new FrameError("peer", `a ${name} frame that is too short`);
 }
 
-/** A reason as refuse and goodbye carry it. */
+/** The reason in a refuse or goodbye frame. */
 export interface WireReason {
   readonly code: string;
   readonly message: string;
-  /** Of refuse: the latest start of the refused node that is known. */
+  /** In a refuse frame: the latest known generation of the refused node. */
   readonly generation?: number;
 }
 
-/** The payload of refuse and goodbye. */
+/** Encodes the payload of refuse and goodbye. */
 export function encodeReason(code: string, message: string, generation?: number): Uint8Array {
   const reason = { code, message: shorten(message) };
   return encode(generation === undefined ? reason : { ...reason, generation });
@@ -160,13 +160,16 @@ export function decodeReason(name: string, payload: Uint8Array): WireReason {
   return isCount(generation) ? { ...reason, generation } : reason;
 }
 
-/** What accept says: the hash of both hellos, and what its sender takes to be in force. */
+/**
+ * The content of an accept frame: the hash of both hellos, and the profile that the sender
+ * computed.
+ */
 export interface Accept {
   readonly transcript: Uint8Array;
   readonly inForce: ProfileInForce;
 }
 
-/** The payload of accept. */
+/** Encodes the payload of accept. */
 export function encodeAccept(accept: Accept): Uint8Array {
   return encode(defined(accept));
 }

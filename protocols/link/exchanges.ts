@@ -1,18 +1,19 @@
 /**
- * The requests and streams under way on one link.
+ * Tracks the in-flight requests and streams (exchanges) of one link.
  *
- * The dialler opens odd streams, the acceptor even ones; 0 is no stream. Ids
- * grow, wrap, and skip what is in use. A stream has a window in each direction:
- * the sender may send an item while it has any credit, so that one item may
- * overdraw by its own size and large items never starve; the receiver counts
- * the same way and knows at once when the other side does not. An empty item
- * counts as one byte, so that emptiness is bounded too.
+ * The dialler opens odd stream ids and the acceptor even ones; 0 means no stream. Ids increase,
+ * wrap around, and skip ids in use.
+ *
+ * A stream has a flow control window in each direction. The sender may send an item while it has
+ * any credit, so one item may overdraw the window by its own size and large items never starve. The
+ * receiver keeps the same count, and so detects a violation at once. An empty item costs one byte,
+ * so that the number of empty items is bounded too.
  */
 
-/** Why a sender waits. */
+/** The reason that a sender is blocked. */
 export type WaitReason = "none" | "credit" | "room";
 
-/** One exchange. Objects are reused: hold a stream's number, not this. */
+/** The state of one exchange. Objects are pooled, so keep the stream id instead of a reference. */
 export class Exchange<Owner = undefined> {
   stream = 0;
   /** The message type of its request. */
@@ -21,49 +22,50 @@ export class Exchange<Owner = undefined> {
   lane = 0;
   /** True if the peer opened it. */
   incoming = false;
-  /** May we still send items? */
+  /** True while this side may send items. */
   sendOpen = false;
-  /** May the peer? */
+  /** True while the peer may send items. */
   receiveOpen = false;
-  /** What we may still send. */
+  /** The bytes that this side may still send. */
   credit = 0;
-  /** What the peer sent and has not got credit for. */
+  /** Bytes received for which the peer has not been granted credit yet. */
   unpaid = 0;
   /** The size of its request, if the peer sent it. */
   held = 0;
-  /** What was consumed and not yet told to the peer. */
+  /** Bytes consumed but not yet granted to the peer as credit. */
   owed = 0;
-  /** What the peer may send beyond the link's window. */
+  /** The bytes that the peer may send beyond the link's default window. */
   widened = 0;
   waiting: WaitReason = "none";
   /** True once it has items, and so counts as a stream. */
   streaming = false;
-  /** Where in its lane's output the request stands; -1 for one that the peer sent. */
+  /** The position of the request in its output lane; -1 for an incoming request. */
   queuedAt = 0;
-  /** The driver's; undefined until it has told. */
+  /** The driver's state for this exchange; undefined until the driver sets it. */
   owner: Owner | undefined = undefined;
 }
 
 const maxPooled = 256;
-// Well below 2^31, so that ids stay small integers; room enough not to meet late answers after a wrap.
+// Well below 2^31, so that ids stay small integers, yet large enough that a late response does not
+// match an id reused after a wrap.
 const maxStreamId = 0x3fff_ffff;
 
-/** What counts against credit for an item. */
+/** Returns the credit that an item of `length` bytes consumes. */
 export function itemCost(length: number): number {
   return length === 0 ? 1 : length;
 }
 
 /** The exchanges of one link. */
 export class ExchangeTable<Owner = undefined> {
-  /** Opened by us. */
+  /** The number of exchanges opened by this side. */
   outgoing = 0;
-  /** Opened by the peer. */
+  /** The number of exchanges opened by the peer. */
   incoming = 0;
-  /** Those of `outgoing` that are streams. */
+  /** The number of outgoing exchanges that are streams. */
   outgoingStreams = 0;
-  /** Those of `incoming` that are streams. */
+  /** The number of incoming exchanges that are streams. */
   incomingStreams = 0;
-  /** Sizes of the peer's requests that are not answered. */
+  /** The total size of the peer's unanswered requests. */
   heldBytes = 0;
   readonly #parity: number;
   readonly #maxId: number;
@@ -78,12 +80,12 @@ export class ExchangeTable<Owner = undefined> {
     this.#next = parity === 1 ? 1 : 2;
   }
 
-  /** How many are under way. */
+  /** The number of exchanges in flight. */
   get size(): number {
     return this.#byStream.size;
   }
 
-  /** The exchange of a stream, or undefined if it is over or never was. */
+  /** Returns the exchange of a stream id, or undefined if none is in flight. */
   get(stream: number): Exchange<Owner> | undefined {
     return this.#byStream.get(stream);
   }
@@ -93,7 +95,7 @@ export class ExchangeTable<Owner = undefined> {
     return stream !== 0 && (stream & 1) !== this.#parity;
   }
 
-  /** Opens one of ours. The caller minds the bound, which keeps a free id within reach. */
+  /** Opens an outgoing exchange. The caller enforces the exchange limit, so a free id exists. */
   open(type: number, lane: number, upload: boolean, credit: number): Exchange<Owner> {
     let stream = this.#next;
     while (this.#byStream.get(stream) !== undefined) stream = this.#after(stream);
@@ -102,7 +104,7 @@ export class ExchangeTable<Owner = undefined> {
     return this.#add(stream, type, lane, false, upload, true, credit);
   }
 
-  /** Takes in one that the peer opened. */
+  /** Adds an exchange that the peer opened. */
   accept(
     stream: number,
     type: number,
@@ -118,24 +120,24 @@ export class ExchangeTable<Owner = undefined> {
     return exchange;
   }
 
-  /** It has items from now on. */
+  /** Counts an exchange as a stream. */
   markStreaming(exchange: Exchange<Owner>): void {
     exchange.streaming = true;
     if (exchange.incoming) this.incomingStreams++;
     else this.outgoingStreams++;
   }
 
-  /** Takes one out that is about to end: then `release` it, or put it back. */
+  /** Removes an exchange that is expected to end. Follow with `release` or `putBack`. */
   take(stream: number): Exchange<Owner> | undefined {
     return this.#byStream.take(stream);
   }
 
-  /** It goes on. */
+  /** Restores an exchange that was taken but continues. */
   putBack(exchange: Exchange<Owner>): void {
     this.#byStream.set(exchange.stream, exchange);
   }
 
-  /** It was taken out and is over. */
+  /** Ends an exchange that was taken, and returns the object to the pool. */
   release(exchange: Exchange<Owner>): void {
     if (exchange.incoming) {
       this.incoming--;
@@ -150,13 +152,13 @@ export class ExchangeTable<Owner = undefined> {
     if (this.#pool.length < maxPooled) this.#pool.push(exchange);
   }
 
-  /** Ends one. */
+  /** Removes and releases an exchange. */
   remove(exchange: Exchange<Owner>): void {
     this.#byStream.take(exchange.stream);
     this.release(exchange);
   }
 
-  /** Forgets all. */
+  /** Removes all exchanges. */
   clear(): void {
     this.#byStream.clear();
     this.#pool.length = 0;
@@ -167,12 +169,12 @@ export class ExchangeTable<Owner = undefined> {
     this.heldBytes = 0;
   }
 
-  /** The owners of those that we opened, in no order. */
+  /** Returns the owners of the outgoing exchanges, in no particular order. */
   asked(): Owner[] {
     return this.all().filter(({ incoming }) => !incoming).map(({ owner }) => owner as Owner);
   }
 
-  /** All of them, in no order. */
+  /** Returns all exchanges, in no particular order. */
   all(): Exchange<Owner>[] {
     return this.#byStream.values();
   }
@@ -210,24 +212,22 @@ export class ExchangeTable<Owner = undefined> {
 }
 
 const firstCapacity = 16;
-// A larger table is let go when it is empty: the bursts of one link are not kept for ever.
+// A larger table is released once it is empty, so that a burst does not hold memory permanently.
 const keptCapacity = 1024;
 const golden = 0x9e3779b1;
 
 /**
- * A map from stream numbers to what is under way on them.
+ * A hash map keyed by stream id.
  *
- * Exchanges come and go by the hundred thousand a second, a few at a time. The
- * language's own Map is the wrong tool for that: it rebuilds its table again
- * and again, and each old table points to the next one, so that once one of
- * them has grown old enough to be left to the rare collections, all that come
- * after it, with all that is in them, stay until then too. Here the table is
- * built anew only when it grows.
+ * Exchanges start and end at hundreds of thousands per second, with only a few in flight. The
+ * built-in Map suits that badly: it keeps rebuilding its table, and each old table points to the
+ * next. Once one table is promoted to the old generation, all later tables and their contents
+ * survive until a major garbage collection. This map rebuilds its table only to grow.
  *
- * Open addressing with linear probing (Knuth, The Art of Computer Programming
- * 3, 6.4, algorithms L and R), at most half full; removing moves later entries
- * up instead of leaving tombstones. Fibonacci hashing spreads numbers that come
- * in sequence. The number 0 is no stream, so it marks an empty place.
+ * It uses open addressing with linear probing (Knuth, The Art of Computer Programming 3, 6.4,
+ * algorithms L and R), and is at most half full. Removal shifts later entries back instead of
+ * leaving tombstones. Fibonacci hashing spreads sequential ids. 0 is not a stream id, so it marks
+ * an empty slot.
  * @internal
  */
 export class StreamMap<T> {
@@ -237,17 +237,17 @@ export class StreamMap<T> {
   #shift = 0;
   #size = 0;
 
-  /** An empty one. */
+  /** Creates an empty map. */
   constructor() {
     this.#reset(firstCapacity);
   }
 
-  /** How many there are. */
+  /** The number of entries. */
   get size(): number {
     return this.#size;
   }
 
-  /** What is under way on a stream, or undefined. */
+  /** Returns the value of a stream, or undefined. */
   get(stream: number): T | undefined {
     const streams = this.#streams;
     let place = Math.imul(stream, golden) >>> this.#shift;
@@ -258,7 +258,7 @@ export class StreamMap<T> {
     return undefined;
   }
 
-  /** Puts something under way, in place of what was. */
+  /** Sets or replaces the value of a stream. */
   set(stream: number, value: T): void {
     if (this.#size * 2 > this.#mask) this.#grow();
     const streams = this.#streams;
@@ -271,7 +271,7 @@ export class StreamMap<T> {
     this.#values[place] = value;
   }
 
-  /** Takes it out and returns it; undefined if there is none. */
+  /** Removes and returns the value of a stream; undefined if there is none. */
   take(stream: number): T | undefined {
     const streams = this.#streams;
     const values = this.#values;
@@ -282,7 +282,7 @@ export class StreamMap<T> {
       hole = hole + 1 & mask;
     }
     const taken = values[hole];
-    // What stands behind the hole moves into it, unless that is before where its search begins.
+    // Shift each following entry into the hole, unless that would put it before its home slot.
     for (let at = hole + 1 & mask; streams[at] !== 0; at = at + 1 & mask) {
       const home = Math.imul(streams[at]!, golden) >>> this.#shift;
       if ((at - home & mask) < (at - hole & mask)) continue;
@@ -296,12 +296,12 @@ export class StreamMap<T> {
     return taken;
   }
 
-  /** All of them, in no order. Changing the map does not change the list. */
+  /** Returns a copy of the values, in no particular order. */
   values(): T[] {
     return this.#values.filter((_, place) => this.#streams[place] !== 0) as T[];
   }
 
-  /** Takes all of them out. */
+  /** Removes all entries. */
   clear(): void {
     this.#reset(firstCapacity);
   }

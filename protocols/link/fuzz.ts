@@ -1,13 +1,14 @@
 /**
- * Mutated byte streams against the link machine, out of one seed.
+ * A seeded fuzzer that feeds mutated byte streams to the link machine.
  *
- * Streams begin as what a real machine said, in the handshake and after it, and
- * are then cut, flipped, doubled, spliced and torn apart. The machine that
- * reads them has a user who answers, streams, resets and hangs up at random.
- * Whatever happens, nothing may throw, every bound must hold, and the end must
- * be told once. A failure names the seed and the stream that repeat it.
+ * Each stream starts as the recorded output of a real machine, during or after the handshake, and
+ * is then cut, bit-flipped, duplicated, spliced and split into chunks. A simulated user responds,
+ * streams, resets and closes at random. The machine must never throw, must respect every limit, and
+ * must report its closing exactly once. A failure names the seed and stream number that reproduce
+ * it.
  *
- * Not exported by the package; `deno task fuzz` runs millions, a test thousands.
+ * Not exported by the package. `deno task fuzz` runs millions of streams, and a test runs
+ * thousands.
  */
 import { joinBytes } from "../bytes.ts";
 import { headerBytes } from "../frame/format.ts";
@@ -19,20 +20,20 @@ import { LinkMachine } from "./machine.ts";
 import { bytes, capabilities, node, options, Pair } from "./testing.ts";
 import type { LinkCloseReason, LinkHandler, LinkLimits, LinkOptions } from "./types.ts";
 
-/** What a run came to. */
+/** The results of a fuzzing run. */
 export interface FuzzReport {
   /** Streams fed. */
   streams: number;
-  /** Bytes in all of them. */
+  /** The total size of the streams. */
   bytes: number;
   /** How links ended, by kind and code; `open` for those that survived their stream. */
   readonly ends: Record<string, number>;
-  /** The most that was ever held or queued by one link. */
+  /** The peak buffered input of any link, in bytes. */
   mostInputBytes: number;
   mostOutputBytes: number;
 }
 
-/** Small bounds, so that streams reach them. */
+/** Small limits, so that the streams reach them. */
 const limits: Partial<LinkLimits> = {
   maxFrameBytes: 2048,
   maxHandshakeFrameBytes: 1024,
@@ -45,10 +46,10 @@ const limits: Partial<LinkLimits> = {
   maxOutputBytes: 3 * 1024,
 };
 
-/** What the machine makes of it: two frames and the high water at least. */
+/** The effective output limit: the machine raises it to two frames plus the high-water mark. */
 const maxOutputBytes = 2 * limits.maxFrameBytes! + limits.outputHighWaterBytes!;
 
-/** Both ends compress, by a hook that knows one trick. */
+/** Options with which both ends compress, using a fake compressor. */
 const compressing: Partial<LinkOptions> = {
   limits,
   capabilities: { ...capabilities, compressions: ["zstd", "none"] },
@@ -78,13 +79,13 @@ export function fuzzLink(seed: number, count: number, from: number = 0): FuzzRep
 }
 
 interface Corpus {
-  /** What each side says until it is up. */
+  /** Recorded output of the handshake. */
   readonly handshakes: readonly Uint8Array[];
-  /** What a dialler says on a link that is up. */
+  /** Recorded output of a dialler on an established link. */
   readonly traffic: readonly Uint8Array[];
 }
 
-/** Real conversations: a handshake, and everything that can be said after it. */
+/** Records real traffic: a handshake, and every kind of frame that can follow it. */
 function recordCorpus(): Corpus {
   const handshakes: Uint8Array[] = [];
   const opening = new Pair({ gossip: "10.0.0.1:7946" });
@@ -164,7 +165,7 @@ function feedOne(random: Random, corpus: Corpus, report: FuzzReport): void {
   const up = random.to(3) > 0;
   const machine = new Subject(random, up ? "up" : "handshake", report);
   let stream = pick(random, up ? corpus.traffic : corpus.handshakes);
-  // Now and then a whole conversation, so that mutations reach the far end of one.
+  // Sometimes append more traffic, so that mutations also reach later states.
   if (up && random.to(2) === 0) stream = joinBytes([stream, pick(random, corpus.traffic)]);
   if (!up && random.to(4) === 0) stream = joinBytes([stream, pick(random, corpus.traffic)]);
   stream = mutate(random, stream, corpus);
@@ -173,12 +174,12 @@ function feedOne(random: Random, corpus: Corpus, report: FuzzReport): void {
   machine.feed(stream);
 }
 
-/** A machine, and the user who does with it what the dice say. */
+/** The machine under test, with a user that acts at random. */
 class Subject implements LinkHandler {
   readonly #random: Random;
   readonly #report: FuzzReport;
   readonly #machine: LinkMachine;
-  // One link in four has a connection that takes nothing.
+  // For one link in four, the connection accepts no output.
   readonly #stuck: boolean;
   #ended: LinkCloseReason | undefined;
   #nowMs = 0;
@@ -198,9 +199,9 @@ class Subject implements LinkHandler {
     this.#machine.handleBytes(other.takeOutput()!, 0);
     other.handleBytes(this.#machine.takeOutput()!, 0);
     this.#machine.handleBytes(other.takeOutput()!, 0);
-    // Its user may have hung up already.
+    // The random user may have closed the link already.
     if (this.#machine.state !== "up") return;
-    // Streams of its own, for the corpus to answer.
+    // Open outgoing streams, for the corpus to respond to.
     for (let i = 0; i < 3; i++) {
       const stream = this.#machine.streams.open(
         messageTypes["service.call"],
@@ -242,16 +243,16 @@ class Subject implements LinkHandler {
     const { inputBytes, outputBytes, streams: { size: exchanges } } = this.#machine;
     this.#report.mostInputBytes = Math.max(this.#report.mostInputBytes, inputBytes);
     this.#report.mostOutputBytes = Math.max(this.#report.mostOutputBytes, outputBytes);
-    // A frame that is not all there, and a message in fragments in each lane.
+    // At most one partial frame, and one fragmented message per lane.
     if (inputBytes > 5 * limits.maxFrameBytes! + headerBytes) {
       throw new Error(`holds ${inputBytes}`);
     }
-    // The bound, and what one chunk and one answer may add before it is looked at.
+    // The limit, plus what one chunk and one response can add before the machine checks it.
     if (outputBytes > maxOutputBytes + 8192) throw new Error(`queued ${outputBytes}`);
     if (exchanges > 2 * limits.maxExchanges!) throw new Error(`${exchanges} exchanges`);
   }
 
-  /** Something that users do, between events or in the middle of one. */
+  /** Performs a random user action, between events or from inside an event handler. */
   #act(stream = this.#random.to(12)): void {
     const machine = this.#machine;
     const body = new Uint8Array(this.#random.to(100));
@@ -287,7 +288,7 @@ class Subject implements LinkHandler {
     }
   }
 
-  /** Commands may fail as they say they may. */
+  /** Runs a command, and ignores its documented `LinkError`. */
   #try(command: () => void): void {
     try {
       command();
@@ -372,7 +373,7 @@ const silent: LinkHandler = {
 
 function mutate(random: Random, stream: Uint8Array, corpus: Corpus): Uint8Array {
   let mutated = stream.slice();
-  // One stream in sixteen stays whole, so that good ones are among them.
+  // One stream in sixteen is not mutated, so that valid streams are covered too.
   for (let left = random.to(16) === 0 ? 0 : 1 + random.to(4); left > 0; left--) {
     const at = random.to(mutated.length || 1);
     const length = random.to(40);
@@ -401,14 +402,16 @@ function mutate(random: Random, stream: Uint8Array, corpus: Corpus): Uint8Array 
         break;
       }
       default:
-        // Small numbers where fields are: lengths, kinds, streams.
+        // Boundary values for fields such as lengths, kinds and stream ids.
         if (mutated.length > 0) mutated[at] = random.to(2) === 0 ? random.to(8) : 0xff;
     }
   }
   return mutated;
 }
 
-/** Repeatable random numbers: the mixing function of SplitMix32, one sequence a stream. */
+/**
+ * Reproducible random numbers from the SplitMix32 mixing function, with one sequence per stream.
+ */
 export class Random {
   #state: number;
 
@@ -427,7 +430,7 @@ export class Random {
   }
 }
 
-/** One of a list. */
+/** Returns a random element of a list. */
 export function pick<T>(random: Random, list: readonly T[]): T {
   return list[random.to(list.length)]!;
 }

@@ -1,16 +1,15 @@
 /**
- * The handshake: may this peer and this node have a link, and what is it like?
+ * The link handshake, which decides whether two nodes may connect and negotiates the profile.
  *
- * Both sides send hello at once. Whoever has the other's hello checks it, in
- * the order below, and answers with accept, which carries a hash of both hellos
- * as they went over the wire, or with refuse, which says why. A side is up when
- * it has sent accept and received one with the same hash: then both have seen
- * the same hellos and computed the same profile.
+ * Both sides send hello at once. Each side checks the other's hello and answers with accept, which
+ * carries a hash of both hellos as sent, or with refuse, which carries a reason. A side is up once
+ * it has sent accept and received an accept with the same hash. Both sides have then seen the same
+ * hellos and computed the same profile.
  *
- *     authentication > hello well-formed > version > cluster > self, duplicate id
- *     > certificate against hello > node that was dialled > profile > admission
+ * The checks run in this order: authentication, well-formed hello, version, cluster, self or
+ * duplicate id, certificate against hello, expected node, profile, admission.
  *
- * Once it is up, a link keeps the agreement and lets go of the rest.
+ * An established link keeps only the {@linkcode Agreement} and releases the handshake.
  */
 import { FrameError } from "../frame/format.ts";
 import { messageClasses, messageTypeName, messageTypes } from "../frame/types.ts";
@@ -41,39 +40,41 @@ import {
 import type { SigningContext } from "./signatures.ts";
 import type { LinkLimits, LinkOptions, Refusal } from "./types.ts";
 
-/** What a frame of the handshake comes to. */
+/** The outcome of one handshake frame. */
 export type HandshakeStep =
   | { readonly kind: "ignore" }
-  /** The hello is good: answer with accept. */
+  /** The hello is valid: answer with accept. */
   | { readonly kind: "accept"; readonly payload: Uint8Array }
   /** Both have accepted. */
   | { readonly kind: "up" }
-  /** We refuse. */
+  /** This side refuses. */
   | { readonly kind: "refuse"; readonly refusal: Refusal }
   /** The peer refused. */
   | { readonly kind: "refused" } & WireReason;
 
-/** What a handshake that is done comes to. */
+/** The result of a completed handshake. */
 export interface Agreement {
-  /** Who is at the other end. */
+  /** The node at the other end. */
   readonly peer: NodeDescription;
-  /** What the link is like. */
+  /** The negotiated profile. */
   readonly profile: NegotiatedProfile;
-  /** Which of the links between the two nodes this is. */
+  /** The index of this link among the links between the two nodes. */
   readonly slot: number;
 }
 
 /** One side's handshake. */
 export class Handshake {
-  /** What the link was made with. */
+  /** The options that the link was created with. */
   readonly options: LinkOptions;
-  /** Our hello, as it is sent. */
+  /** This side's encoded hello. */
   readonly ours: Uint8Array;
-  /** The other side's, once it has been judged good. */
+  /** The peer's hello, once it has been accepted. */
   hello: Hello | undefined;
-  /** The profile that both hellos come to. */
+  /** The profile negotiated from both hellos. */
   profile: NegotiatedProfile | undefined;
-  /** What frames say from now on: our own version within the major that both speak. */
+  /**
+   * The version in outgoing frames: this node's own, within the major version that both support.
+   */
   frameVersion: number = protocolVersion;
   readonly #self: Hello;
   #transcript: Uint8Array | undefined;
@@ -112,7 +113,7 @@ export class Handshake {
     this.ours = encodeHello(this.#self);
   }
 
-  /** Which of the links between the two nodes this is: what the dialler said. */
+  /** The index of this link among the links between the two nodes, as chosen by the dialler. */
   get slot(): number {
     return this.options.role === "dialer" ? this.#self.slot : this.hello?.slot ?? 0;
   }
@@ -142,8 +143,8 @@ export class Handshake {
   }
 
   /**
-   * Takes a frame that arrived before the link was up.
-   * @throws {FrameError} if it has no place here.
+   * Handles a frame that arrived before the link was up.
+   * @throws {FrameError} if the frame is not allowed during the handshake.
    */
   handle(version: number, type: number, payload: Uint8Array): HandshakeStep {
     switch (type) {
@@ -193,7 +194,8 @@ export class Handshake {
     if (admission !== undefined) return { kind: "refuse", refusal: admission };
     this.hello = hello;
     this.profile = outcome.profile;
-    // A newer minor version says so in its frames; a newer major speaks the older one.
+    // A node with a newer minor version keeps it in its frames; one with a newer major version uses
+    // the older major.
     if (outcome.version >> 8 !== protocolVersion >> 8) this.frameVersion = outcome.version;
     const [dialer, acceptor] = options.role === "dialer"
       ? [this.ours, theirs]
@@ -205,7 +207,7 @@ export class Handshake {
     };
   }
 
-  /** Checks the other side's accept; a refusal if it is not about the same hellos. */
+  /** Checks the peer's accept. Returns a refusal if its transcript or profile differs from ours. */
   #verify(payload: Uint8Array): Refusal | undefined {
     const ours = this.#transcript;
     if (ours === undefined) return { code: "protocol", message: "accept came before hello" };
@@ -231,7 +233,7 @@ export class Handshake {
 
   #checkNode(hello: Hello): Refusal | undefined {
     const { self, authentication, expected } = this.options;
-    // The version first: what follows may mean something else in another one.
+    // Check the version first: the other fields may mean something else in another version.
     const version = commonVersion(this.#self, hello);
     if (typeof version === "string") return { code: "version", message: version };
     const { node } = hello;

@@ -245,7 +245,7 @@ Deno.test("a pause of our own does not count against the peer", () => {
   pair.nowMs = pair.dialer.nextTimerMs!;
   pair.dialer.handleTimer(pair.nowMs);
   const taken = pair.dialer.takeOutput()!;
-  // The process stands still for ten seconds; the answer waits in the socket meanwhile.
+  // The process is paused for ten seconds; the answer waits in the socket meanwhile.
   pair.nowMs += 10_000;
   pair.dialer.handleTimer(pair.nowMs);
   assert.equal(pair.dialerEvents.missed, 0);

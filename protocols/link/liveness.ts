@@ -1,20 +1,20 @@
 /**
- * Is the other end alive, and how far away is it?
+ * Failure detection and round-trip measurement for one link.
  *
- * A check is a ping and a wait. Any byte that arrives counts as life; silence
- * until the time is up is a miss, which is checked again at once; some misses in
- * a row (`failureThreshold`) make the link unhealthy, so that nothing new goes over
- * it. It is not given up for that: a node whose only thread computes is as silent as
- * a dead one, and has what it was asked for done later. Checks follow each other
- * quickly while messages flow and slowly otherwise. Round trips are smoothed as
- * RFC 6298 smooths them (alpha 1/8, beta 1/4), and a path slower than the fixed
- * time-out gets its own: SRTT + 4 RTTVAR. What they say of the node at the other
- * end is judged over all links to it (health.ts). A timer that fires much too late means
- * that this process was paused: what the peer sent may still be unread, so the
- * wait starts over, once for each ping, before it counts against the peer.
- * A link without traffic for a while is dormant: whatever arrives replaces a ping, so one end's
- * pings, or Raft's heartbeats, serve both ends.
- * When silence, or a lack of progress, has lasted too long is the business of {@linkcode Progress}.
+ * A check sends a ping and waits. Any received byte counts as a response. A timeout is a miss, and
+ * the next check follows at once. `failureThreshold` consecutive misses make the link unhealthy, so
+ * that it gets no new traffic. The link stays open, because a node with a blocked event loop is as
+ * silent as a dead one but will still finish its requests. {@linkcode Progress} decides when
+ * silence or a lack of progress has lasted too long.
+ *
+ * - Checks are frequent while messages flow, and less frequent otherwise.
+ * - Round trips are smoothed as in RFC 6298 (alpha 1/8, beta 1/4). A path slower than the
+ *   configured timeout uses SRTT + 4 RTTVAR instead.
+ * - The health of the peer node is derived from all links to it (health.ts).
+ * - A timer that fires much too late means that this process was paused, and the peer's bytes may
+ *   still be unread. The wait then restarts, once per ping, before it counts as a miss.
+ * - A link without traffic for a while is dormant. Any received frame then replaces a ping, so one
+ *   end's pings, or Raft's heartbeats, serve both ends.
  */
 import type { HealthStatus } from "../health.ts";
 import type { LinkLimits } from "./types.ts";
@@ -34,11 +34,14 @@ const remeasureIntervals = 6;
 export class Liveness {
   /** The id of the latest ping; 0 before the first. */
   pingId = 0;
-  /** Misses in a row. */
+  /** The number of consecutive missed pings. */
   misses = 0;
-  /** True while the peer says that it hears nothing of this side: a connection may break in one direction. */
+  /**
+   * True while the peer reports that it receives nothing from this side. A connection may break in
+   * one direction only.
+   */
   unheard = false;
-  /** True if messages went out without a time: they count as of the next timer. */
+  /** True if messages were sent without a timestamp. They count as traffic at the next timer. */
   sent = false;
   /** True if the current read has brought traffic; the machine then calls {@linkcode Liveness.traffic}. */
   received = false;
@@ -46,11 +49,11 @@ export class Liveness {
   dormant = false;
   /** The smoothed round trip in ms. */
   roundTripMs: number | undefined;
-  /** Whether frames get anywhere. */
+  /** Tracks whether queued frames make progress. */
   readonly progress: Progress;
   readonly #limits: LinkLimits;
   readonly #hasExchanges: () => boolean;
-  // A buffer outside of the heap for so few would cost a link more than they do.
+  // A plain array: for so few entries, a typed array's off-heap buffer would cost more.
   readonly #sentMs: number[] = new Array<number>(remembered).fill(NaN);
   #varianceMs = 0;
   #waiting = false;
@@ -99,19 +102,19 @@ export class Liveness {
     return this.#probeId !== undefined;
   }
 
-  /** How the link does. */
+  /** The health of the link. */
   get health(): HealthStatus {
     if (this.silent || this.unheard) return "unhealthy";
     return this.misses > 0 ? "degraded" : "healthy";
   }
 
-  /** Why it is not healthy. */
+  /** The reason that the link is not healthy. */
   get reason(): string | undefined {
     if (this.misses > 0) return `no response to ${this.misses} pings`;
     return this.unheard ? "the peer receives nothing from this node" : undefined;
   }
 
-  /** Bytes arrived. True if that ends a row of misses. */
+  /** Records that bytes arrived. Returns true if that ends a run of misses. */
   heard(nowMs: number = this.#heardMs): boolean {
     const { pingIntervalMs, pingTimeoutMs } = this.#limits;
     if (nowMs - this.#heardMs > pingIntervalMs + pingTimeoutMs) this.#gapEndMs = nowMs;
@@ -123,14 +126,16 @@ export class Liveness {
     return true;
   }
 
-  /** True, once after each silence: send {@linkcode Liveness.pingId} now. */
+  /**
+   * Returns true once after each silence; the caller must then send {@linkcode Liveness.pingId}.
+   */
   probe(nowMs: number): boolean {
     if (this.#probeId === undefined || this.pingId >= this.#probeId) return false;
     this.#ask(nowMs);
     return true;
   }
 
-  /** Messages went one way or the other: checks come more often for a while. */
+  /** Records traffic in either direction, which makes checks more frequent for a while. */
   traffic(nowMs: number): void {
     this.#lastTrafficMs = nowMs;
     this.dormant = false;
@@ -156,7 +161,7 @@ export class Liveness {
     this.#pingBy(nowMs);
   }
 
-  /** A message went out at an unknown time. */
+  /** Records that a message was sent, without a timestamp. */
   sending(): void {
     this.sent = true;
     if (!this.dormant) return;
@@ -164,7 +169,10 @@ export class Liveness {
     this.#pingBy(this.#heardMs + this.#limits.pingIntervalMs);
   }
 
-  /** A background request went out: a dormant link must not wait long for the response. */
+  /**
+   * Records that a background request was sent, so that a dormant link does not wait long for the
+   * response.
+   */
   expect(nowMs: number): void {
     this.#pingBy(nowMs + this.#limits.pingIntervalMs);
   }
@@ -173,7 +181,10 @@ export class Liveness {
     if (!this.#waiting && this.#nextPingMs > atMs) this.#nextPingMs = atMs;
   }
 
-  /** A pong arrived. Returns how long it took in ms, if it was one of ours and tells of the way to the peer. */
+  /**
+   * Handles a pong. Returns the round trip in ms, if the pong matches a recent ping and is a valid
+   * sample of the path.
+   */
   pong(id: number, nowMs: number): number | undefined {
     if (id >= (this.#probeId ?? Infinity) && id <= this.pingId) this.#probeId = undefined;
     const slot = id % remembered;
@@ -183,15 +194,15 @@ export class Liveness {
     this.#pongMs = nowMs;
     if (id === this.pingId) this.#passed(nowMs);
     const tookMs = nowMs - sentMs;
-    // The peer was busy, which says nothing of the way to it.
+    // The peer was busy, so the sample says nothing about the path.
     if (tookMs > this.#limits.failureThreshold * this.#timeoutMs) return undefined;
     this.#measure(tookMs);
     return tookMs;
   }
 
   /**
-   * The time has come. True: send {@linkcode Liveness.pingId}.
-   * @param late it came much later than asked.
+   * Runs the timer. Returns true if the caller must send {@linkcode Liveness.pingId}.
+   * @param late true if the timer fired much later than scheduled.
    */
   timer(nowMs: number, late: boolean): boolean {
     if (this.#waiting) {
@@ -212,7 +223,10 @@ export class Liveness {
     return true;
   }
 
-  /** Decides whether the link is dormant, and if so moves the next ping. True if it is not due yet. */
+  /**
+   * Decides whether the link is dormant, and if so postpones the next ping. Returns true if the
+   * ping is not due yet.
+   */
   #postpone(nowMs: number): boolean {
     const { pingIntervalMs, dormantPingIntervalMs = 0 } = this.#limits;
     const quietMs = nowMs - Math.max(this.#upMs, this.#lastTrafficMs);
@@ -238,7 +252,7 @@ export class Liveness {
     this.#graced = false;
   }
 
-  /** True if no messages flowed of late. */
+  /** True if the link has had no recent traffic. */
   idle(nowMs: number): boolean {
     return nowMs - this.#lastTrafficMs > activeForMs;
   }
@@ -269,52 +283,52 @@ export class Liveness {
   }
 }
 
-/** How many times as long as makes a link unhealthy silence, or a lack of progress, may last. */
+/** A stall may last this many times as long as the silence that makes a link unhealthy. */
 const patienceFactor = 10;
 
 /**
- * Does a link get anywhere? Both directions of it.
+ * Detects a link that makes no progress in either direction.
  *
- * The checks of {@linkcode Liveness} say soon when a peer is silent, and end nothing: it may be
- * busy. They also take any byte for life, since a large frame may take a slow line a
- * while. A peer that is dead, that sends a byte now and then, or that talks and reads
- * nothing, would so hold a link, and what waits on it, for ever. So there is a second
- * bound, generous and in frames: from one check to another at least one whole frame
- * has to arrive, and what is being written has to be taken. No frame is larger than
- * a slice where large messages are cut, so this asks for a slice in that time, some
- * kilobytes a second.
+ * {@linkcode Liveness} reports a silent peer quickly but never closes the link, because the peer
+ * may be busy. It also counts any byte as a sign of life, because a large frame can take long on a
+ * slow network. A peer that is dead, trickles bytes, or sends without reading could therefore hold
+ * a link and its waiting callers forever.
+ *
+ * This class adds a second, generous limit. Within it, a complete frame must arrive after a ping,
+ * and a pending write must complete. Large messages are fragmented into slices, so this requires
+ * one slice in that time: a few kilobytes per second.
  */
 export class Progress {
-  /** To be set when a whole frame arrives. */
+  /** Set by the machine when a complete frame arrives. */
   framed = true;
   readonly #patienceMs: number;
   #askedMs: number;
-  /** Buffers handed out, the one that is being written included; and whether there is such a one. */
+  /** The number of buffers handed out, including the one being written. */
   #writes = 0;
   #writing = false;
-  /** As of the last look. */
+  /** The value of `#writes` when `stall` last saw progress. */
   #seenWrites = 0;
   #seenMs: number;
   #graced = false;
 
-  /** From the moment when the link is up. */
+  /** Starts tracking when the link comes up. */
   constructor({ pingTimeoutMs, failureThreshold }: LinkLimits, nowMs: number) {
     this.#patienceMs = patienceFactor * failureThreshold * pingTimeoutMs;
     this.#askedMs = this.#seenMs = nowMs;
   }
 
-  /** Output was handed out to be written. */
+  /** Records that output was handed out for writing. */
   taken(): void {
     this.#writes++;
     this.#writing = true;
   }
 
-  /** It is written. */
+  /** Records that the write has completed. */
   written(): void {
     this.#writing = false;
   }
 
-  /** A ping goes out, which an honest peer answers with a frame. */
+  /** Records that a ping was sent. A correct peer answers it with a frame. */
   asked(nowMs: number): void {
     if (!this.framed) return;
     this.framed = false;
@@ -322,8 +336,9 @@ export class Progress {
   }
 
   /**
-   * Why the link is to be given up, if it is. To be asked with every timer.
-   * @param late this process was paused, and what it would have seen may come now: waits once more.
+   * Returns the reason to close the link, if it has stalled. Call it on every timer.
+   * @param late true if this process was paused. Input may still be unread, so the verdict is
+   * postponed once.
    */
   stall(nowMs: number, late: boolean): string | undefined {
     if (!this.#writing || this.#writes !== this.#seenWrites) {

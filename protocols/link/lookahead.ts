@@ -14,7 +14,7 @@ const deadlineExceeded = resetCodes.indexOf("deadline_exceeded");
 
 /** The cancellations in the read that is being handled. */
 export class CancellationLookahead {
-  /** Undefined once it has been searched. */
+  /** The bytes of the read; undefined once they have been searched. */
   #chunk: Uint8Array | undefined;
   /** The offset of the last cancellation of each stream; bounded by the size of the read. */
   #found: Map<number, number> | undefined;
@@ -25,7 +25,10 @@ export class CancellationLookahead {
     this.#found = undefined;
   }
 
-  /** Whether a frame from offset `from` on cancels a stream. A frame must start there. */
+  /**
+   * Returns true if a frame at or after offset `from` cancels the stream. A frame must start at
+   * `from`.
+   */
   cancels(stream: number, from: number): boolean {
     if (this.#chunk !== undefined) this.#search(this.#chunk, from);
     return this.#found !== undefined && (this.#found.get(stream) ?? -1) >= from;

@@ -1,24 +1,22 @@
 /**
- * One end of a link: bytes in, bytes and events out.
+ * The state machine of one end of a link: bytes in, bytes and events out.
  *
  *     handshake ──accept both ways──> up ──goodbye by either──> draining ──> closed
- *         └──────refuse, time-out──────┴──broken rules, silence, lost──────────┘
+ *       └──────refuse, timeout───────┴──violation, silence, disconnect───────┘
  *
- * The machine knows no socket and no clock: the driver brings bytes and times, arms
- * one timer for `nextTimerMs`, and writes what `takeOutput` gives. Arriving bytes become
- * frames, and frames go where they belong: to the handshake (handshake.ts), to the checks
- * of liveness (liveness.ts), to the messages and exchanges (streams.ts), whose commands are
- * called on `streams`. Deadlines of calls are the driver's. Nothing that arrives makes a
- * method throw; every queue has a bound.
+ * The machine has no socket and no clock. The driver passes in bytes and times, arms one timer for
+ * `nextTimerMs`, writes what `takeOutput` returns, and enforces call deadlines. Incoming frames are
+ * dispatched to the handshake (handshake.ts), the liveness checks (liveness.ts), or the messages
+ * and exchanges (streams.ts, exposed as `streams`). No input makes a method throw, and every queue
+ * is bounded.
  *
- * A goodbye stands behind everything queued, and is answered by the other
- * side's own, which promises no new exchanges. An end that has said and heard
- * goodbye, and has nothing under way, is closed. Where a node leaves, what is under
- * way has `drainTimeoutMs`. Where only the link is not needed any more (another took
- * its place), it has all the time that it takes: deadlines of its own bound it. A
- * later goodbye may still set the link the limit.
+ * A goodbye follows everything already queued. The other side answers with its own goodbye, which
+ * promises no new exchanges. An end closes once it has sent and received a goodbye and has nothing
+ * in flight. If a node is leaving, in-flight exchanges get `drainTimeoutMs`. If only the link is
+ * retired (because another replaced it, say), they are bounded only by their own deadlines, unless
+ * a later goodbye imposes the timeout.
  *
- * A peer that breaks the rules ends this link and no other, and is told why.
+ * A protocol violation closes only this link, and the peer is told the reason.
  */
 import { DeprecatedLinkMembers, LegacyLinkPolicy } from "../compat.ts";
 import { FrameError, readU32 } from "../frame/format.ts";
@@ -62,9 +60,12 @@ import { MessageValidator } from "./validation.ts";
 import { Violation } from "./violation.ts";
 
 const firstMessageType = 0x0100;
-/** Goodbyes to a link, and not to its node: what is under way loses nothing by them. */
+/**
+ * Goodbye codes that retire only the link, not the node. In-flight exchanges may finish without a
+ * time limit.
+ */
 const linkOnly: ReadonlySet<string> = new Set(["superseded", "recycled", "idle"]);
-// Pongs queued and not yet taken: a peer that pings and does not read gets no more.
+// The limit on queued pongs, against a peer that pings but does not read.
 const maxQueuedPongs = 16;
 const maxAckBytes = 1024;
 
@@ -72,32 +73,32 @@ const maxAckBytes = 1024;
 export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner> {
   /** The link's traffic counters. */
   readonly counters: Readonly<LinkCounters>;
-  /** Its messages and exchanges. */
+  /** The link's messages and exchanges. */
   readonly streams: Streams<Owner>;
   readonly #handler: LinkHandler<Owner>;
   readonly #counters: LinkCounters;
   readonly #limits: LinkLimits;
-  /** Undefined unless the handler was written before `checked` existed. */
+  /** Defined only for a legacy handler, which has no `checked`. */
   readonly #legacy: LegacyLinkPolicy | undefined;
   readonly #writer: FrameWriter;
   readonly #reader: FrameReader;
   readonly #lookahead: CancellationLookahead = new CancellationLookahead();
   #state: LinkState = "handshake";
   #health: HealthStatus = "healthy";
-  /** What frames say: our own version, or the peer's older major. */
+  /** The version in outgoing frames: this node's own, or the peer's older major version. */
   #version: number = protocolVersion;
   /** Undefined once the link is up. */
   #handshake: Handshake | undefined;
-  /** What it came to; undefined until the link is up, and kept when it is closed. */
+  /** The result of the handshake; undefined until the link is up, and kept after it closes. */
   #agreed: Agreement | undefined;
-  /** Undefined until the link is up; stays when it is closed. */
+  /** Undefined until the link is up, and kept after it closes. */
   #live: Liveness | undefined;
   /** Both are undefined unless the encryption level is `high`. */
   #signer: BatchSigner | undefined;
   #verifier: BatchVerifier | undefined;
   /** Undefined unless the profile adapts and both ends can renegotiate. */
   #renegotiation: Renegotiation | undefined;
-  /** Until when the handshake, or what is under way after a goodbye, has time. */
+  /** The deadline of the handshake, or of draining after a goodbye. */
   #deadlineMs: number;
   #deadlineGraced = false;
   #nowMs: number;
@@ -105,9 +106,9 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   #queuedPongs = 0;
   #ourGoodbye: WireReason | undefined;
   #peerGoodbye: WireReason | undefined;
-  /** Whether the goodbye that decides on the end was ours. */
+  /** True if the close reason comes from our goodbye, not from the peer's. */
   #decides = false;
-  // An end that is decided and not yet told: the constructor must not call back.
+  // A close that has not been reported yet, because the constructor must not call the handler.
   #pendingEnd: LinkCloseReason | undefined;
 
   /**
@@ -196,12 +197,12 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     return this.#health;
   }
 
-  /** How many bytes wait for `takeOutput`. */
+  /** The number of bytes waiting for `takeOutput`. */
   get outputBytes(): number {
     return this.#writer.bytes;
   }
 
-  /** How many bytes of unfinished frames and messages are kept. */
+  /** The number of buffered bytes of unfinished frames and messages. */
   get inputBytes(): number {
     return this.#reader.heldBytes + this.streams.heldBytes + (this.#verifier?.heldBytes ?? 0);
   }
@@ -256,7 +257,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       read = this.#read(bytes);
     } catch (error) {
       if (!(error instanceof FrameError && error.fault === "peer")) {
-        // A handler threw. What was read of this chunk is lost, so the link is too.
+        // A handler threw. The rest of this chunk is lost, so the link must close.
         this.#end("protocol", "internal", "a handler of this link failed", "us");
         throw error;
       }
@@ -271,7 +272,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       this.#live.received = false;
       this.#live.traffic(nowMs);
     }
-    // Not before the pong that may be among the bytes has had its say.
+    // Reported only after parsing, so that a pong among the bytes is taken into account.
     if (revived && !this.#isClosed()) this.#tellHealth();
     if (!this.#isClosed() && this.#live?.probe(nowMs)) {
       this.#sayPing("link.ping", this.#live.pingId);
@@ -304,7 +305,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     else this.#liveTimer(this.#live, late);
   }
 
-  /** The connection is gone; `error` is absent after a clean end. */
+  /** Reports that the connection has closed; `error` is undefined after a clean end. */
   handleTransportClosed(error: string | undefined, nowMs: number): void {
     this.#nowMs = nowMs;
     if (this.#tellPendingEnd() || this.#state === "closed") return;
@@ -382,7 +383,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.streams.room();
   }
 
-  // What arrives.
+  // Input.
 
   #read(bytes: Uint8Array): number {
     if (this.#verifier !== undefined) return this.#verifier.push(bytes);
@@ -399,7 +400,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     return this.#reader.push(bytes);
   }
 
-  /** One frame. False once the link is closed: what follows is of no interest. */
+  /** Handles one frame. Returns false to stop parsing, such as once the link is closed. */
   #frame(version: number, type: number, bytes: Uint8Array, start: number, end: number): boolean {
     if (this.#live === undefined) {
       this.#handshakeFrame(version, type, bytes.subarray(start, end));
@@ -518,7 +519,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       case messageTypes["link.reset"]:
         return this.streams.handleReset(bytes, start, end);
       case messageTypes["link.refuse"]: {
-        // We were done with the handshake a moment before the peer was.
+        // The peer refused after this side had already completed the handshake.
         const { code, message, generation } = decodeReason("refuse", bytes.subarray(start, end));
         return this.#end("refused", code, message, "peer", generation);
       }
@@ -534,7 +535,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     throw new FrameError("peer", `unexpected ${messageTypeName(type)} frame after the handshake`);
   }
 
-  /** The peer broke the rules of the link. */
+  /** Closes the link for a protocol violation by the peer. */
   #violation(code: string, message: string): void {
     if (this.#isClosed()) return;
     if (this.#live === undefined) return this.#refuse({ code: "protocol", message });
@@ -542,7 +543,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#end("protocol", code, message, "us");
   }
 
-  // Time.
+  // Timers.
 
   #handshakeTimer(late: boolean): void {
     if (late && !this.#deadlineGraced) {
@@ -599,14 +600,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#handler.health(health, reason);
   }
 
-  // What the link says of itself. All of it goes before any message but a goodbye, which stands
-  // behind everything queued, in whatever lane.
+  // Control frames. They go before any message, except for a goodbye, which follows everything
+  // queued in any lane.
 
   #say(name: MessageTypeName, payload: Uint8Array): void {
     writeControl(this.#writer.control, this.#version, messageTypes[name], payload);
   }
 
-  /** @param unheard nothing has been heard of the peer for long, which it may not know. */
+  /** @param unheard tells the peer that nothing has been received from it for a long time. */
   #sayPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
     writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard);
   }
@@ -620,7 +621,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#writer.last(controlFrame(this.#version, messageTypes["link.goodbye"], reason));
   }
 
-  // The end.
+  // Closing.
 
   #handleGoodbye(goodbye: WireReason): void {
     const limited = this.#legacy !== undefined || !linkOnly.has(goodbye.code);
@@ -671,7 +672,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#end(code === "protocol" ? "protocol" : "refused", code, message, "us");
   }
 
-  /** Gives a peer up that does not read what it asks for. */
+  /** Closes the link if the peer does not read the output that it causes. */
   #checkOutput(): void {
     const waiting = this.#writer.bytes;
     if (waiting <= this.#limits.maxOutputBytes || this.#isClosed()) return;
@@ -683,12 +684,12 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     );
   }
 
-  /** The peer is silent, or gets nowhere. */
+  /** Closes the link because the peer is silent or makes no progress. */
   #giveUp(stall: string): void {
     const { misses } = this.#live!;
     if (misses === 0) return this.#end("unhealthy", "unhealthy", stall, "us");
     const failed = `${misses} consecutive health checks failed`;
-    // The peer logs it, and must not read it as a finding of its own.
+    // Worded neutrally: the peer logs this message, and must not mistake it for its own finding.
     this.#sayGoodbye("unhealthy", `the link was silent: ${failed}`);
     this.#end("unhealthy", "unhealthy", `nothing was received from the peer: ${failed}`, "us");
   }
@@ -701,7 +702,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     return true;
   }
 
-  /** A method, since the compiler would otherwise take the state to be what it was before a handler ran. */
+  /** A method, so that TypeScript does not keep its narrowing of `#state` across handler calls. */
   #isClosed(): boolean {
     return this.#state === "closed";
   }

@@ -174,7 +174,7 @@ export class Renegotiation {
     this.#epoch++;
     this.#setting = setting;
     this.#pending = undefined;
-    // It describes the previous setting.
+    // The peer's report describes the previous setting.
     this.#report.untilMs = -Infinity;
     this.#apply();
   }

@@ -1,23 +1,22 @@
 /**
- * Messages and exchanges on a link: what its users queue, and what arriving message,
- * fragment, credit and reset frames come to.
+ * The messages and exchanges of a link: queues outgoing ones, and handles incoming message,
+ * fragment, credit and reset frames.
  *
- * Order holds within a lane, and all frames of an exchange travel in one lane,
- * so nothing of an exchange overtakes anything of it. Frames for an exchange
- * that is over are late, not wrong: the two ends end it at different moments.
- * What no honest peer sends throws a FrameError, which ends the link; a peer
- * that breaks the rules of one stream (items without credit, after their end)
- * loses that stream.
+ * Each lane is ordered and all frames of an exchange use one lane, so an exchange's frames stay in
+ * order. Frames for an exchange that has ended are late, not invalid, because the two ends finish
+ * it at different times. Input that no correct peer sends throws a FrameError, which closes the
+ * link. A violation within one stream (an item without credit, or after the end) resets only that
+ * stream.
  *
- * An exchange is a stream by `upload`, where its opener says that it expects items,
- * or with the first item either way. Streams hold more than requests do, so fewer of
- * them may be under way. The opener minds the bound, before anything is sent: the
- * other side could only give up what it has begun to serve.
+ * An exchange counts as a stream if it is an upload, if its opener expects items, or from its first
+ * item in either direction. Streams hold more memory than requests, so their limit is lower. The
+ * opener enforces that limit before it sends anything, because the other side could only abort work
+ * that it has already started.
  *
- * Bodies of `referencedBytes` (16 KiB, or a slice) and more that are given to `send`, `open`,
- * `respond`, `fail` and `item` are not copied: they belong to the link, and must not
- * change, until `takeOutput` has handed out the last of them or the link is closed. They are
- * compressed when they leave; smaller ones as they are queued.
+ * Bodies of at least `referencedBytes` (16 KiB, or a slice) that are passed to `send`, `open`,
+ * `respond`, `fail` and `item` are not copied. They must not change until `takeOutput` has returned
+ * their last byte or the link has closed. They are compressed when sent; smaller bodies are
+ * compressed when queued.
  */
 import type { ResetCode } from "../frame/types.ts";
 import { FrameError, readU32 } from "../frame/format.ts";
@@ -52,18 +51,18 @@ import type { MessageValidator } from "./validation.ts";
 const nothing = new Uint8Array(0);
 const maxCredit = 0x7fff_ffff;
 
-/** What the streams of a link are made of. */
+/** The dependencies of a link's {@linkcode Streams}. */
 export interface StreamsSetup<Owner> {
-  /** Where the link is in its life. */
+  /** Provides the link's lifecycle state. */
   readonly link: { readonly state: LinkState };
   readonly role: LinkOptions["role"];
   readonly writer: FrameWriter;
   readonly handler: LinkHandler<Owner>;
   readonly limits: Required<LinkLimits>;
   readonly counters: LinkCounters;
-  /** Runs after an exchange has ended and its handler was told. */
+  /** Called after an exchange has ended and the handler has been notified. */
   ended(): void;
-  /** Runs after an answer was queued, which no bound on the output keeps back. */
+  /** Called after a response was queued. Responses bypass the output limit. */
   answered(): void;
   /** Whether the rest of the current read cancels a stream. Default: never. */
   readonly cancelled?: ((stream: number) => boolean) | undefined;
@@ -71,7 +70,7 @@ export interface StreamsSetup<Owner> {
   readonly isBackground?: LinkOptions["isBackground"] | undefined;
 }
 
-/** The messages and exchanges of one link, as {@linkcode LinkMachine.streams} gives them. */
+/** The messages and exchanges of one link; see {@linkcode LinkMachine.streams}. */
 export class Streams<Owner = undefined> {
   /** Bodies of this size and more are not copied. */
   readonly referencedBytes: number;
@@ -86,20 +85,20 @@ export class Streams<Owner = undefined> {
   readonly #table: ExchangeTable<Owner>;
   readonly #prefix: PrefixReader = new PrefixReader();
   readonly #fragments: FragmentReader;
-  /** Streams that wait for room in the output, first come first told. */
+  /** A FIFO queue of streams that wait for space in the output. */
   #roomWaiters: number[] = [];
-  // What both ends have agreed on.
+  // Negotiated settings.
   #version = 0;
   #live: Liveness | undefined;
   #compression: BodyCompression | undefined;
   #validator: MessageValidator | undefined;
   #maxFrameBytes = 0;
   #maxOutgoing = 0;
-  // Streams opened by either side; both ends come to the same number.
+  // The limit on streams opened by each side. Both ends compute the same number.
   #maxStreams = 0;
-  // What the peer takes of a stream before it has granted anything.
+  // The initial credit of a stream: the peer's window.
   #windowBytes = 0;
-  // The chunk that is being read, and where it lies.
+  // The chunk being read, with its cached buffer and offset.
   #chunk: Uint8Array | undefined;
   #buffer: ArrayBufferLike | undefined;
   #offset = 0;
@@ -169,12 +168,12 @@ export class Streams<Owner = undefined> {
     return position - taken < this.#limits.outputHighWaterBytes / 16;
   }
 
-  /** @internal How many bytes of unfinished messages are kept. */
+  /** @internal The number of buffered bytes of unfinished messages. */
   get heldBytes(): number {
     return this.#fragments.heldBytes;
   }
 
-  // What users queue.
+  // Commands.
 
   /**
    * Queues a one-way message.
@@ -229,8 +228,8 @@ export class Streams<Owner = undefined> {
   }
 
   /**
-   * Answers a request; the exchange is over. Does nothing if it is already.
-   * @throws {LinkError} `too_large` or `invalid`; the exchange is still open then.
+   * Sends the response to a request, which ends the exchange. Does nothing if it has already ended.
+   * @throws {LinkError} `too_large` or `invalid`; the exchange then stays open.
    */
   respond(stream: number, fields: MessageFields, body: Uint8Array): void {
     this.#answer(kind.response, stream, fields, body);
@@ -274,7 +273,8 @@ export class Streams<Owner = undefined> {
     const exchange = this.#table.get(stream);
     if (exchange === undefined || !exchange.receiveOpen) return;
     exchange.owed += Math.min(itemCost(bytes), exchange.unpaid - exchange.owed);
-    // A quarter of the window at a time: few frames, and the sender seldom runs dry.
+    // Grant a quarter of the window at a time: few frames are needed, and the sender rarely runs
+    // out of credit.
     if (exchange.owed * 4 < this.#limits.streamWindowBytes + exchange.widened) return;
     exchange.unpaid -= exchange.owed;
     this.#credit(stream, exchange.owed);
@@ -306,7 +306,7 @@ export class Streams<Owner = undefined> {
     this.#setup.ended();
   }
 
-  // What the link tells.
+  // Calls from the link machine.
 
   /** @internal Throws a {@linkcode LinkError} `closed`, unless the link is up. */
   mustBeUp(): void {
@@ -325,7 +325,8 @@ export class Streams<Owner = undefined> {
     this.#roomWaiters = [];
     for (const [i, stream] of streams.entries()) {
       if (this.full) {
-        // Whoever was told has filled it up again: the rest stays, before those that come later.
+        // The woken streams have refilled the output. The others keep their place at the front of
+        // the queue.
         this.#roomWaiters.unshift(...streams.slice(i));
         return;
       }
@@ -345,7 +346,7 @@ export class Streams<Owner = undefined> {
   close(reason: LinkCloseReason): void {
     this.#fragments.clear();
     this.#roomWaiters.length = 0;
-    // Exchanges are used again as soon as they are free, so what matters is copied.
+    // Exchange objects are reused once they are free, so copy the fields first.
     const lost = this.#table.all().map(({ stream, lane, queuedAt, owner }) => ({
       stream,
       sent: this.#lanes[lane]!.taken > queuedAt,
@@ -357,9 +358,12 @@ export class Streams<Owner = undefined> {
     }
   }
 
-  // What arrives.
+  // Incoming frames.
 
-  /** @internal A message frame of any kind arrived. `newer`: from a peer of a higher minor version. */
+  /**
+   * @internal Handles a message frame of any kind. `newer` is true if the peer has a higher minor
+   * version.
+   */
   handleMessage(
     type: number,
     bytes: Uint8Array,
@@ -409,7 +413,7 @@ export class Streams<Owner = undefined> {
     }
   }
 
-  /** @internal A fragment arrived. `newer` as for a message. */
+  /** @internal Handles a fragment. `newer` is as for `handleMessage`. */
   handleFragment(bytes: Uint8Array, start: number, end: number, newer: boolean): void {
     const whole = this.#fragments.push(bytes, start, end);
     if (whole === undefined) return;
@@ -420,7 +424,7 @@ export class Streams<Owner = undefined> {
     this.handleMessage(whole.type, whole.bytes, 0, whole.end, newer);
   }
 
-  /** @internal A credit frame arrived. */
+  /** @internal Handles a credit frame. */
   handleCredit(bytes: Uint8Array, start: number, end: number): void {
     needPayload("credit", start + 8, end);
     const exchange = this.#table.get(readU32(bytes, start));
@@ -439,7 +443,7 @@ export class Streams<Owner = undefined> {
     }
   }
 
-  /** @internal A reset frame arrived. */
+  /** @internal Handles a reset frame. */
   handleReset(bytes: Uint8Array, start: number, end: number): void {
     const { stream, code, message } = readReset(bytes, start, end);
     const exchange = this.#table.get(stream);
@@ -472,7 +476,8 @@ export class Streams<Owner = undefined> {
     if (table.get(stream) !== undefined) {
       throw new FrameError("peer", `a request on stream ${stream}, which is in use`);
     }
-    // The peer has given it up and expects no answer. Uploads start: their items may be wanted.
+    // The peer has cancelled the request and expects no response. Uploads still start, since their
+    // items may be needed.
     if (!upload && this.#setup.cancelled?.(stream)) return;
     const fields = this.#fields(type, bytes, newer);
     const body = this.#body(bytes, end);
@@ -503,7 +508,7 @@ export class Streams<Owner = undefined> {
     );
     if (upload) table.markStreaming(exchange);
     const owner = this.#handler.request(stream, type, fields, body, upload);
-    // It may be over by now, and the object another exchange's.
+    // The handler may have ended the exchange, and the object may have been reused.
     if (owner !== undefined && exchange.stream === stream) exchange.owner = owner;
   }
 
@@ -553,7 +558,7 @@ export class Streams<Owner = undefined> {
     this.#handler.item(stream, body, exchange.owner as Owner);
   }
 
-  /** Both ends lose an exchange. */
+  /** Resets an exchange at both ends. */
   #giveUp(exchange: Exchange<Owner>, code: ResetCode, message: string): void {
     const { stream } = exchange;
     const owner = exchange.owner as Owner;
@@ -563,7 +568,10 @@ export class Streams<Owner = undefined> {
     this.#setup.ended();
   }
 
-  /** The body of the message that was read last, as its sender had it; its fields were read before. @throws {FrameError} */
+  /**
+   * Returns the decompressed body of the last message read. Its fields must have been read first.
+   * @throws {FrameError}
+   */
   #body(bytes: Uint8Array, end: number): Uint8Array {
     const prefix = this.#prefix;
     const { bodyStart } = prefix;
@@ -572,7 +580,8 @@ export class Streams<Owner = undefined> {
       this.#buffer = bytes.buffer;
       this.#offset = bytes.byteOffset;
     }
-    // By its constructor, a view costs half of `subarray`; asking for the buffer each time, a third.
+    // The constructor costs half as much as `subarray`. Reading `bytes.buffer` each time would cost
+    // a third.
     const body = new Uint8Array(this.#buffer!, this.#offset + bodyStart, end - bodyStart);
     if (!prefix.compressed) return body;
     const { algorithm, originalSize } = prefix;
@@ -582,7 +591,7 @@ export class Streams<Owner = undefined> {
     return this.#decompress(body, originalSize, algorithm);
   }
 
-  /** @throws {FrameError} if they are not what they say, or nothing may be compressed on this link. */
+  /** @throws {FrameError} if the data is invalid, or the link has no compression. */
   #decompress(bytes: Uint8Array, size: number, algorithm: number | undefined): Uint8Array {
     if (this.#compression !== undefined) {
       return this.#compression.decompress(bytes, size, algorithm);
@@ -590,7 +599,7 @@ export class Streams<Owner = undefined> {
     throw new FrameError("peer", "compressed bytes on a link without compression");
   }
 
-  // The way into the output.
+  // Output.
 
   #answer(
     answerKind: typeof kind.response | typeof kind.failure,
@@ -624,7 +633,10 @@ export class Streams<Owner = undefined> {
     }
   }
 
-  /** Queues one message, all of it or nothing. @throws {LinkError} */
+  /**
+   * Queues one message atomically.
+   * @throws {LinkError}
+   */
   #write(
     kindNumber: number,
     type: number,
@@ -683,7 +695,10 @@ export class Streams<Owner = undefined> {
   }
 }
 
-/** The lane of a message with these fields. @throws {LinkError} `invalid` for a priority that there is not. */
+/**
+ * Returns the lane for a message's fields.
+ * @throws {LinkError} `invalid` for an unknown priority.
+ */
 function laneFor({ priority }: MessageFields): number {
   if (priority === undefined) return normalLane;
   try {

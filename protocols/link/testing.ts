@@ -1,6 +1,6 @@
 /**
- * Two link machines back to back on a clock of the test's own, with every event
- * recorded. For tests; not exported by the package.
+ * Test helpers: two connected link machines on a manual clock, with all events recorded. Not
+ * exported by the package.
  */
 import { headerBytes, writeHeader, writeU32 } from "../frame/format.ts";
 import { type MessageFields, noFields, writeMessage } from "../frame/prefix.ts";
@@ -12,7 +12,7 @@ import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
 import { LinkMachine } from "./machine.ts";
 import type { LinkCloseReason, LinkHandler, LinkOptions } from "./types.ts";
 
-/** A digest for tests: 32 bytes that every byte of the input moves. Not a cryptographic one. */
+/** A non-cryptographic 32-byte digest that depends on every input byte. */
 export function toyDigest(bytes: Uint8Array): Uint8Array {
   const digest = new Uint8Array(32);
   for (let word = 0; word < 8; word++) {
@@ -28,7 +28,7 @@ export function node(id: string, change: Partial<NodeDescription> = {}): NodeDes
   return { cluster: "test", type: "sclerotia", id, generation: 1, version: "0.1.0", ...change };
 }
 
-/** What both ends can do, whatever later builds learn: these tests have exact bytes. */
+/** Fixed capabilities, independent of the build, because tests compare exact bytes. */
 export const capabilities: LinkCapabilities = Object.freeze({
   codecs: ["msgpack"],
   compressions: ["none"],
@@ -54,10 +54,10 @@ export function options(
   };
 }
 
-/** One event as the recorder writes it down; short bodies as text. */
+/** One recorded event. Short bodies are recorded as strings. */
 export type RecordedEvent = readonly unknown[];
 
-/** A handler that writes everything down and lets a test hook in. */
+/** A handler that records all events, with a hook for tests. */
 export class Recorder implements LinkHandler {
   readonly events: RecordedEvent[] = [];
   readonly fields: MessageFields[] = [];
@@ -111,7 +111,7 @@ export class Recorder implements LinkHandler {
   ack(payload: Uint8Array): void {
     this.#add(["ack", payload.slice()]);
   }
-  /** Checks without an answer in time. */
+  /** The number of checks that timed out. */
   missed = 0;
   checked(tookMs: number | undefined): void {
     if (tookMs === undefined) this.missed++;
@@ -119,7 +119,10 @@ export class Recorder implements LinkHandler {
   goodbye(code: string, message: string): void {
     this.#add(["goodbye", code, message]);
   }
-  /** Streams under way at the end; in no order, so apart from the events. */
+  /**
+   * Streams in flight when the link closed. Their order is unspecified, so they are kept apart from
+   * `events`.
+   */
   readonly lostStreams: [stream: number, sent: boolean][] = [];
   lost(stream: number, sent: boolean): void {
     this.lostStreams.push([stream, sent]);
@@ -141,10 +144,10 @@ export class Recorder implements LinkHandler {
   }
 }
 
-/** Two machines, a clock, and a wire that delivers when told. */
+/** Two machines and a clock. Bytes are delivered only on request. */
 export class Pair {
   nowMs = 1000;
-  /** Bytes are cut into pieces of this size on their way; 0 for whole. */
+  /** The size of the chunks in which bytes are delivered; 0 delivers them whole. */
   pieceBytes = 0;
   readonly dialerEvents: Recorder = new Recorder();
   readonly acceptorEvents: Recorder = new Recorder();
@@ -156,7 +159,7 @@ export class Pair {
     this.acceptor = new LinkMachine(options("acceptor", acceptor), this.acceptorEvents, this.nowMs);
   }
 
-  /** Delivers what is queued, both ways, until nothing is. */
+  /** Delivers output in both directions until none is left. */
   flush(): void {
     for (let i = 0; i < 10_000; i++) {
       const one = this.carry(this.dialer, this.acceptor);
@@ -166,7 +169,7 @@ export class Pair {
     throw new Error("the machines never stop talking");
   }
 
-  /** Delivers what `from` has queued. False if nothing was. */
+  /** Delivers the next output of `from`. Returns false if there was none. */
   carry(from: LinkMachine, to: LinkMachine): boolean {
     const output = from.takeOutput();
     if (output === undefined) return false;
@@ -178,7 +181,7 @@ export class Pair {
     return true;
   }
 
-  /** Lets time pass, firing timers at their time and delivering what they queue. */
+  /** Advances the clock, firing timers when due and delivering their output. */
   advance(ms: number, deliver: boolean = true): void {
     const end = this.nowMs + ms;
     for (let i = 0; i < 100_000; i++) {
@@ -198,7 +201,7 @@ export class Pair {
     throw new Error("timers never stop");
   }
 
-  /** The handshake, with the events it makes dropped. */
+  /** Returns a pair that has completed its handshake, with the handshake's events discarded. */
   static up(dialer: Partial<LinkOptions> = {}, acceptor: Partial<LinkOptions> = {}): Pair {
     const pair = new Pair(dialer, acceptor);
     pair.flush();
@@ -211,12 +214,12 @@ export class Pair {
   }
 }
 
-/** The UTF-8 of a text. */
+/** Encodes a string as UTF-8. */
 export function bytes(text: string): Uint8Array<ArrayBuffer> {
   return encodeUtf8(text);
 }
 
-/** A body as it is written down: its text, or of a long one how long it is. */
+/** Returns the recorded form of a body: its text, or its length if it is long. */
 function text(body: Uint8Array): string | number {
   return body.length > 64 ? body.length : decodeUtf8(body);
 }

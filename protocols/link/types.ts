@@ -1,4 +1,4 @@
-/** What goes into a link machine and what comes out of it, as types and defaults. */
+/** The options, callbacks, errors and counters of a link machine, and its default limits. */
 import type { MessageFields } from "../frame/prefix.ts";
 import { messageTypes, type ResetCode } from "../frame/types.ts";
 import type { HealthStatus } from "../health.ts";
@@ -323,13 +323,15 @@ export interface LinkHandler<Owner = undefined> {
   end(stream: number, owner: Owner): void;
   /** The exchange was aborted by the peer, or for a protocol or limit violation. */
   reset(stream: number, code: ResetCode, message: string, owner: Owner): void;
-  /** There is room again after `item` returned false. */
+  /** A stream may send again after `item` returned false. */
   writable(stream: number, owner: Owner): void;
   /** The peer accepted our request and has no response yet. Peers need not send this. */
   accepted?(stream: number, owner: Owner): void;
   /** A delivery acknowledgement arrived (protocols/delivery). Opaque to the link. */
   ack(payload: Uint8Array): void;
-  /** The health changed. `degraded`: a check was missed, and the next will tell. */
+  /**
+   * The link's health changed. `degraded` means that a check was missed and the next is pending.
+   */
   health(status: HealthStatus, reason?: string): void;
   /** Reports a check's round-trip time in ms, or undefined if it timed out. */
   checked?(tookMs: number | undefined): void;
@@ -393,7 +395,7 @@ export interface LinkCounters {
 }
 
 const names: readonly string[] = ["other", ...Object.keys(messageTypes)];
-// Of all types that there can be, so that none needs a look at the bound.
+// Covers all 16-bit types, so that a lookup needs no bounds check.
 const slots: Uint8Array = new Uint8Array(0x1_0000);
 for (const [at, type] of Object.values(messageTypes).entries()) slots[type] = at + 1;
 
@@ -420,12 +422,12 @@ export class TypeCounters {
   readonly #sent: Float64Array = new Float64Array(typeSlots);
   readonly #received: Float64Array = new Float64Array(typeSlots);
 
-  /** One message of this type was queued. */
+  /** Counts a queued message of this type. */
   sent(type: number): void {
     this.#sent[typeSlot(type)]!++;
   }
 
-  /** One message of this type arrived. */
+  /** Counts a received message of this type. */
   received(type: number): void {
     this.#received[typeSlot(type)]!++;
   }

@@ -1,11 +1,11 @@
 /**
- * Changes of members, coalesced as a Serf agent does for its handlers: when a rack
- * loses power, whoever asked hears once of forty members, not forty times of one.
+ * Coalesces member events as a Serf agent does for its handlers. When a rack loses power, a
+ * listener gets one event with forty members instead of forty events.
  *
- * A change waits until none came for a while, and never longer than a maximum. Of
- * each member only where it stands in the end is told, and nothing if that is where
- * it stood when it was last told of: whoever failed and was back within the wait is
- * no news. A description that changed is news by itself, and part of any other.
+ * Changes are held until none has arrived for a quiet period, up to a maximum delay. Only each
+ * member's final status is reported, and nothing if that equals the last reported status, so a
+ * member that fails and recovers within the delay causes no event. An update is reported by itself,
+ * or merged into another change of the same member.
  */
 import type { SerfMemberChange } from "./context.ts";
 
@@ -35,7 +35,7 @@ interface PendingChange<M> {
   member: M;
 }
 
-/** Joining and recovering lead to the same place. */
+/** Joining and recovering result in the same status. */
 const standing = (type: SerfMemberChange) => type === "recovered" ? "joined" : type;
 
 /**
@@ -47,7 +47,7 @@ export class MemberCoalescer<M> {
   readonly #maxMs: number;
   readonly #maxMembers: number;
   readonly #pending: Map<string, PendingChange<M>> = new Map();
-  /** Where members stood when they were last told of. */
+  /** The last reported status of each member. */
   readonly #told: Map<string, SerfMemberChange> = new Map();
   #quietAtMs = Infinity;
   #latestAtMs = Infinity;

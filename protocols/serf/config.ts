@@ -1,4 +1,4 @@
-/** Every setting of the Serf machine, with its unit, default and trade-off. Defaults are Serf's own where it has one. */
+/** The settings of the Serf machine. The defaults are Serf's own, where Serf has the setting. */
 
 /** The settings of a Serf machine. All are required; start from {@linkcode serfDefaults}. */
 export interface SerfConfig {

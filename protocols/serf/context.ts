@@ -1,4 +1,4 @@
-/** What goes into a Serf machine and what comes out of it; and, at the end, what its rooms share. */
+/** The public types of a Serf machine, and the context that its components share. */
 import { RateLimiter } from "../balancing/rates.ts";
 import { retransmitLimit } from "../swim/config.ts";
 import type { Swim } from "../swim/machine.ts";
@@ -91,7 +91,7 @@ export type SerfMemberChange =
   | "joined"
   | "left"
   | "failed"
-  /** It was suspect or had failed, and is alive. */
+  /** The member was suspect or had failed, and is alive again. */
   | "recovered"
   | "suspected"
   | "updated"
@@ -100,7 +100,7 @@ export type SerfMemberChange =
 /** An event from a Serf machine. */
 export type SerfEvent =
   | { readonly type: SerfMemberChange; readonly member: SerfMember }
-  /** Somebody, perhaps this node, sent a user event. */
+  /** A member, possibly this node, sent a user event. */
   | {
     readonly type: "user_event";
     readonly name: string;
@@ -110,7 +110,7 @@ export type SerfEvent =
     readonly time: number;
     readonly coalesce: boolean;
   }
-  /** Somebody, perhaps this node, asks. */
+  /** A member, possibly this node, sent a query. */
   | { readonly type: "query"; readonly query: SerfQuery }
   /** A query changed the keys: persist them. */
   | {
@@ -119,11 +119,11 @@ export type SerfEvent =
     /** The keys, primary first. */
     readonly keys: readonly Uint8Array[];
   }
-  /** Somebody else uses our name at this address. */
+  /** Another node uses this node's name, at `address`. */
   | { readonly type: "conflict"; readonly address: string }
   /**
-   * The vote about our name is over. `lost`: most know the other one, so this node
-   * should leave without a word; `undecided`: nobody answered.
+   * The vote on this node's name has ended. With `lost`, the majority knows the other node, so this
+   * node should stop without announcing a leave. With `undecided`, no member answered.
    */
   | {
     readonly type: "conflict_resolved";
@@ -137,13 +137,13 @@ export type SerfEvent =
 /** The result of responding to a query. */
 export type RespondResult =
   | "sent"
-  /** The deadline is over. */
+  /** The deadline has passed. */
   | "late"
-  /** There was an answer already. */
+  /** A response was already sent. */
   | "twice"
   /** Above `maxResponseBytes`. */
   | "too_large"
-  /** Who asks is no member (any more), or too much is asked of us. */
+  /** The sender of the query is not a member, or the rate limit was reached. */
   | "refused";
 
 /** An incoming query. */
@@ -196,7 +196,7 @@ export interface SerfQueryListener {
   ack?(from: string): void;
   /** A member responded. The listener owns the bytes. */
   response?(from: string, payload: Uint8Array): void;
-  /** All have answered, or the time is up. */
+  /** Called when all members have answered or the query has timed out. */
   done?(summary: SerfQuerySummary): void;
 }
 
@@ -302,10 +302,12 @@ export class SerfError extends Error {
   }
 }
 
-/** Rumours of one packet at most; a compound of memberlist counts them in a byte. */
+/** The maximum broadcasts per packet. A memberlist compound message has a one-byte count. */
 const maxPerPacket = 64;
 
-/** What the rooms of one machine share: settings, counters, the way out. Created once per machine. */
+/**
+ * The state that the components of one machine share: configuration, counters and broadcast queues.
+ */
 export class Context {
   readonly config: SerfConfig;
   readonly handler: SerfHandler;
@@ -314,9 +316,9 @@ export class Context {
   readonly keyring: SerfKeyring | undefined;
   readonly writer: MsgpackWriter = new MsgpackWriter();
   readonly counters: SerfCounters = new SerfCounters();
-  /** Rumours by their urgency: intents first. */
+  /** The broadcast queues, in order of priority. */
   readonly queues: Readonly<Record<"intents" | "queries" | "events", TransmitQueue>>;
-  /** Now, in the driver's clock: set by `enter`. */
+  /** The current time on the driver's clock, set by `enter`. */
   nowMs = 0;
   #swim: Swim | undefined;
   readonly #limiter: RateLimiter;
@@ -343,7 +345,10 @@ export class Context {
     this.#limiter = new RateLimiter({ perSecond });
   }
 
-  /** The machine below. @throws {TypeError} before it is known. */
+  /**
+   * The underlying SWIM machine.
+   * @throws {TypeError} before `start`.
+   */
   get swim(): Swim {
     if (this.#swim === undefined) throw new TypeError("call start(swim, nowMs) first");
     return this.#swim;
@@ -353,38 +358,38 @@ export class Context {
     this.#swim = swim;
   }
 
-  /** True once the machine below is known. */
+  /** True once the SWIM machine is attached. */
   get started(): boolean {
     return this.#swim !== undefined;
   }
 
-  /** Every way in that tells the time. */
+  /** Advances the clock. Called by every entry point that takes `nowMs`. */
   enter(nowMs: number): void {
     if (nowMs > this.nowMs) this.nowMs = nowMs;
   }
 
-  /** Tells what happened. */
+  /** Passes an event to the handler. */
   emit(event: SerfEvent): void {
     this.handler.event(event);
   }
 
-  /** Queues a rumour, which is kept; `done` as in {@linkcode TransmitQueue.add}. */
+  /** Queues a broadcast without copying it. For `done`, see {@linkcode TransmitQueue.add}. */
   broadcast(kind: keyof Context["queues"], bytes: Uint8Array, done?: () => void): void {
     this.queues[kind].add(bytes, undefined, done);
     this.swim.wake(this.nowMs);
   }
 
-  /** Passes on somebody else's rumour, which is copied, unless no packet could carry it. */
+  /** Queues a copy of another member's broadcast, unless it is too large for a packet. */
   rebroadcast(kind: keyof Context["queues"], bytes: Uint8Array): void {
     if (bytes.length <= this.config.maxRumourBytes) this.queues[kind].add(bytes.slice());
   }
 
-  /** Rumours that wait. */
+  /** The number of queued broadcasts. */
   get queued(): number {
     return this.queues.intents.size + this.queues.queries.size + this.queues.events.size;
   }
 
-  /** Takes rumours for a packet. */
+  /** Takes the broadcasts for one packet. */
   takeBroadcasts(overhead: number, limit: number, members: number): Uint8Array[] {
     const rumours: Uint8Array[] = [];
     const times = retransmitLimit(this.config.retransmitMult, members);
@@ -396,7 +401,10 @@ export class Context {
     return rumours;
   }
 
-  /** Spends one of the packets that others can make us send. */
+  /**
+   * Takes a token from the rate limit on packets sent at others' request. Returns false if none is
+   * left.
+   */
   afford(): boolean {
     if (this.#limiter.take("anybody", this.nowMs) === 0) return true;
     this.counters.limited++;

@@ -1,21 +1,19 @@
 /**
- * Where a member is in the network, as a point: the estimated round trip between
- * two members is the distance of their points.
+ * Network coordinates: the distance between two members' coordinates estimates their round trip.
  *
- * A point has eight dimensions, where the distance of the core of the network is
- * Euclidean, and a height, the way from the member to that core and back (Dabek,
- * Cox, Kaashoek, Morris 2004, section 5.4). An adjustment, the mean of what the
- * estimates missed lately, is added on top (Lee et al. 2010). All in seconds. On
- * the wire a coordinate follows a version byte in the payload of acks.
+ * A coordinate has eight Euclidean dimensions for the core of the network, and a height for the
+ * round trip between the member and that core (Dabek, Cox, Kaashoek, Morris 2004, section 5.4). An
+ * adjustment, derived from the mean error of recent estimates, is added (Lee et al. 2010). All
+ * values are in seconds. On the wire, a coordinate follows a version byte in the payload of an ack.
  */
 import { MsgpackReader, MsgpackWriter, WireError } from "../swim/wire/msgpack.ts";
 import type { Context } from "./context.ts";
 
-/** The dimensions of a coordinate; members with other numbers of them are not understood. */
+/** The number of dimensions. Coordinates with another number are rejected. */
 export const dimensions = 8;
 /** The first byte of a payload. */
 const payloadVersion = 1;
-/** A part of a coordinate larger than this is no place on this planet, seconds. */
+/** The largest plausible component of a coordinate, in seconds. */
 const maxSeconds = 1000;
 
 /** An immutable Vivaldi network coordinate. All fields except `error` are in seconds. */
@@ -44,7 +42,7 @@ export function distance(a: Coordinate, b: Coordinate): number {
   return adjusted > 0 ? adjusted : raw;
 }
 
-/** True if it is a place that can be. */
+/** True if all components are finite and plausible. */
 export function isValid(coordinate: Coordinate): boolean {
   const { vec, error, adjustment, height } = coordinate;
   const possible = (value: number) => Math.abs(value) <= maxSeconds; // False for NaN too.
@@ -52,7 +50,7 @@ export function isValid(coordinate: Coordinate): boolean {
     possible(height) && height >= 0 && possible(error) && error >= 0;
 }
 
-/** What an ack carries. */
+/** Encodes a coordinate as an ack payload. */
 export function encodeCoordinate(
   writer: MsgpackWriter,
   coordinate: Coordinate,
@@ -66,7 +64,10 @@ export function encodeCoordinate(
   return writer.copy();
 }
 
-/** Reads what an ack carries. @throws {WireError} if that is no valid coordinate. */
+/**
+ * Decodes an ack payload.
+ * @throws {WireError} if it is not a valid coordinate.
+ */
 export function decodeCoordinate(payload: Uint8Array): Coordinate {
   if (payload[0] !== payloadVersion) {
     throw new WireError(`a coordinate of version ${payload[0]}, expected ${payloadVersion}`);
@@ -93,18 +94,18 @@ export function decodeCoordinate(payload: Uint8Array): Coordinate {
   return coordinate;
 }
 
-// Network coordinates by Vivaldi (Dabek, Cox, Kaashoek, Morris: "Vivaldi: A
-// Decentralized Network Coordinate System", SIGCOMM 2004), with the refinements
-// that Serf uses, so that mixed clusters agree on distances.
+// Vivaldi (Dabek, Cox, Kaashoek, Morris: "Vivaldi: A Decentralized Network Coordinate System",
+// SIGCOMM 2004), with Serf's refinements, so that mixed clusters agree on distances.
 //
-// Each answered probe brings a round trip and the other's coordinate. A spring
-// stands between the two points, as long as the round trip: it pushes or pulls
-// ours along the line between them, by an amount that shrinks with our own error
-// and grows with the other's certainty (figure 3 of the paper). Round trips pass a
-// median of the last three first, so that one spike moves nothing (Ledlie, Gardner,
-// Seltzer 2007, section 4.1); a window of the last residuals becomes the adjustment
-// (Lee et al. 2010); and a weak gravity towards the origin keeps the whole system
-// from drifting away (Ledlie, section 4.3).
+// Each answered probe provides a round trip and the other member's coordinate. The algorithm models
+// a spring between the two points, whose rest length is the round trip. The spring moves our point
+// along the line between them, by more if our error is high and the other's is low (figure 3 of the
+// paper). The refinements:
+//
+// - A median filter over the last three round trips ignores single spikes (Ledlie, Gardner, Seltzer
+//   2007, section 4.1).
+// - A window of recent residuals gives the adjustment (Lee et al. 2010).
+// - Weak gravity towards the origin keeps the whole system from drifting (Ledlie, section 4.3).
 
 /** Tuning parameters of the Vivaldi algorithm. */
 export interface VivaldiConfig {
@@ -138,7 +139,7 @@ export const vivaldiDefaults: VivaldiConfig = Object.freeze({
   maxRttMs: 10_000,
 });
 
-/** Nearer than this is the same place; a round trip is never taken to be shorter. Seconds. */
+/** Points closer than this coincide, and shorter round trips are raised to it. In seconds. */
 const tiny = 1e-6;
 
 /** Maintains this node's network coordinate from round-trip samples. */
@@ -233,7 +234,7 @@ export class Vivaldi {
     this.#here = this.#moved({ ...here, error }, moveGain * weight * (rtt - estimate), other);
   }
 
-  /** Half of the mean residual: the other side adds its own half. */
+  /** Sets the adjustment to half of the mean residual; the other side adds its own half. */
   #adjust(other: Coordinate, rtt: number): void {
     const residuals = this.#residuals;
     if (residuals.length === 0) return;
@@ -250,7 +251,10 @@ export class Vivaldi {
     this.#here = this.#moved(this.#here, -pull, this.#origin);
   }
 
-  /** A point pushed away from another by `force` seconds, or pulled by a negative one. */
+  /**
+   * Returns `from` pushed away from `other` by `force` seconds, or pulled towards it if `force` is
+   * negative.
+   */
   #moved(from: Coordinate, force: number, other: Coordinate): Coordinate {
     const { direction, apart } = this.#direction(from, other);
     const vec = from.vec.map((value, i) => value + direction[i]! * force);
@@ -264,7 +268,10 @@ export class Vivaldi {
     return { ...from, vec, height };
   }
 
-  /** The unit vector from one point to the other's opposite side; a random one if they coincide. */
+  /**
+   * Returns the unit vector from `other` towards `from`, and their distance. The direction is
+   * random if they coincide.
+   */
   #direction(
     from: Coordinate,
     other: Coordinate,
@@ -283,14 +290,16 @@ export class Vivaldi {
 
 const nothing = new Uint8Array(0);
 
-/** The coordinates that one machine knows: its own, and each member's as of its last answer. As many as members, since only they are measured. */
+/**
+ * This node's coordinate, and each member's as of its last ack. Only members are measured, which
+ * bounds the size.
+ */
 export class Coordinates {
   readonly #c: Context;
   readonly #vivaldi: Vivaldi;
   readonly #known: Map<string, Coordinate> = new Map();
   #encoded: { readonly coordinate: Coordinate; readonly payload: Uint8Array } | undefined;
 
-  /** On the shared context. */
   constructor(context: Context) {
     this.#c = context;
     this.#vivaldi = new Vivaldi(context.random);
@@ -301,14 +310,14 @@ export class Coordinates {
     return this.#vivaldi.coordinate;
   }
 
-  /** Where a member is; this node too. */
+  /** Returns the coordinate of a member, including this node. */
   of(name: string): Coordinate | undefined {
-    // Our own is a guess until something was measured.
+    // This node's coordinate is meaningless before the first measurement.
     if (name === this.#c.name) return this.#known.size === 0 ? undefined : this.here;
     return this.#known.get(name);
   }
 
-  /** What acks carry. */
+  /** Returns the payload for acks. */
   payload(): Uint8Array {
     if (!this.#c.config.coordinates) return nothing;
     const coordinate = this.here;
@@ -318,7 +327,7 @@ export class Coordinates {
     return this.#encoded.payload;
   }
 
-  /** A member answered a probe. */
+  /** Records a member's answer to a probe. */
   measured(name: string, rttMs: number, payload: Uint8Array): void {
     if (!this.#c.config.coordinates || payload.length === 0) return;
     try {
@@ -328,12 +337,12 @@ export class Coordinates {
         return;
       }
     } catch {
-      // Counted with round trips that cannot be.
+      // Counted below, together with invalid round trips.
     }
     this.#c.counters.coordinatesRefused++;
   }
 
-  /** Drops what is known of a member. */
+  /** Drops a member's coordinate and samples. */
   forget(name: string): void {
     this.#known.delete(name);
     this.#vivaldi.forget(name);

@@ -1,4 +1,4 @@
-/** What the SWIM machine below asks of Serf and tells it: memberlist's delegate. */
+/** Serf's implementation of memberlist's delegate, through which the SWIM machine calls Serf. */
 import type { SwimDelegate } from "../swim/context.ts";
 import type { SwimMember } from "../swim/table.ts";
 import type { Context } from "./context.ts";
@@ -23,7 +23,7 @@ import {
   serfMessage,
 } from "./wire/messages.ts";
 
-/** What the dispatcher needs of the machine. */
+/** The components of the machine that the dispatcher uses. */
 export interface DispatcherRooms {
   readonly clock: LamportClock;
   readonly queryClock: LamportClock;
@@ -31,34 +31,33 @@ export interface DispatcherRooms {
   readonly events: UserEvents;
   readonly outgoing: OutgoingQueries;
   readonly incoming: IncomingQueries;
-  /** False once this node leaves. */
+  /** False once this node has started to leave. */
   active(): boolean;
-  /** True while a join wants no events of the past. */
+  /** True while a join without replay is in flight. */
   ignoresPast(): boolean;
-  /** Says that this node is here. */
+  /** Broadcasts a join intent for this node. */
   refute(): void;
 }
 
 /**
- * Messages and push/pulls that arrive: read, weighed, handed to the room they are
- * for, and passed on if they are news.
+ * Decodes and validates incoming messages and push/pulls, passes them to the responsible component,
+ * and rebroadcasts new ones.
  *
- * All of a push/pull is read before any of it counts, and all its clocks must be
- * believable. Those who left are taken up first: about a leave we only learn that
- * it came after the status time that is told, so it counts as one later, and a join
- * in the same exchange must not come before it.
+ * A push/pull is fully decoded before any of it is applied, and all its clocks must be within the
+ * allowed jump. Members that left are applied first. A push/pull shows only that a leave came after
+ * the given status time, so the leave gets that time plus one, and a join in the same exchange must
+ * not be applied before it.
  */
 export class Dispatcher {
   readonly #c: Context;
   readonly #rooms: DispatcherRooms;
 
-  /** On the shared context. */
   constructor(context: Context, rooms: DispatcherRooms) {
     this.#c = context;
     this.#rooms = rooms;
   }
 
-  /** A user message; the bytes are valid during the call only. */
+  /** Handles a user message. The bytes are valid only during the call. */
   receive(bytes: Uint8Array): void {
     const { counters } = this.#c;
     counters.messages++;
@@ -71,7 +70,7 @@ export class Dispatcher {
     }
   }
 
-  /** The other side of a push/pull. */
+  /** Merges the remote state of a push/pull. */
   merge(bytes: Uint8Array, join: boolean): void {
     const { counters, config } = this.#c;
     if (bytes[0] !== serfMessage.pushPull) return void counters.malformed++;
@@ -115,7 +114,7 @@ export class Dispatcher {
     c.counters.unknown++;
   }
 
-  /** True if it is news. */
+  /** Applies an intent. Returns true if it is new and should be rebroadcast. */
   #intent(intent: IntentMessage, maxJump: number): boolean {
     const { clock, members, active, refute } = this.#rooms;
     const { counters, nowMs } = this.#c;
@@ -142,7 +141,7 @@ export class Dispatcher {
       for (const [clock, time] of clocks) clock.approach(time, jump);
       return void counters.clockJumps++;
     }
-    // Nothing was sent with these times yet: they are what comes next over there.
+    // The remote clocks hold the next times to be used, so the last used times are one less.
     for (const [clock, time] of clocks) clock.witness(time - 1);
     const left = new Set(state.left);
     for (const node of left) {
@@ -175,12 +174,15 @@ export class Dispatcher {
   }
 }
 
-/** Decoders throw WireError; by name, since a second copy of a class is another class. */
+/**
+ * True for a decoder's WireError. Compares by name, because `instanceof` fails for a second copy of
+ * the class.
+ */
 function isMalformed(error: unknown): boolean {
   return error instanceof Error && error.name === "WireError";
 }
 
-/** What the delegate needs of the machine. */
+/** The components of the machine that the delegate uses. */
 export interface DelegateRooms extends DispatcherRooms {
   readonly coordinates: Coordinates;
 }
@@ -197,30 +199,29 @@ export class Delegate implements SwimDelegate {
   readonly #rooms: DelegateRooms;
   readonly #dispatcher: Dispatcher;
 
-  /** On the shared context. */
   constructor(context: Context, rooms: DelegateRooms) {
     this.#c = context;
     this.#rooms = rooms;
     this.#dispatcher = new Dispatcher(context, rooms);
   }
 
-  /** A user message arrived. */
+  /** Handles a user message. */
   notifyMsg(bytes: Uint8Array, nowMs: number): void {
     this.#c.enter(nowMs);
     this.#dispatcher.receive(bytes);
   }
 
-  /** True if `getBroadcasts` would have something. */
+  /** True if any broadcasts are queued. */
   hasBroadcasts(): boolean {
     return this.#c.queued > 0;
   }
 
-  /** Rumours to send along. */
+  /** Takes broadcasts to piggyback on a packet. */
   getBroadcasts(overhead: number, limit: number): readonly Uint8Array[] {
     return this.#c.takeBroadcasts(overhead, limit, Math.max(1, this.#rooms.members.size));
   }
 
-  /** What a push/pull carries. */
+  /** Returns the local state for a push/pull. */
   localState(_join: boolean): Uint8Array {
     const { clock, queryClock, members, events } = this.#rooms;
     return encodePushPull(this.#c.writer, {
@@ -233,13 +234,13 @@ export class Delegate implements SwimDelegate {
     });
   }
 
-  /** The other side of a push/pull. */
+  /** Merges the remote state of a push/pull. */
   mergeRemoteState(bytes: Uint8Array, join: boolean, nowMs: number): void {
     this.#c.enter(nowMs);
     this.#dispatcher.merge(bytes, join);
   }
 
-  /** What acks carry. */
+  /** Returns the payload for acks. */
   ackPayload(): Uint8Array {
     return this.#rooms.coordinates.payload();
   }
@@ -252,12 +253,12 @@ export class Delegate implements SwimDelegate {
     this.#rooms.coordinates.measured(member.name, rttMs, payload);
   }
 
-  /** Why somebody shall not be a member. */
+  /** Returns the reason to reject a member, if any. */
   notifyAlive(member: SwimMember): string | undefined {
     return this.#admit(member, false);
   }
 
-  /** Why a push/pull shall not count. */
+  /** Returns the reason to reject a push/pull, if any. */
   notifyMerge(members: readonly SwimMember[]): string | undefined {
     for (const member of members) {
       const reason = this.#admit(member, true);
@@ -266,7 +267,7 @@ export class Delegate implements SwimDelegate {
     return undefined;
   }
 
-  /** Whether a member at another address speaks later than the one that is known. */
+  /** Returns whether a member at another address is newer than the known member of that name. */
   succeeds(other: SwimMember, known: SwimMember): boolean | undefined {
     return this.#c.handler.succeeds?.(spokenBy(other), spokenBy(known));
   }

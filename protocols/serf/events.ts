@@ -1,10 +1,9 @@
 /**
- * User events: each is told once, however often it arrives, and passed on once.
+ * Serf user events. Each event is delivered and rebroadcast once, however often it arrives.
  *
- * Events of one Lamport time with the same name and payload are one event, as in
- * Serf. Those that may be coalesced wait until it has been quiet for a while, and
- * then only the newest of each name are told; what arrives by push/pull or may not
- * be coalesced is told at once.
+ * As in Serf, events with the same Lamport time, name and payload are the same event. Coalescible
+ * events are held for a quiet period, after which only the newest of each name are delivered. Other
+ * events, and those from a push/pull, are delivered at once.
  */
 import { sameBytes } from "../bytes.ts";
 import { type Context, SerfError } from "./context.ts";
@@ -12,9 +11,9 @@ import { LamportClock, Recent } from "./lamport.ts";
 import { encodeUserEvent, type EventsAtTime, type UserEventMessage } from "./wire/messages.ts";
 import { utf8Length } from "../utf8.ts";
 
-/** Names of events that are held back; more of them and all are told at once. */
+/** The maximum number of held event names. Beyond it, all held events are flushed. */
 const maxHeldNames = 256;
-/** Events of one name and time that are held back. */
+/** The maximum number of held events with the same name and time. */
 const maxHeldOfName = 64;
 
 interface EventContent {
@@ -31,7 +30,7 @@ export class UserEvents {
   #quietMs = Infinity;
   #latestMs = Infinity;
 
-  /** `lastTime`: of the last event that an earlier life saw. */
+  /** @param lastTime the Lamport time of the last event that a previous run saw. */
   constructor(context: Context, lastTime: number | undefined) {
     this.#c = context;
     const { eventBuffer, maxRemembered } = context.config;
@@ -44,7 +43,10 @@ export class UserEvents {
     return Math.min(this.#quietMs, this.#latestMs);
   }
 
-  /** Sends an event to everybody, this node included. @throws {SerfError} `too_large`. */
+  /**
+   * Sends an event to all members, including this node.
+   * @throws {SerfError} `too_large`.
+   */
   send(name: string, payload: Uint8Array, coalesce: boolean): void {
     const { maxEventBytes } = this.#c.config;
     const bytes = utf8Length(name) + payload.length;
@@ -60,7 +62,7 @@ export class UserEvents {
     this.#accept(event);
   }
 
-  /** An event arrived. True if it is new and to be passed on. */
+  /** Handles an incoming event. Returns true if it is new and should be rebroadcast. */
   handle(event: UserEventMessage, maxJump: number): boolean {
     if (!this.clock.admits(event.time, maxJump)) {
       this.#c.counters.clockJumps++;
@@ -70,22 +72,22 @@ export class UserEvents {
     return this.#accept(event);
   }
 
-  /** Everything before this time is of no interest. */
+  /** Ignores events before this Lamport time. */
   ignoreBefore(time: number): void {
     this.#recent.ignoreBefore(time);
   }
 
-  /** What a push/pull carries. */
+  /** Returns the buffered events, for a push/pull. */
   remembered(): EventsAtTime[] {
     return Array.from(this.#recent.all(), ({ time, items }) => ({ time, events: items }));
   }
 
-  /** Tells what has been held back for long enough. */
+  /** Flushes the held events if they are due. */
   timer(): void {
     if (this.#c.nowMs >= this.nextMs) this.flush();
   }
 
-  /** Tells what is held back. */
+  /** Delivers all held events. */
   flush(): void {
     const held = [...this.#held.values()];
     this.#held.clear();

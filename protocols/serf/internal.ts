@@ -1,13 +1,11 @@
 /**
- * The cluster's own queries, which every member answers by itself: is anybody
- * there, who has this name, and the four about gossip keys. How they are answered
- * comes first, then how they are asked.
+ * Serf's internal queries, which every member answers automatically: ping, name conflict, and the
+ * four gossip key operations.
  *
- * Keys are installed, made primary and removed by broadcast, so whoever holds a
- * key can change all keys; without a key there is nothing to change, and a cluster
- * in plain text refuses. A key that is primary cannot be removed, and one that is
- * not installed cannot be used, so that no order of messages locks a member out
- * that answered each step.
+ * Keys are installed, made primary and removed by broadcast, so any holder of a key can change all
+ * keys. An unencrypted cluster refuses key operations. The primary key cannot be removed, and a key
+ * must be installed before it is used, so no order of messages locks out a member that answered
+ * each step.
  */
 import { sameBytes } from "../bytes.ts";
 import { formatAddress } from "../swim/address.ts";
@@ -37,11 +35,11 @@ import {
 
 const noKeys: KeyResponseMessage = { result: false, message: "", keys: [], primaryKey: "" };
 
-/** Answers one of the cluster's own queries. */
+/** Answers an internal query. */
 export function answerInternal(context: Context, members: Members, query: SerfQuery): void {
   switch (query.name.slice(internalPrefix.length)) {
     case "ping":
-      return; // The acknowledgement was all.
+      return; // A ping needs only the acknowledgement.
     case "conflict":
       return answerConflict(context, members, query);
     case "install-key":
@@ -58,7 +56,7 @@ export function answerInternal(context: Context, members: Members, query: SerfQu
 
 function answerConflict(context: Context, members: Members, query: SerfQuery): void {
   const name = looseUtf8(query.payload.subarray(0, 255));
-  if (name === context.name) return; // Whoever it is about has no vote.
+  if (name === context.name) return; // The subject of the conflict has no vote.
   query.respond(encodeConflictVote(context.writer, members.get(name)), context.nowMs);
 }
 
@@ -76,7 +74,7 @@ function changeKeys(
   query.respond(response, context.nowMs);
 }
 
-/** Undefined, or why not. */
+/** Applies a key operation. Returns an error message, or undefined on success. */
 function change(
   context: Context,
   payload: Uint8Array,
@@ -115,7 +113,7 @@ function listKeys(context: Context, query: SerfQuery): void {
   }
   const keys = keyring.keys.map((key) => key.toBase64());
   const primaryKey = keys[0]!;
-  // An answer has a largest size: list as many as it holds.
+  // Responses have a size limit, so list as many keys as fit.
   for (let shown = keys.length; shown >= 0; shown--) {
     const message = shown < keys.length ? `the first ${shown} of ${keys.length} keys` : "";
     const response = { result: true, message, keys: keys.slice(0, shown), primaryKey };
@@ -123,7 +121,7 @@ function listKeys(context: Context, query: SerfQuery): void {
   }
 }
 
-// Changing and listing the gossip keys of the whole cluster: one query, its answers added up.
+// Cluster-wide key operations: each is one query, whose responses are aggregated.
 
 /** A gossip key operation. */
 export type KeyOperation = "list" | "install" | "use" | "remove";
@@ -143,7 +141,7 @@ export function keyQuery(operation: KeyOperation, key: Uint8Array): SerfQueryReq
   };
 }
 
-/** Adds up answers, and says at the end what came out. */
+/** Returns a listener that aggregates key responses and passes the result to `done`. */
 export function keyTally(done: (reply: SerfKeyReply) => void): SerfQueryListener {
   const failures: Record<string, string> = Object.create(null);
   const keys: Record<string, number> = Object.create(null);
@@ -177,22 +175,25 @@ function read(payload: Uint8Array): KeyResponseMessage | undefined {
   }
 }
 
-// Two nodes with one name: the cluster votes which of them it knows.
+// Name conflicts: when two nodes share a name, the cluster votes on which of them keeps it.
 //
-// Everybody is asked which address it has for the name. Who has a majority of the
-// votes keeps the name, and of a tie the lower address; the other should leave without
-// a word, since its leaving would be taken for that of the namesake. Members answer only
-// whom they know, so who is told nothing by anybody, time after time, has lost too.
+// Every member is asked for the address that it has for the name. The node with the majority keeps
+// the name, and the lower address wins a tie. The loser should stop without announcing a leave,
+// which would be attributed to the winner. Members answer only nodes that they know, so a node that
+// repeatedly gets no response has also lost.
 
-/** The query about a name. */
+/** Returns the conflict query for a name. */
 export function conflictQuery(name: string): SerfQueryRequest {
   return { name: `${internalPrefix}conflict`, payload: encodeUtf8(name) };
 }
 
-/** So many votes in a row without a single answer are lost ones. */
+/** This many consecutive conflict queries without a response count as a lost vote. */
 export const silentVotes = 3;
 
-/** Counts the votes for `address` against that of the namesake, and says at the end what came out. */
+/**
+ * Returns a listener that counts the votes for `address` against `namesake`, the other node's
+ * address, and passes the outcome to `done`.
+ */
 export function conflictVotes(
   address: string,
   namesake: string,
@@ -208,7 +209,7 @@ export function conflictVotes(
         votes++;
         if (vote !== undefined && formatVote(vote.ip, vote.port) === address) forUs++;
       } catch {
-        // No vote.
+        // A malformed response is not a vote.
       }
     },
     done() {

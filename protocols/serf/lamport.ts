@@ -1,19 +1,17 @@
 /**
- * Lamport clocks (Lamport 1978) that do not believe everything.
+ * Lamport clocks (Lamport 1978) with bounded jumps, and a deduplication buffer by Lamport time.
  *
- * A clock is at least one ahead of every time that it has seen. A single forged
- * message with the largest number would take it where no increment is possible,
- * and all news after that would be too old for everybody; so a time that is
- * further ahead than a bound is refused and the message with it. Push/pulls, which
- * need a connection and come first when a node joins, may bring larger jumps than
- * packets.
+ * A clock is at least one ahead of every time that it has seen. One forged message with the maximum
+ * time would leave no room to increment, and every member would then treat all later messages as
+ * too old. So a message whose time is too far ahead is rejected. Push/pulls may jump further than
+ * packets, because they need a connection and come first when a node joins.
  *
- * Whoever may join could still take one member's clock further by several jumps than the others
- * believe at once. So what a push/pull brings in vain moves the clock as far as it may go: members
- * that go on talking come together again, jump by jump.
+ * A node that may join could still advance one member's clock by several jumps, more than the
+ * others accept at once. So a rejected push/pull still advances the clock by the maximum jump, and
+ * members that keep synchronizing converge again.
  */
 
-/** The largest Lamport time: beyond it a number cannot count in ones. */
+/** The largest Lamport time. Beyond it, increments are not exact. */
 export const maxTime: number = Number.MAX_SAFE_INTEGER - 1;
 
 /** A Lamport clock with a bounded witness. */
@@ -25,41 +23,33 @@ export class LamportClock {
     this.#time = Math.min(Math.max(1, Math.floor(time)), maxTime);
   }
 
-  /** What the next message of ours carries. */
+  /** The time of this node's next message. */
   get time(): number {
     return this.#time;
   }
 
-  /** The current time, and one more from now on. */
+  /** Returns the current time and increments the clock. */
   tick(): number {
     const time = this.#time;
     if (this.#time < maxTime) this.#time++;
     return time;
   }
 
-  /** True if a time of somebody else is not too far ahead to be believed. */
+  /** True if a remote time is at most `maxJump` ahead. */
   admits(time: number, maxJump: number): boolean {
     return time >= 0 && time < maxTime && time - this.#time <= maxJump;
   }
 
-  /** Moves towards a time of somebody else that was too far ahead. */
+  /** Advances by at most `maxJump` towards a remote time that was too far ahead. */
   approach(time: number, maxJump: number): void {
     if (time < maxTime) this.witness(Math.min(time - 1, this.#time + maxJump - 1));
   }
 
-  /** Moves behind a time of somebody else that was admitted. */
+  /** Advances past a remote time that was admitted. */
   witness(time: number): void {
     if (time >= this.#time) this.#time = Math.min(time + 1, maxTime);
   }
 }
-
-// What was seen lately, by Lamport time, to tell new from old.
-//
-// A ring holds the items of the last so many times. What is older than the ring
-// cannot be told from what was seen and is refused; so is what is older than a
-// minimum, which a node sets when it does not care for the past. The number of
-// items is bounded too: when too many come, the oldest times give way, and the
-// minimum rises so that they cannot come back.
 
 /** Items of one Lamport time. */
 interface Slot<T> {
@@ -67,7 +57,14 @@ interface Slot<T> {
   readonly items: T[];
 }
 
-/** Remembers items of the last Lamport times. */
+/**
+ * Deduplicates items by Lamport time.
+ *
+ * A ring buffer holds the items of the most recent times. An item older than the ring cannot be
+ * checked and is rejected. So is an item before the minimum time, which a node sets to ignore the
+ * past. The number of items is bounded too: the oldest times are evicted, and the minimum rises so
+ * that they are not accepted again.
+ */
 export class Recent<T> {
   readonly #slots: (Slot<T> | undefined)[];
   readonly #maxItems: number;
@@ -75,7 +72,10 @@ export class Recent<T> {
   #minTime: number;
   #size = 0;
 
-  /** `times` Lamport times, at most `maxItems` items; `same` tells whether two are one. */
+  /**
+   * Keeps the last `times` Lamport times and at most `maxItems` items. `same` tests items for
+   * equality.
+   */
   constructor(times: number, maxItems: number, same: (a: T, b: T) => boolean, minTime = 0) {
     this.#slots = new Array<Slot<T> | undefined>(times).fill(undefined);
     this.#maxItems = Math.max(1, maxItems);
@@ -83,17 +83,17 @@ export class Recent<T> {
     this.#minTime = minTime;
   }
 
-  /** How many items are remembered. */
+  /** The number of buffered items. */
   get size(): number {
     return this.#size;
   }
 
-  /** Everything before this time is old from now on. */
+  /** Treats all items before this time as old. */
   ignoreBefore(time: number): void {
     this.#minTime = Math.max(this.#minTime, time);
   }
 
-  /** Adds an item of a time; `clock` is the time that it is now. */
+  /** Adds an item. `clock` is the current Lamport time. */
   add(time: number, item: T, clock: number): "new" | "seen" | "old" {
     if (time < this.#minTime || time < clock - this.#slots.length) return "old";
     const at = time % this.#slots.length;
@@ -101,7 +101,7 @@ export class Recent<T> {
     if (slot?.time === time) {
       if (slot.items.some((other) => this.#same(other, item))) return "seen";
     } else {
-      // A slot that holds a newer time cannot be: the clock would have passed this one.
+      // The slot cannot hold a newer time: `time` would then have been rejected as old.
       this.#size -= slot?.items.length ?? 0;
       slot = this.#slots[at] = { time, items: [] };
     }
@@ -112,7 +112,7 @@ export class Recent<T> {
     return "new";
   }
 
-  /** What is remembered, in no order of time. */
+  /** Yields the buffered items, in no particular order. */
   *all(): IterableIterator<{ readonly time: number; readonly items: readonly T[] }> {
     for (const slot of this.#slots) if (slot !== undefined && slot.items.length > 0) yield slot;
   }

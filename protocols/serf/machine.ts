@@ -1,17 +1,16 @@
 /**
- * Serf's protocol above SWIM: one member, as agents of delegate versions 2 to 5 know it.
+ * One member of Serf's protocol on top of SWIM, compatible with agents of delegate versions 2 to 5.
  *
- * The machine has a delegate for a SWIM machine: by it it hears that machine's user
- * messages, push/pulls, acks and events, and speaks through it. This is its face;
- * the rooms behind it have their own headers: members.ts (who is there, intents),
- * events.ts, queries.ts, internal.ts (the cluster's own queries), delegate.ts (what
- * arrives), coordinates.ts (Vivaldi), wire/; joining and leaving stand at the end of
- * this file. Lamport clocks order intents, events and queries, each kind its own; a
- * clock that jumps too far is refused with all that comes with it.
+ * The machine provides the delegate of a SWIM machine, through which it receives user messages,
+ * push/pulls and acks, and sends its own. This file has the public API, joining and leaving. The
+ * other components are members.ts (membership and intents), events.ts, queries.ts, internal.ts
+ * (internal queries), delegate.ts (incoming messages), coordinates.ts (Vivaldi) and wire/. Intents,
+ * events and queries each have their own Lamport clock. A message whose clock jumps too far is
+ * rejected.
  *
- * The driver makes this machine, then a SWIM machine with its `delegate` and `meta`, then
- * calls `start`. It hands SWIM's events to `handleSwimEvent`, packets and streams to
- * the SWIM machine, and arms one timer for `nextTimerMs`, which covers both.
+ * The driver creates this machine, then a SWIM machine with its `delegate` and `meta`, and then
+ * calls `start`. It passes SWIM's events to `handleSwimEvent`, and packets and streams to the SWIM
+ * machine. One timer for `nextTimerMs` covers both machines.
  */
 import type { SwimDelegate, SwimEvent } from "../swim/context.ts";
 import type { Swim } from "../swim/machine.ts";
@@ -67,7 +66,7 @@ export class SerfMachine {
   #tags: Tags;
   #meta: Uint8Array<ArrayBuffer>;
   #resolving = false;
-  /** Votes about our name in a row that nobody answered. */
+  /** The number of consecutive conflict queries without a response. */
   #silent = 0;
   #reapAtMs = Infinity;
   #reconnectAtMs = Infinity;
@@ -311,7 +310,7 @@ export class SerfMachine {
       throw new SerfError("bad_name", `a name has 1 to ${maxNodeNameBytes} bytes, not ${bytes}`);
     }
     const known = this.#members.get(name);
-    // Later than all that is known of it, or it would be no news.
+    // The intent must be newer than the member's status time, or it would be ignored.
     this.#clock.witness(known?.statusTime ?? 0);
     const intent = { kind: "leave" as const, time: this.#clock.tick(), node: name, prune };
     this.#c.broadcast("intents", encodeIntent(this.#c.writer, intent));
@@ -378,7 +377,7 @@ export class SerfMachine {
     return handle;
   }
 
-  /** Says that this node is here: after a join, or to refute that it leaves. */
+  /** Broadcasts a join intent for this node, after a join or to refute a leave intent. */
   #announce(): void {
     const intent = {
       kind: "join" as const,
@@ -403,7 +402,7 @@ export class SerfMachine {
     c.emit({ type: "conflict", address: other.address });
     if (!c.config.resolveConflicts) return;
     const lost = { type: "conflict_resolved", outcome: "lost", votes: 0, forUs: 0 } as const;
-    // A later start of this very node needs no vote.
+    // A later incarnation of this node wins without a vote.
     if (this.delegate.succeeds?.(other, member)) return c.emit(lost);
     this.#resolving = true;
     const votes = conflictVotes(c.swim.self.address, other.address, (event) => {
@@ -414,12 +413,12 @@ export class SerfMachine {
     try {
       this.#ask(conflictQuery(c.name), votes);
     } catch {
-      this.#resolving = false; // Too many queries: the next sign of the conflict asks again.
+      this.#resolving = false; // Too many queries; the next conflict event retries.
     }
   }
 }
 
-/** Joins at a time; beyond, the oldest is over. */
+/** The maximum number of concurrent joins. Beyond it, the oldest fails. */
 const maxJoins = 64;
 
 interface Join {
@@ -431,29 +430,29 @@ interface Join {
   contacted: number;
 }
 
-/** Joins under way: which addresses each of them waits for. */
+/** Tracks the joins in flight and the addresses that each one waits for. */
 export class Joins {
   readonly #c: Context;
   readonly #joined: () => void;
   #joins: Join[] = [];
 
-  /** `joined` is called for each join by which somebody was reached, before it is told to be done. */
+  /** @param joined called for each join that reached a member, before the join's `done`. */
   constructor(context: Context, joined: () => void) {
     this.#c = context;
     this.#joined = joined;
   }
 
-  /** When to call `timer`. Infinity if none is under way. */
+  /** When to call `timer`; Infinity if no join is in flight. */
   get nextMs(): number {
     return this.#joins.reduce((nextMs, { untilMs }) => Math.min(nextMs, untilMs), Infinity);
   }
 
-  /** True if a join is under way that wants no events of the past. */
+  /** True if a join without replay is in flight. */
   get ignoresPast(): boolean {
     return this.#joins.some(({ replay }) => !replay);
   }
 
-  /** Begins one. */
+  /** Starts a join. */
   begin(
     addresses: readonly string[],
     replay: boolean,
@@ -473,7 +472,7 @@ export class Joins {
     this.#c.swim.join([...join.waiting], this.#c.nowMs);
   }
 
-  /** A push/pull that joins is over. */
+  /** Records the result of a join's push/pull. */
   synced(address: string, error: string | undefined): void {
     for (const join of [...this.#joins]) {
       if (!join.waiting.delete(address)) continue;
@@ -483,7 +482,7 @@ export class Joins {
     }
   }
 
-  /** Ends joins that nobody answers. */
+  /** Ends joins that have timed out. */
   timer(): void {
     for (const join of [...this.#joins]) {
       if (join.untilMs <= this.#c.nowMs) this.#give(join, "timed out");
@@ -503,23 +502,22 @@ export class Joins {
 }
 
 /**
- * Leaving in order: first the intent, so that our going is not taken for a failure;
- * then SWIM's own word; then a while of answering, until both have spread. Each
- * step ends when everybody should have been told, or by its time-out.
+ * A graceful leave, in three steps: broadcast the leave intent, so that the departure is not taken
+ * for a failure; leave at the SWIM level; then keep responding until both messages have spread. A
+ * step ends when its broadcast is complete or times out.
  */
 export class Departure {
   readonly #c: Context;
   #step: "here" | "intent" | "swim" | "linger" | "gone" = "here";
-  /** None where nobody is there to whom the word could spread. */
+  /** 0 if there are no other members to inform. */
   #lingerMs = 0;
   #untilMs = Infinity;
 
-  /** On the shared context. */
   constructor(context: Context) {
     this.#c = context;
   }
 
-  /** True until leaving began. */
+  /** True until the leave starts. */
   get here(): boolean {
     return this.#step === "here";
   }
@@ -534,7 +532,10 @@ export class Departure {
     return this.#untilMs;
   }
 
-  /** Begins. `intent` is what the others have to hear; undefined: there are none. */
+  /**
+   * Starts the leave. `intent` is the encoded leave intent, or undefined if there are no other
+   * members.
+   */
   begin(intent: Uint8Array | undefined): void {
     this.#step = "intent";
     this.#untilMs = this.#c.nowMs;
@@ -542,20 +543,20 @@ export class Departure {
     if (intent === undefined) return;
     this.#lingerMs = this.#c.config.leavePropagateMs;
     this.#untilMs = this.#c.nowMs + this.#c.config.broadcastTimeoutMs;
-    // The queue is in the middle of its work then: the next step waits for the timer.
+    // The callback runs while the queue is being drained, so the next step is left to the timer.
     this.#c.broadcast("intents", intent, () => {
       if (this.#step === "intent") this.#untilMs = this.#c.nowMs;
     });
   }
 
-  /** SWIM's word is out. */
+  /** Records that SWIM's leave message has been sent. */
   swimLeft(): void {
     if (this.#step !== "swim") return;
     this.#step = "linger";
     this.#untilMs = this.#c.nowMs + this.#lingerMs;
   }
 
-  /** Takes the next step if it is time. */
+  /** Takes the next step if it is due. */
   timer(): void {
     const { nowMs, config, swim } = this.#c;
     if (nowMs < this.#untilMs) return;

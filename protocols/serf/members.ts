@@ -1,17 +1,20 @@
 /**
- * Who is in the cluster as Serf sees it: SWIM's verdicts and the intents of members,
- * put together.
+ * Serf's member list, which combines SWIM's member states with join and leave intents.
  *
- * SWIM tells that a member is there or gone; an intent, ordered by Lamport time,
- * tells whether it meant to go. Gone after a leave intent is *left*, gone without
- * is *failed* and worth reconnecting to. Intents and verdicts come in any order: an
- * intent about somebody unknown is kept for a while, a leave after the failure
- * turns failed into left, and a join newer than a leave takes it back. At equal
- * times a leave outranks a join, whichever came first, so that all agree (Serf
- * takes the first; the accused then refutes with a later time, and nobody is
- * stuck). A member that SWIM itself knows to have left has left, intent or not.
- * Failed and left members are remembered for a day, so that old news cannot bring
- * anybody back and partitions heal.
+ * SWIM reports whether a member is present. Intents, ordered by Lamport time, tell whether it meant
+ * to go. A member that goes after a leave intent has *left*; one that goes without has *failed* and
+ * is worth reconnecting to. A member that SWIM reports as left has left, with or without an intent.
+ *
+ * Intents and SWIM events may arrive in any order:
+ *
+ * - An intent about an unknown member is buffered for a while.
+ * - A leave after a failure changes failed to left.
+ * - A join that is newer than a leave cancels the leave.
+ * - At equal times a leave outranks a join, whichever arrived first, so that all members agree.
+ *   Serf takes the first; a live member then refutes with a later time, so none is stuck.
+ *
+ * Failed and left members are kept for a day by default, so that stale gossip cannot revive them
+ * and partitions can heal.
  */
 import { sameBytes } from "../bytes.ts";
 import type { MemberState, SwimMember } from "../swim/table.ts";
@@ -24,9 +27,9 @@ interface Entry {
   status: SerfStatus;
   suspect: boolean;
   time: number;
-  /** The newest intent was a leave. */
+  /** True if the newest intent was a leave. */
   leave: boolean;
-  /** To be forgotten as soon as it has left. */
+  /** True if the member is to be removed as soon as it has left. */
   prune: boolean;
   sinceMs: number;
   view: SerfMember | undefined;
@@ -42,7 +45,10 @@ interface Intent {
 /** The most pruned names that are remembered. */
 const maxPruned = 4096;
 
-/** What an intent brought: nothing new, news to pass on, or a lie about this node. */
+/**
+ * The result of an intent: stale, new (to be rebroadcast), or a false leave of this node (to be
+ * refuted).
+ */
 export type IntentResult = "old" | "news" | "refute";
 
 /** The members of one machine. */
@@ -51,16 +57,19 @@ export class Members {
   readonly #config: SerfConfig;
   readonly #tell: (type: SerfMemberChange, member: SerfMember) => void;
   readonly #entries: Map<string, Entry> = new Map();
-  /** Failed and left ones, by the time of their going, the oldest first. */
+  /** Failed and left members, in the order in which they went. */
   readonly #gone: Map<string, Entry> = new Map();
   readonly #intents: Map<string, Intent> = new Map();
-  /** Addresses of failed members that are forgotten otherwise. */
+  /** The addresses of failed members that have been reaped, by name. */
   readonly #lost: Map<string, string> = new Map();
   /** Names that were pruned and have not returned, the oldest first. */
   readonly #pruned: Set<string> = new Set();
   #failed = 0;
 
-  /** `self` is this node's name; `tell` hears of each change. */
+  /**
+   * @param self this node's name.
+   * @param tell called for each member change.
+   */
   constructor(
     self: string,
     config: SerfConfig,
@@ -81,28 +90,28 @@ export class Members {
     return this.#entries.size - this.#gone.size;
   }
 
-  /** Members that failed. */
+  /** The number of failed members. */
   get failed(): number {
     return this.#failed;
   }
 
-  /** Members that left. */
+  /** The number of members that left. */
   get left(): number {
     return this.#gone.size - this.#failed;
   }
 
-  /** Intents about unknown members. */
+  /** The number of buffered intents about unknown members. */
   get intents(): number {
     return this.#intents.size;
   }
 
-  /** One member. */
+  /** Returns a member by name. */
   get(name: string): SerfMember | undefined {
     const entry = this.#entries.get(name);
     return entry === undefined ? undefined : view(entry);
   }
 
-  /** All members, in the order of their coming. */
+  /** Yields all members, in the order in which they joined. */
   *all(): IterableIterator<SerfMember> {
     for (const entry of this.#entries.values()) yield view(entry);
   }
@@ -114,14 +123,14 @@ export class Members {
     return times;
   }
 
-  /** Names of those who left. */
+  /** Returns the names of the members that left. */
   leftNames(): string[] {
     const names: string[] = [];
     for (const [name, entry] of this.#gone) if (entry.status === "left") names.push(name);
     return names;
   }
 
-  /** Whether others say of a name that is no member here that it has left. */
+  /** True if a leave intent is buffered for this unknown member. */
   isSaidToHaveLeft(name: string): boolean {
     return this.#intents.get(name)?.leave === true;
   }
@@ -131,7 +140,7 @@ export class Members {
     return this.#pruned.has(name);
   }
 
-  /** SWIM sees a member alive: new, back, or described anew. */
+  /** Handles a member that SWIM reports as alive: new, returned or updated. */
   handlePresent(member: SwimMember, nowMs: number): void {
     const { name } = member;
     const known = this.#entries.get(name);
@@ -170,7 +179,7 @@ export class Members {
     this.#tell(recovered ? "recovered" : "joined", view(known));
   }
 
-  /** SWIM has a member under suspicion, or no more. */
+  /** Handles the start or end of a SWIM suspicion. */
   handleSuspicion(member: SwimMember, suspect: boolean, nowMs: number): void {
     const entry = this.#entries.get(member.name);
     if (entry === undefined || this.#gone.has(member.name)) return;
@@ -182,7 +191,9 @@ export class Members {
     this.#tell(suspect ? "suspected" : "recovered", view(entry));
   }
 
-  /** SWIM sees a member gone; `left`: that is what the member itself said. */
+  /**
+   * Handles a member that SWIM reports as gone. `left` is true if the member announced that itself.
+   */
   handleGone(member: SwimMember, left: boolean, nowMs: number): void {
     const entry = this.#entries.get(member.name);
     if (entry === undefined) return;
@@ -203,7 +214,7 @@ export class Members {
     this.#tell("failed", view(entry));
   }
 
-  /** A member joins or leaves, or somebody says so. `active`: this node is not leaving itself. */
+  /** Handles a join or leave intent. `active` is false if this node is itself leaving. */
   handleIntent(intent: IntentMessage, active: boolean, nowMs: number): IntentResult {
     const { node, time } = intent;
     const leave = intent.kind === "leave";
@@ -237,7 +248,7 @@ export class Members {
     return "news";
   }
 
-  /** Forgets whom it is time to forget. */
+  /** Removes expired members and intents. */
   reap(nowMs: number): void {
     const { reconnectTimeoutMs, tombstoneMs, intentTimeoutMs } = this.#config;
     for (const entry of this.#gone.values()) {
@@ -250,8 +261,9 @@ export class Members {
   }
 
   /**
-   * Whom to try to reach: the address of a random failed member, so seldom that all
-   * together try each once; else, as seldom, a random one of those forgotten.
+   * Returns the address of a random failed member to reconnect to or, if there is none, of a random
+   * reaped one. Usually returns undefined: the probability is chosen so that the whole cluster
+   * tries each address about once.
    */
   reconnect(random: () => number): string | undefined {
     const candidates = this.#failed > 0 ? this.#failed : this.#lost.size;
@@ -267,7 +279,7 @@ export class Members {
   #keep(node: string, time: number, leave: boolean, nowMs: number): IntentResult {
     const known = this.#intents.get(node);
     if (known !== undefined && !outranks(time, leave, known.time, known.leave)) return "old";
-    this.#intents.delete(node); // So that the newest stands last.
+    this.#intents.delete(node); // Keeps the map ordered by age.
     this.#intents.set(node, { time, leave, atMs: nowMs });
     if (this.#intents.size > this.#config.maxIntents) {
       for (const oldest of this.#intents.keys()) {
@@ -283,7 +295,7 @@ export class Members {
     entry.status = "left";
     entry.sinceMs = nowMs;
     entry.view = undefined;
-    // Last in the order of going again.
+    // Moves the member to the end of the order.
     this.#gone.delete(entry.swim.name);
     this.#gone.set(entry.swim.name, entry);
     this.#tell("left", view(entry));
@@ -316,7 +328,7 @@ export class Members {
     if (this.#pruned.size > maxPruned) this.#pruned.delete(this.#pruned.values().next().value!);
   }
 
-  /** Too many members: the one that has been gone longest is forgotten. */
+  /** Evicts the member that has been gone longest, if there are too many members. */
   #bound(): void {
     if (this.#entries.size <= this.#config.maxMembers) return;
     for (const oldest of this.#gone.values()) return this.#erase(oldest);
@@ -328,7 +340,9 @@ function outranks(time: number, leave: boolean, known: number, knownLeave: boole
   return time > known || (time === known && time > 0 && leave && !knownLeave);
 }
 
-/** Takes over what SWIM knows of a member. True if others should hear of the difference. */
+/**
+ * Updates an entry from SWIM's member. Returns true if its metadata, address or versions changed.
+ */
 function describe(entry: Entry, member: SwimMember): boolean {
   const before = entry.swim;
   const metaChanged = !sameBytes(before.meta, member.meta);

@@ -1,4 +1,4 @@
-/** Queries: those that ask this node, and those of this node. */
+/** Serf queries, incoming and outgoing. */
 import { formatAddress } from "../swim/address.ts";
 import { textOf } from "../text.ts";
 import {
@@ -27,30 +27,32 @@ import {
   serfMessage,
 } from "./wire/messages.ts";
 
-// Queries that ask this node: filters, acknowledgements, answers, relays.
+// Incoming queries: filters, acknowledgements, responses and relays.
 //
-// Whoever gossips can put any return address into a query and any target into a
-// relay, and so make the whole cluster send packets to a victim. So answers go
-// only to addresses of members that SWIM sees alive, relays carry only answers and
-// only to such addresses, and all of it is bounded by a rate. Filters are run by an
-// engine that needs a number of steps known beforehand.
+// Any sender of gossip can put any return address in a query and any target in a relay, and so make
+// the whole cluster send packets to a victim. Therefore responses go only to the addresses of
+// members that SWIM sees as alive, relays carry only responses and only to such addresses, and both
+// are rate limited. Filters run on a regular expression engine whose cost is known in advance.
 
-/** Names of queries with this prefix are the cluster's own. */
+/** The name prefix of internal queries. */
 export const internalPrefix = "_serf_";
-/** Relays understand messages of this version of memberlist's protocol. */
+/** The memberlist protocol version that a member must support to act as a relay. */
 const relayVersion = 5;
-/** The most steps of a match per filter, for texts of a length that metadata cannot have. */
+/**
+ * Tag values are cut to this length before matching, which bounds the cost. Metadata cannot be
+ * longer.
+ */
 const maxTagCharacters = 512;
 
-/** What {@linkcode IncomingQueries} need of the machine. */
+/** The machine's callbacks for {@linkcode IncomingQueries}. */
 export interface QuerySink {
-  /** A query of the cluster's own. */
+  /** Receives an internal query. */
   internal(query: SerfQuery): void;
-  /** An answer to a query of this very node. */
+  /** Receives this node's response to its own query. */
   own(response: QueryResponseMessage): void;
 }
 
-/** The queries that ask one machine. */
+/** Handles the incoming queries of one machine. */
 export class IncomingQueries {
   readonly #c: Context;
   readonly #members: Members;
@@ -58,7 +60,7 @@ export class IncomingQueries {
   readonly #recent: Recent<number>;
   readonly #sink: QuerySink;
 
-  /** `lastTime`: of the last query that an earlier life saw. */
+  /** @param lastTime the Lamport time of the last query that a previous run saw. */
   constructor(
     context: Context,
     members: Members,
@@ -74,7 +76,9 @@ export class IncomingQueries {
     this.#recent = new Recent(queryBuffer, maxRemembered, (a, b) => a === b, (lastTime ?? -1) + 1);
   }
 
-  /** A query arrived, or this node asks itself. True if it is new and to be passed on. */
+  /**
+   * Handles a query from any member, including this node. Returns true if it should be rebroadcast.
+   */
   handle(query: QueryMessage): boolean {
     const c = this.#c;
     if (!this.#clock.admits(query.time, c.config.maxClockJump)) {
@@ -97,7 +101,7 @@ export class IncomingQueries {
     return passOn;
   }
 
-  /** Somebody asks to hand on an answer. */
+  /** Relays another member's response. */
   relay(relay: RelayMessage): void {
     const { counters, swim, nowMs } = this.#c;
     const to = formatAddress(relay.ip, relay.port);
@@ -149,11 +153,13 @@ export class IncomingQueries {
     return "sent";
   }
 
-  /** Sends an answer once more through some others, since the way back may lose packets. */
+  /**
+   * Also sends a response through `relayFactor` other members, in case the direct packet is lost.
+   */
   #relay(query: QueryMessage, message: Uint8Array): void {
     const c = this.#c;
     const { ip, port, source, relayFactor } = query;
-    // As in Serf, only where there are that many others.
+    // As in Serf, relay only if there are enough other members.
     if (this.#members.size < relayFactor + 1) return;
     const bytes = encodeRelay(c.writer, { ip, port, name: source, message });
     if (bytes.length > c.config.maxResponseBytes) return;
@@ -189,7 +195,7 @@ export class IncomingQueries {
         if (steps > c.config.maxFilterSteps) throw new RegexpError("the filters take too long");
         if (!regexp.test(text)) return false;
       } catch {
-        // Wrong, unknown or too expensive: not knowing who is meant, it is not us.
+        // An invalid, unknown or too expensive filter does not match.
         c.counters.filtersRefused++;
         return false;
       }
@@ -198,17 +204,16 @@ export class IncomingQueries {
   }
 }
 
-// Queries of this node, from sending until all have answered or the time is up.
+// Outgoing queries, from sending until all members have responded or the timeout.
 //
-// An answer names the Lamport time and the number of its query; each member counts
-// once for its acknowledgement and once for its answer, since relays and lossy
-// networks bring both several times. Who is expected to answer is known from the
-// filters and the members at the time of sending, so a query ends as soon as all
-// of them have; those that joined in between may answer until then.
+// A response carries the Lamport time and id of its query. Each member's acknowledgement and
+// response count once, since relays and lossy networks duplicate them. The expected members follow
+// from the filters and the member list at the time of sending, and the query ends as soon as all of
+// them have responded. Members that joined later may respond until then.
 
-/** The longest that a query may be open, ms. */
+/** The maximum query timeout, in ms. */
 const maxTimeoutMs = 3_600_000;
-/** Answers that one query takes, beside one from each member that was there. */
+/** The number of replies that a query accepts beyond one per expected member. */
 const spareReplies = 64;
 
 interface Open {
@@ -217,9 +222,9 @@ interface Open {
   readonly deadlineMs: number;
   readonly acks: Set<string>;
   readonly responses: Set<string>;
-  /** Who is expected to answer. */
+  /** The members that are expected to respond. */
   readonly expected: ReadonlySet<string>;
-  /** Of those, who has not answered in full. */
+  /** The expected members whose response, or requested acknowledgement, is still missing. */
   readonly missing: Set<string>;
 }
 
@@ -228,10 +233,9 @@ export class OutgoingQueries {
   readonly #c: Context;
   readonly #members: Members;
   readonly #clock: LamportClock;
-  /** By Lamport time: ours differ. */
+  /** Keyed by Lamport time, which is unique among this node's queries. */
   readonly #open: Map<number, Open> = new Map();
 
-  /** On the shared context. */
   constructor(context: Context, members: Members, clock: LamportClock) {
     this.#c = context;
     this.#members = members;
@@ -250,7 +254,7 @@ export class OutgoingQueries {
     return nextMs;
   }
 
-  /** How long a query is open that does not say. */
+  /** The timeout of a query that does not set one. */
   get defaultTimeoutMs(): number {
     const { gossipIntervalMs, queryTimeoutMult } = this.#c.config;
     const members = this.#c.swim.liveCount;
@@ -258,7 +262,7 @@ export class OutgoingQueries {
   }
 
   /**
-   * Opens a query and queues it for everybody; the caller brings it before this node itself.
+   * Opens and broadcasts a query. The caller must deliver it to this node.
    * @throws {SerfError} `too_large`, `bad_filter`, `too_many_queries`.
    */
   ask(
@@ -319,7 +323,7 @@ export class OutgoingQueries {
     return { message, handle: { time: message.time, deadlineMs, close } };
   }
 
-  /** An acknowledgement or answer arrived. */
+  /** Handles an acknowledgement or response. */
   handleResponse(response: QueryResponseMessage): void {
     const { counters } = this.#c;
     const open = this.#open.get(response.time);
@@ -340,7 +344,7 @@ export class OutgoingQueries {
     if (missing.size === 0 && this.#open.get(response.time) === open) this.#end(open);
   }
 
-  /** Ends queries whose time is up. */
+  /** Ends queries that have timed out. */
   timer(): void {
     for (const open of [...this.#open.values()]) {
       if (open.deadlineMs <= this.#c.nowMs) this.#end(open);
@@ -356,7 +360,7 @@ export class OutgoingQueries {
     });
   }
 
-  /** Who should answer, by what is known here. */
+  /** Returns the members that should respond, according to the local member list. */
   #expected(request: SerfQueryRequest): Set<string> {
     const nodes = request.nodes === undefined || request.nodes.length === 0
       ? undefined

@@ -1,18 +1,18 @@
 /**
- * Regular expressions from the network, in Go's syntax and in linear time.
+ * Untrusted regular expressions, in Go's syntax, matched in linear time.
  *
- * A backtracking engine, such as JavaScript's, can be kept busy for years by thirty
- * characters; whoever can gossip could stop every node with one query. re2js, a port
- * of the engine that Serf agents use, takes states times characters at most. Compiling
- * it does not bound: 250 characters can take it a third of a second. So an expression
- * is weighed first, and `cost` tells the whole price to callers that have a budget.
+ * Thirty characters can keep a backtracking engine such as JavaScript's busy for years, so any
+ * sender of gossip could stall every node with one query. re2js, a port of the engine that Serf
+ * agents use, takes at most (states × characters) steps. It does not bound compilation, though: 250
+ * characters can take a third of a second. So the cost of compiling is estimated first, and `cost`
+ * reports the total to callers that have a budget.
  */
 import { RE2JS } from "re2js";
 import { textOf } from "../text.ts";
 
-/** Characters of one expression. */
+/** The maximum length of an expression, in characters. */
 const maxLength = 256;
-/** Steps of compiling it. */
+/** The maximum estimated steps to compile an expression. */
 const maxSteps = 1024;
 
 /** Thrown for an invalid, unsupported or too expensive expression. */
@@ -56,12 +56,15 @@ export class Regexp {
   }
 }
 
-/** Flags, a counted repetition, a class (also one that never ends), an escape, or one character. */
+/**
+ * Matches one token: flags, a counted repetition, a class (even if unterminated), an escape or a
+ * character.
+ */
 const tokens = /\(\?[\w-]*\)|\{(\d+),?(\d*)\}|\[\^?\]?(?:\\.|[^\\\]])*\]?|\\x\{\w*\}|\\.|./gs;
 
-/** How many tokens an expression has once its counted repetitions are written out. */
+/** Returns the number of tokens in an expression with its counted repetitions expanded. */
 function unrolledLength(expression: string): number {
-  // Unicode's classes are large tables; the other two would hide brackets from `tokens`.
+  // Unicode classes are large tables. Quoting and POSIX classes would hide brackets from `tokens`.
   const unsupported = /\\[pPQ]|\[:.*:\]/s.exec(expression.replaceAll("\\\\", "x"));
   if (unsupported !== null) throw new RegexpError(`${unsupported[0]} is not supported`);
   const groupStarts: number[] = [];
@@ -78,7 +81,10 @@ function unrolledLength(expression: string): number {
   return length;
 }
 
-/** Where case is ignored, each character of a range is looked up: those of ranges beyond ASCII. */
+/**
+ * Counts the characters in non-ASCII ranges of a case-insensitive expression. Compiling looks up
+ * each of them.
+ */
 function foldedCharacters(expression: string): number {
   if (!/\(\?\w*i/.test(expression)) return 0;
   let count = 0;

@@ -1,4 +1,4 @@
-/** A SWIM machine that does nothing but write down what Serf asks of it, for tests. */
+/** Test helpers: a Serf machine on a fake SWIM machine that only records its calls. */
 import type { SwimEvent } from "../swim/context.ts";
 import type { Swim } from "../swim/machine.ts";
 import type { SwimMember } from "../swim/table.ts";
@@ -11,7 +11,7 @@ import { encodeTags, type Tags } from "./wire/messages.ts";
 
 const serfVersions: Versions = [1, 5, 2, 2, 5, 5];
 
-/** A member as SWIM tells of it; its address follows from its number. */
+/** Returns a SWIM member whose address is derived from `number`. */
 export function swimMember(
   name: string,
   number: number,
@@ -32,7 +32,7 @@ export function swimMember(
   };
 }
 
-/** The machine below, as Serf sees it. */
+/** A fake SWIM machine that records its calls. */
 export class FakeSwim implements Swim {
   readonly sent: { readonly to: string; readonly message: Uint8Array }[] = [];
   readonly joins: string[] = [];
@@ -78,7 +78,7 @@ export class FakeSwim implements Swim {
   }
 }
 
-/** One Serf machine on a fake, with what it told. */
+/** A Serf machine on a fake SWIM machine, with its events recorded. */
 export class Bench {
   readonly swim: FakeSwim;
   readonly serf: SerfMachine;
@@ -101,19 +101,19 @@ export class Bench {
     this.told.length = 0;
   }
 
-  /** SWIM tells something. */
+  /** Delivers a SWIM event. */
   hear(event: SwimEvent): void {
     if (event.type === "joined") this.swim.known.set(event.member.name, event.member);
     if (event.type === "failed" || event.type === "left") this.swim.known.delete(event.member.name);
     this.serf.handleSwimEvent(event, this.nowMs);
   }
 
-  /** A user message arrives. */
+  /** Delivers a user message. */
   receive(message: Uint8Array): void {
     this.serf.delegate.notifyMsg!(message, this.nowMs);
   }
 
-  /** Time passes, with every timer that is due. */
+  /** Advances the clock, firing every timer that is due. */
   pass(ms: number): void {
     const end = this.nowMs + ms;
     for (let next = this.serf.nextTimerMs; next !== undefined && next <= end;) {
@@ -124,12 +124,12 @@ export class Bench {
     this.nowMs = end;
   }
 
-  /** Rumours that would go out now, each once. */
+  /** Takes the broadcasts that would be sent next, each once. */
   rumours(): readonly Uint8Array[] {
     return this.serf.delegate.getBroadcasts!(2, 60_000);
   }
 
-  /** What was told, in short. */
+  /** Takes the recorded events, as short strings. */
   story(): string[] {
     const lines = this.told.map((event) => {
       if ("member" in event) return `${event.member.name} ${event.type}`;

@@ -1,4 +1,4 @@
-/** Addresses of gossip: bytes on the wire, `host:port` towards the driver. */
+/** Converts gossip addresses between their wire bytes and the driver's `host:port` strings. */
 
 /**
  * Formats an address like `10.0.0.5:7946`. IPv6 is bracketed and compressed per RFC 5952;
@@ -15,7 +15,7 @@ export function isIp(ip: Uint8Array): boolean {
   return ip.length === 4 || ip.length === 16;
 }
 
-/** ::ffff:a.b.c.d, which is how Go often writes an IPv4 address. */
+/** True for ::ffff:a.b.c.d, which is how Go often writes an IPv4 address. */
 function isMapped(ip: Uint8Array): boolean {
   for (let i = 0; i < 10; i++) if (ip[i] !== 0) return false;
   return ip[10] === 0xff && ip[11] === 0xff;
@@ -25,7 +25,7 @@ function formatV6(ip: Uint8Array): string {
   const groups: number[] = [];
   for (let i = 0; i < 16; i += 2) groups.push(ip[i]! << 8 | ip[i + 1]!);
   let bestAt = -1;
-  let bestLength = 1; // A single group of zeros is not worth "::".
+  let bestLength = 1; // A single zero group is not compressed to "::".
   for (let i = 0; i < 8;) {
     let length = 0;
     while (i + length < 8 && groups[i + length] === 0) length++;

@@ -1,13 +1,11 @@
 /**
- * Names and descriptions of members, held once however many views refer to them.
+ * Interned member names and records, shared by any number of membership views.
  *
- * A card is what a member says of itself at one incarnation: address, metadata,
- * versions. A view (table.ts) refers to cards by number, so that ten thousand
- * machines in one process hold ten thousand cards and not a hundred million
- * objects. Names are found by their bytes as they stand in a packet, without
- * making a string of them. Everything is counted by reference, and the numbers
- * of what nobody holds any more are used again, so a store is bounded by the
- * views on it.
+ * A record (a "card" in method names) is a member's self-description at one incarnation: its
+ * address, metadata and versions. A view (table.ts) refers to records by id, so ten thousand
+ * machines in one process hold ten thousand records instead of a hundred million objects. Names are
+ * looked up by their bytes in a packet, without creating a string. Names and records are reference
+ * counted and their ids are reused, so the size of a store is bounded by its views.
  */
 import { sameBytes, spanIs } from "../bytes.ts";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
@@ -24,7 +22,7 @@ import { MsgpackReader, MsgpackWriter } from "./wire/msgpack.ts";
 
 /** A member's immutable self-description at one incarnation. */
 export interface Card {
-  /** The card's id in the store. */
+  /** The record's id in the store. */
   readonly id: number;
   /** The id of its name in the store. */
   readonly nameId: number;
@@ -46,11 +44,11 @@ export interface Card {
 
 interface StoredCard extends Card {
   refs: number;
-  /** Its state in a push/pull while it is alive, once it was asked for. */
+  /** The cached push/pull encoding of the member in the alive state. */
   state: Uint8Array | undefined;
-  /** The next card of the same name. */
+  /** The next record with the same name. */
   next: StoredCard | undefined;
-  /** The next card with the same address. */
+  /** The next record with the same address. */
   neighbour: StoredCard | undefined;
 }
 
@@ -62,13 +60,13 @@ interface Name {
   refs: number;
   /** The next name in the same bucket. */
   chain: Name | undefined;
-  /** The newest of its cards. */
+  /** The newest record with this name. */
   cards: StoredCard | undefined;
-  /** What was last said about it, as it goes over the wire. */
+  /** The most recent encoded suspect and dead messages about this name. */
   readonly said: EncodedVerdict[];
 }
 
-/** One encoded verdict. */
+/** An encoded suspect or dead message. */
 interface EncodedVerdict {
   readonly type: number;
   readonly incarnation: number;
@@ -76,10 +74,12 @@ interface EncodedVerdict {
   readonly bytes: Uint8Array;
 }
 
-/** A suspicion by several, and deaths: more is seldom said at one time. */
+/**
+ * The cached messages per name: enough for the usual number of suspicions and deaths at one time.
+ */
 const maxVerdicts = 16;
 
-/** Interns member names and cards for one or more membership views. */
+/** Interns member names and records for one or more membership views. */
 export class CardStore {
   /** @internal Scratch state shared by the machines on this store. */
   readonly bench: Workbench = new Workbench();
@@ -98,12 +98,12 @@ export class CardStore {
     return this.#names.length;
   }
 
-  /** How many names are held. */
+  /** The number of interned names. */
   get names(): number {
     return this.#nameCount;
   }
 
-  /** How many cards are held. */
+  /** The number of interned records. */
   get cards(): number {
     return this.#cards.length - this.#freeCards.length;
   }
@@ -145,27 +145,28 @@ export class CardStore {
     encode: () => Uint8Array,
   ): Uint8Array {
     const { said } = this.#names[nameId]!;
-    // The newest first.
+    // Search the newest first.
     for (let i = said.length - 1; i >= 0; i--) {
       const it = said[i]!;
       if (it.from === from && it.incarnation === incarnation && it.type === type) return it.bytes;
     }
     const bytes = encode();
     const source = this.find(from, 0, from.length);
-    if (source < 0 || this.nameBytes(source) !== from) return bytes; // It may lie in a packet.
+    // Do not cache: `from` may point into a packet.
+    if (source < 0 || this.nameBytes(source) !== from) return bytes;
     if (said.length === maxVerdicts) said.shift();
     said.push({ type, incarnation, from, bytes });
     return bytes;
   }
 
-  /** Returns a card by id. */
+  /** Returns a record by id. */
   card(cardId: number): Card {
     return this.#cards[cardId]!;
   }
 
   /**
-   * Finds or creates the card with these contents and increments its reference count. Cards keep
-   * their name alive.
+   * Finds or creates the record with these contents and increments its reference count. Records
+   * keep their name alive.
    * @throws {TypeError} if the name is not UTF-8.
    */
   hold(
@@ -213,7 +214,7 @@ export class CardStore {
     return card;
   }
 
-  /** Returns a card encoded as the push/pull state of an alive member. Do not modify it. */
+  /** Returns a record encoded as the push/pull state of an alive member. Do not modify it. */
   state({ id, nameId }: Card): Uint8Array {
     const card = this.#cards[id]!;
     if (card.state === undefined) {
@@ -224,19 +225,19 @@ export class CardStore {
     return card.state;
   }
 
-  /** Returns the first card at an address for which `check` returns true. */
+  /** Returns the first record at an address for which `check` returns true. */
   atAddress(address: string, check: (card: Card) => boolean): Card | undefined {
     let card = this.#addresses.get(address);
     while (card !== undefined && !check(card)) card = card.neighbour;
     return card;
   }
 
-  /** Increments a card's reference count. */
+  /** Increments a record's reference count. */
   retain(cardId: number): void {
     this.#cards[cardId]!.refs++;
   }
 
-  /** Decrements a card's reference count. The last release frees the card and its name. */
+  /** Decrements a record's reference count. The last release frees the record and its name. */
   release(cardId: number): void {
     const card = this.#cards[cardId]!;
     if (--card.refs > 0) return;
@@ -331,53 +332,53 @@ export function sameVersions(a: Versions, b: Versions): boolean {
   return a === b || a.every((version, i) => version === b[i]);
 }
 
-// Small numbers for what is being said about whom, shared by the views on one store.
+// Echo slots: a fast path for recognizing gossip that a view already knows (an echo).
 //
-// Most of what a member hears in a burst of rumours it knows already. To see that, a
-// view would look for its verdict in an index and in rows of its own: with ten
-// thousand views in one process each look is memory that no processor's cache holds.
-// So a verdict whose echoes say nothing new gets a slot, the same one in all views
-// that hold it, and a view keeps a byte for each slot (table.ts): all its marks
-// together are a few lines of memory. A slot tells its first few accusers apart, for
-// a view that waits for others to agree hears each of them many times.
+// Most messages in a burst of gossip are echoes. To recognize one, a view would search an index and
+// its own rows, and with ten thousand views in one process each search is a CPU cache miss. So a
+// member state whose repeats change nothing gets a slot, which is the same in all views on the
+// store. A view keeps one byte per slot (table.ts), a few cache lines in all. A slot also
+// distinguishes its first few accusers, because a view that waits for confirmations hears each
+// accuser many times.
 //
-// A slot belongs to a name at one incarnation, is counted by reference, and is used
-// again once no view holds it. Slots only save time: without one, an echo is found to
-// be one the long way. So their number may be bounded, and of two incarnations of one
-// name only the higher one is found.
+// A slot belongs to one name at one incarnation, is reference counted, and is reused once no view
+// holds it. Slots are only an optimization: without a slot, the slow path recognizes the echo. So
+// their number can be bounded, and only the highest incarnation of a name is found.
 
-/** More verdicts than this at one time are rare, and then the others are heard the long way. */
+/** More concurrent state changes are rare, and take the slow path. */
 const maxSlots = 4096;
 const none = -1;
 
-/** So many accusers of one verdict are told apart. */
+/** The number of accusers that a slot distinguishes. */
 export const maxAccusers = 6;
 
 /** The slots of one store. */
 export class EchoSlots {
-  /** By the number of a name: its slot, plus one. */
+  /** Indexed by name id: the name's slot plus one. */
   #byName: Uint16Array = new Uint16Array(16);
-  /** By slot: the incarnation, whom it is about, how many views hold it. */
+  /** Indexed by slot: the incarnation, the name id and the reference count. */
   readonly #incarnations: number[] = [];
   readonly #names: number[] = [];
   readonly #refs: number[] = [];
-  /** By slot: the numbers of accusers, {@linkcode maxAccusers} at most. */
+  /** Indexed by slot: the accusers' name ids, at most {@linkcode maxAccusers}. */
   readonly #accusers: number[][] = [];
   readonly #free: number[] = [];
 
-  /** How many are held. */
+  /** The number of slots in use. */
   get size(): number {
     return this.#refs.length - this.#free.length;
   }
 
-  /** The slot of a name at an incarnation, or -1; also for the name -1. */
+  /** Returns the slot of a name at an incarnation, or -1. The name id may be -1. */
   find(id: number, incarnation: number): number {
     if (id < 0 || id >= this.#byName.length) return none;
     const slot = this.#byName[id]! - 1;
     return slot >= 0 && this.#incarnations[slot] === incarnation ? slot : none;
   }
 
-  /** The same, made if there is none, and referred to once more. -1 if there cannot be one. */
+  /**
+   * Finds or creates a slot and increments its reference count. Returns -1 if none is available.
+   */
   hold(id: number, incarnation: number): number {
     const before = id < this.#byName.length ? this.#byName[id]! - 1 : none;
     if (before >= 0) {
@@ -399,23 +400,23 @@ export class EchoSlots {
     return slot;
   }
 
-  /** One reference fewer. */
+  /** Decrements a slot's reference count. */
   release(slot: number): void {
     if (--this.#refs[slot]! > 0) return;
     this.#free.push(slot);
     const id = this.#names[slot]!;
-    // Else a higher incarnation has taken its place.
+    // A higher incarnation may have replaced the slot.
     if (this.#byName[id] === slot + 1) this.#byName[id] = 0;
   }
 
-  /** Which of the accusers of a slot one is, or -1. */
+  /** Returns the index of an accuser within a slot, or -1. */
   accuser(slot: number, id: number): number {
     const accusers = this.#accusers[slot]!;
     for (let i = 0; i < accusers.length; i++) if (accusers[i] === id) return i;
     return none;
   }
 
-  /** The same, added if there is room. */
+  /** Returns the index of an accuser, adding it if there is room; -1 otherwise. */
   addAccuser(slot: number, id: number): number {
     const found = this.accuser(slot, id);
     const accusers = this.#accusers[slot]!;
@@ -430,26 +431,25 @@ export class EchoSlots {
   }
 }
 
-/** Kept rumours stand side by side in pieces of so many bytes; none is longer than a packet. */
+/** The size of the slabs that hold queued broadcasts. No broadcast is longer than a packet. */
 const pieceBytes = 1 << 14;
 
 /**
- * What machines write packets with and read them into, empty between two calls.
+ * Scratch buffers for encoding and decoding packets. They hold no state between calls.
  *
- * It belongs to a {@linkcode CardStore}, so ten thousand machines on one store work
- * at one bench, which a processor's cache holds, and not at ten thousand cold ones.
- * Hence their rule: while one machine runs, no other one on its store may be entered.
+ * They belong to a {@linkcode CardStore}, so ten thousand machines on one store share one set that
+ * stays in the CPU cache. Therefore no machine may be called while another on the same store runs.
  */
 export class Workbench {
-  /** One message, before it is sent. */
+  /** The message to be sent. */
   readonly message: MsgpackWriter = new MsgpackWriter(1024);
-  /** A second one that goes with it. */
+  /** A second message for the same packet. */
   readonly second: MsgpackWriter = new MsgpackWriter(256);
-  /** A packet, before it is handed over. */
+  /** The packet being assembled. */
   readonly packet: MsgpackWriter = new MsgpackWriter(2048);
-  /** A rumour, before it is kept. */
+  /** The broadcast being encoded. */
   readonly rumour: MsgpackWriter = new MsgpackWriter(1024);
-  /** The whole state of a view, before it leaves: large, and needed rarely. */
+  /** The full state of a view, for a push/pull. It is large and rarely needed. */
   readonly state: MsgpackWriter = new MsgpackWriter(0);
   /** The messages of a packet. */
   readonly parts: Uint8Array[] = [];
@@ -461,7 +461,7 @@ export class Workbench {
   #piece: Uint8Array<ArrayBuffer> = new Uint8Array();
   #used = 0;
 
-  /** A copy of bytes that are kept for a while: cheaper than an array for each, where there are many. */
+  /** Copies bytes into a shared slab, which is cheaper than one array each when there are many. */
   keep(bytes: Uint8Array): Uint8Array {
     const { length } = bytes;
     if (length > pieceBytes / 4) return bytes.slice();

@@ -1,9 +1,8 @@
 /**
- * Every setting of the SWIM machine, with its unit, default, trade-off and source.
+ * The settings of the SWIM machine, with their units, defaults, trade-offs and sources.
  *
- * Sources: "seed" is the project's own list of defaults, "memberlist" HashiCorp's
- * implementation, "Lifeguard" the paper (Dadgar, Phillips, Currey 2017), "SWIM"
- * the paper (Das, Gupta, Motivala 2002).
+ * Sources: "memberlist" is HashiCorp's implementation, "Lifeguard" the paper by Dadgar, Phillips
+ * and Currey (2017), and "SWIM" the paper by Das, Gupta and Motivala (2002).
  */
 
 /** The settings of a SWIM machine. All are required; start from a preset. */
@@ -155,7 +154,7 @@ export interface SwimConfig {
   readonly maxStreamBytes: number;
 }
 
-/** The project's defaults: quick at small size, memberlist's bounds at scale. */
+/** The defaults: fast detection in small clusters, and memberlist's bounds in large ones. */
 const defaults: SwimConfig = Object.freeze({
   probeIntervalMs: 1000,
   probeTimeoutMs: 500,
@@ -193,7 +192,10 @@ const defaults: SwimConfig = Object.freeze({
   maxStreamBytes: 20 * 1024 * 1024,
 });
 
-/** memberlist's bounds for one network: suspicion from 4 to 24 s up to ten members, from 8 to 48 s at a hundred. */
+/**
+ * memberlist's LAN bounds: a suspicion lasts 4 to 24 s with up to ten members, and 8 to 48 s with a
+ * hundred.
+ */
 const lan: SwimConfig = Object.freeze({
   ...defaults,
   suspicionMinMs: 4000,
@@ -201,7 +203,7 @@ const lan: SwimConfig = Object.freeze({
   falseAlarmPeriods: 0,
 });
 
-/** Across long distances: slower, more patient (memberlist's values). */
+/** memberlist's WAN values: longer intervals and timeouts. */
 const wan: SwimConfig = Object.freeze({
   ...lan,
   probeIntervalMs: 5000,
@@ -218,7 +220,7 @@ const wan: SwimConfig = Object.freeze({
   lagMs: 1500,
 });
 
-/** On one machine: quick and thrifty (memberlist's values). */
+/** memberlist's values for one host: shorter timeouts and fewer packets. */
 const local: SwimConfig = Object.freeze({
   ...lan,
   probeTimeoutMs: 200,
@@ -239,7 +241,7 @@ const local: SwimConfig = Object.freeze({
 export const swimPresets: Readonly<Record<"default" | "lan" | "wan" | "local", SwimConfig>> = Object
   .freeze({ default: defaults, lan, wan, local });
 
-// How times and counts follow the size of the cluster: memberlist's formulas, each with its source.
+// memberlist's formulas for scaling timeouts and counts with the size of the cluster.
 
 /**
  * Returns how often a member sends each broadcast: mult * ceil(log10(n + 1)). SWIM section 4.1
@@ -266,8 +268,8 @@ export function suspicionMaxMs(config: SwimConfig, members: number): number {
 }
 
 /**
- * How long a suspicion lasts in all once `confirmations` others said the same
- * (Lifeguard section 4.2): max - (max - min) * log(c + 1) / log(k + 1).
+ * Returns the total suspicion timeout after `confirmations` independent confirmations (Lifeguard
+ * section 4.2): max - (max - min) * log(c + 1) / log(k + 1).
  */
 export function suspicionMs(
   confirmations: number,

@@ -1,4 +1,4 @@
-/** What goes into a SWIM machine and what comes out of it; and, at the end, what its rooms share. */
+/** The public types of a SWIM machine, and the context that its components share. */
 import { encodeUtf8 } from "../utf8.ts";
 import { isIp } from "./address.ts";
 import { CardStore } from "./cards.ts";
@@ -105,42 +105,48 @@ export interface SwimDelegate {
 
 /** An event from a SWIM machine. `member` is the state after the change. */
 export type SwimEvent =
-  /** A member that was unknown, dead or had left is there. */
+  /** A member that was unknown, dead or had left is alive. */
   | { readonly type: "joined"; readonly member: SwimMember }
-  /** Its metadata, address or versions changed. */
+  /** A member's metadata, address or versions changed. */
   | { readonly type: "updated"; readonly member: SwimMember }
-  /** It is under suspicion. `by`: who said so first. */
+  /** A member is suspected. `by` is the first member that suspected it. */
   | { readonly type: "suspected"; readonly member: SwimMember; readonly by: string }
   /** A suspicion was refuted. */
   | { readonly type: "recovered"; readonly member: SwimMember }
-  /** Suspicion ended in failure, or others say so. `by`: who declared it. */
+  /** A member was declared dead, here or by another member. `by` is the member that declared it. */
   | { readonly type: "failed"; readonly member: SwimMember; readonly by: string }
-  /** It left in order. May follow `failed`, when the word that it left came later. */
+  /** A member left gracefully. May follow `failed`, if the leave message arrived late. */
   | { readonly type: "left"; readonly member: SwimMember }
-  /** A dead or left member is forgotten. */
+  /** A dead or left member was removed. */
   | { readonly type: "reaped"; readonly member: SwimMember }
-  /** Somebody uses a member's name (perhaps our own) at another address. */
+  /** A node at another address uses the name of a member, possibly this node's. */
   | { readonly type: "conflict"; readonly member: SwimMember; readonly other: SwimMember }
-  /** Our incarnation rose: persist it. `refuting`: because somebody doubted us. */
+  /**
+   * This node's incarnation increased; persist it. `refuting` is true if it refutes a message about
+   * this node.
+   */
   | { readonly type: "incarnation"; readonly incarnation: number; readonly refuting: boolean }
-  /** A push/pull that we began is over. `error`: why it failed. */
+  /** An outbound push/pull has ended. `error` is set if it failed. */
   | {
     readonly type: "synced";
     readonly address: string;
     readonly join: boolean;
     readonly error?: string;
   }
-  /** A push/pull that somebody else began was refused as a whole, e.g. because it is of another kind of cluster. */
+  /**
+   * An inbound push/pull was refused as a whole, for example because it came from another kind of
+   * cluster.
+   */
   | { readonly type: "refused"; readonly address: string; readonly reason: string }
-  /** The word that we leave has been sent as often as it should, or nobody is there to hear it. */
+  /** The leave message has reached its retransmit limit, or there are no other members. */
   | { readonly type: "leave_sent" }
-  /** A `sendReliable` is over. */
+  /** A `sendReliable` has ended. */
   | { readonly type: "sent"; readonly address: string; readonly error?: string }
-  /** A `ping` command is over. `rttMs` is absent if there was no answer in time. */
+  /** A `ping` command has ended. `rttMs` is absent if it timed out. */
   | { readonly type: "pinged"; readonly name: string; readonly rttMs?: number }
   /** Local health changed: 0 is healthy, larger is worse. */
   | { readonly type: "health"; readonly score: number }
-  /** This process stood still for about so long. */
+  /** This process was paused for about `ms`. */
   | { readonly type: "paused"; readonly ms: number };
 
 /** A SWIM machine's counters since its creation. */
@@ -210,7 +216,7 @@ export interface SwimStream {
   readonly done: boolean;
   /** An outbound stream is connected: there is output now. */
   handleConnected(nowMs: number): void;
-  /** Bytes arrived, in order; they may be reused after the call. */
+  /** Handles incoming bytes, which may be reused after the call. */
   handleBytes(bytes: Uint8Array, nowMs: number): void;
   /** The connection failed, ended or timed out; without `error` it ended cleanly. Harmless once `done`. */
   handleClosed(error: string | undefined, nowMs: number): void;
@@ -218,10 +224,10 @@ export interface SwimStream {
   takeOutput(): Uint8Array | undefined;
 }
 
-/** What a Serf agent of memberlist 0.2 announces. */
+/** The protocol versions of a Serf agent with memberlist 0.2. */
 const serfVersions: Versions = [1, 5, 2, 2, 5, 5];
 
-/** What the rooms of one machine share; created once per machine. */
+/** The state that the components of one machine share. */
 export class Context {
   readonly config: SwimConfig;
   readonly handler: SwimHandler;
@@ -236,17 +242,17 @@ export class Context {
   readonly falseAlarms: FalseAlarms;
   readonly counters: SwimCounters = new SwimCounters();
   readonly versions: Versions;
-  /** The number of this node's own name. */
+  /** The id of this node's name. */
   readonly selfId: number;
-  /** Now, in the driver's clock: set on every way in. */
+  /** The current time on the driver's clock, set by every entry point. */
   nowMs = 0;
-  /** When somebody was heard last. */
+  /** When any traffic was last received. */
   heardMs = 0;
-  /** When somebody probed this node last. */
+  /** When this node was last probed. */
   probedMs = 0;
   /** The moving average of how late the timer fires, in ms. */
   lagMs = 0;
-  /** Nobody was heard for a while, and now somebody is: it is time to ask what was missed. */
+  /** True if this node may have missed gossip, such as after a silence. Triggers a push/pull. */
   missedNews = false;
   status: "active" | "leaving" | "left" | "stopped" = "active";
   readonly #keyring: GossipKeyring | undefined;
@@ -265,7 +271,7 @@ export class Context {
     this.#keyring = options.keyring;
     this.store = options.cards ?? new CardStore();
     this.table = new MemberTable(this.store, options.random, options.expectedMembers ?? 16);
-    // One rumour for each member at most, since they are keyed by name.
+    // Broadcasts are keyed by name, so there is at most one per member.
     this.queue = new TransmitQueue(config.maxMembers);
     this.awareness = new Awareness(config.awarenessMax);
     const name = encodeUtf8(self.name);
@@ -294,22 +300,22 @@ export class Context {
     return falseAlarmPeriods > 0 && this.table.size > smallMembers;
   }
 
-  /** Which version of encryption others expect of us. */
+  /** The encryption version that other members expect from this node. */
   get sealVersion(): 0 | 1 {
     return this.versions[2] === 1 ? 0 : 1;
   }
 
-  /** Tells the driver. Callers ask `listening` first where making the event costs something. */
+  /** Passes an event to the handler. Check `listening` first if the event is costly to create. */
   emit(event: SwimEvent): void {
     this.handler.event?.(event);
   }
 
-  /** True if anybody hears events. */
+  /** True if the handler receives events. */
   get listening(): boolean {
     return this.handler.event !== undefined;
   }
 
-  /** Moves local health. */
+  /** Changes the local health score. */
   adjustHealth(delta: number): void {
     if (this.awareness.apply(delta) && this.listening) {
       this.emit({ type: "health", score: this.awareness.score });
@@ -352,11 +358,10 @@ function check({ self, config, incarnation = 1 }: SwimOptions): void {
 }
 
 /**
- * How well this member itself does (Lifeguard section 4.1, the local health multiplier).
+ * The local health multiplier (Lifeguard section 4.1).
  *
- * A score from 0 up: failed probes and refutations raise it, answered probes lower
- * it. It stretches the time that a probe is given, because a member that is slow
- * sees everybody else as slow.
+ * The score starts at 0. Failed probes and refutations raise it, and answered probes lower it. It
+ * scales the time that a probe is given, because a slow member sees all others as slow.
  */
 export class Awareness {
   readonly #max: number;
@@ -372,14 +377,14 @@ export class Awareness {
     return this.#score;
   }
 
-  /** Moves the score. True if that changed it. */
+  /** Changes the score. Returns true if it changed. */
   apply(delta: number): boolean {
     const before = this.#score;
     this.#score = Math.min(Math.max(0, before + delta), this.#max - 1);
     return this.#score !== before;
   }
 
-  /** A time, stretched by the score. */
+  /** Scales a duration by the score. */
   stretch(ms: number): number {
     return ms * (this.#score + 1);
   }

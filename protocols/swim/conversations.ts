@@ -1,12 +1,14 @@
 /**
- * Memberlist's exchanges over streams, each a machine of one connection.
+ * memberlist's exchanges over streams, with one state machine per connection.
  *
- * Every exchange is at most one message each way. Push/pull: the dialler sends
- * all it knows, the other side answers with all it knows, and both merge. Ping:
- * answered by an ack; it proves that a member lives though no packet comes
- * through. User message: no answer. What cannot be read is answered with an
- * error, so that the other side can log why. What inbound streams hold of messages
- * that are not whole yet is bounded for each, and for all of them together.
+ * An exchange has at most one message in each direction:
+ *
+ * - Push/pull: both sides send their full state, and both merge.
+ * - Ping: answered by an ack, which shows that a member is alive even if no packet gets through.
+ * - User message: not answered.
+ *
+ * A malformed request is answered with an error, so that the other side can log the reason. The
+ * bytes buffered for incomplete inbound messages are bounded per stream and in total.
  */
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress, isIp } from "./address.ts";
@@ -37,7 +39,7 @@ import {
 /** A newcomer broadcasts the members of its first push/pull only if there are at most this many. */
 const maxRepeatedMembers = 32;
 
-/** What an outbound stream is for. */
+/** The purpose of an outbound stream. */
 export type Purpose =
   | { readonly kind: "push_pull"; readonly join: boolean }
   | {
@@ -49,25 +51,24 @@ export type Purpose =
   }
   | { readonly kind: "user"; readonly message: Uint8Array };
 
-/** Reads states of a push/pull. */
+/** Visits the member states of a push/pull. */
 type Each = (
   message: StreamMessage & { type: "push_pull" },
   visit: (fields: AliveFields, bytes: Uint8Array) => void,
 ) => void;
 
-/** Inbound streams together hold so many times the bytes that one may. */
+/** All inbound streams together may buffer this many times `maxStreamBytes`. */
 const maxHeldStates = 4;
 
 /** The streams of one machine. */
 export class Conversations {
   readonly #c: Context;
   readonly #judge: Judge;
-  /** To be called after whatever a stream changed. */
+  /** Must be called after a stream has changed the machine's state. */
   readonly #settle: () => void;
   #inbound = 0;
   #held = 0;
 
-  /** On the shared context. */
   constructor(context: Context, judge: Judge, settle: () => void) {
     this.#c = context;
     this.#judge = judge;
@@ -82,7 +83,10 @@ export class Conversations {
     );
   }
 
-  /** Somebody connected, and costs nothing here before something comes; undefined once stopped. */
+  /**
+   * Accepts an inbound connection, which counts against no limit until bytes arrive. Returns
+   * undefined once stopped.
+   */
   accept(from: string): SwimStream | undefined {
     const { config, nowMs, counters, status } = this.#c;
     if (status === "stopped") {
@@ -92,7 +96,10 @@ export class Conversations {
     return new Stream(this.#c, this, from, undefined, nowMs + config.streamTimeoutMs);
   }
 
-  /** An inbound stream that held so much takes in more. False: too many do, or all of them hold too much. */
+  /**
+   * Reserves `more` bytes for an inbound stream that already holds `held`. Returns false if the
+   * stream or byte limit is reached.
+   */
   hold(held: number, more: number): boolean {
     const { config, counters } = this.#c;
     const begins = held === 0;
@@ -108,28 +115,28 @@ export class Conversations {
     return true;
   }
 
-  /** An inbound stream is over, which held so much. */
+  /** Releases the bytes of an inbound stream that has ended. */
   freed(bytes: number): void {
     if (bytes > 0) this.#inbound--;
     this.#held -= bytes;
   }
 
-  /** The clock moves on every way in. */
+  /** Advances the clock. Called by every entry point. */
   enter(nowMs: number): void {
     this.#c.nowMs = Math.max(this.#c.nowMs, nowMs);
   }
 
-  /** The other side of a stream says something. */
+  /** Records that traffic was received on a stream. */
   heard(): void {
     this.#judge.heard();
   }
 
-  /** Every way out. */
+  /** Reschedules the machine's timer. Called at the end of every entry point. */
   settle(): void {
     this.#settle();
   }
 
-  /** All that this node knows, and the state of the layer above, as a message. */
+  /** Encodes a push/pull message with this node's member list and the delegate's state. */
   localState(join: boolean): Uint8Array {
     const { table, store, delegate } = this.#c;
     const userState = delegate.localState?.(join) ?? empty;
@@ -147,10 +154,10 @@ export class Conversations {
         table.state(id) - stateOf.alive,
       );
     });
-    return writer.put(userState).view(); // Until the next one: it is copied on its way out.
+    return writer.put(userState).view(); // Valid until the next call; the caller copies it.
   }
 
-  /** Merges the other side's state. Returns why not, if it was refused. */
+  /** Merges the remote state. Returns the reason if it was refused. */
   merge(message: StreamMessage & { type: "push_pull" }): string | undefined {
     const { delegate, counters, nowMs, table, queue, selfId } = this.#c;
     const refusal = this.#refusal(message);
@@ -171,7 +178,10 @@ export class Conversations {
     return undefined;
   }
 
-  /** One member that we cannot speak with makes the whole state foreign: these are two clusters. */
+  /**
+   * Returns the reason to refuse a push/pull. One incompatible member is enough: it indicates
+   * another cluster.
+   */
   #refusal(message: StreamMessage & { type: "push_pull" }): string | undefined {
     const { delegate, versions: own } = this.#c;
     let refusal: string | undefined;
@@ -193,7 +203,10 @@ export class Conversations {
     return refusal ?? (asked ? delegate.notifyMerge?.(members) : undefined);
   }
 
-  /** Where all announce the same, the first speaks for ten thousand. */
+  /**
+   * Checks the versions of the first new member only, for a state in which all members announce the
+   * same.
+   */
   #understandsFirst(message: StreamMessage & { type: "push_pull" }): boolean {
     const { versions: own } = this.#c;
     let understood = true;
@@ -226,7 +239,7 @@ class Stream implements SwimStream {
   readonly #purpose: Purpose | undefined;
   readonly #reader: StreamReader;
   #output: Uint8Array | undefined;
-  /** Bytes taken in, of an inbound stream. */
+  /** The bytes that an inbound stream has received. */
   #held = 0;
 
   constructor(
@@ -318,13 +331,13 @@ class Stream implements SwimStream {
     return output;
   }
 
-  /** The other side asks. */
+  /** Handles the request of an inbound stream. */
   #serve(message: StreamMessage): void {
     const { delegate, nowMs, store, selfId, status } = this.#c;
     if (status === "stopped") return this.#finish("stopped");
     switch (message.type) {
       case "push_pull": {
-        // What we knew before: the other side knows its own.
+        // Send the state from before the merge: the other side already knows its own.
         this.#send(this.#conversations.localState(message.join));
         const reason = this.#conversations.merge(message);
         if (reason !== undefined) this.#c.emit({ type: "refused", address: this.to, reason });
@@ -350,7 +363,7 @@ class Stream implements SwimStream {
     this.#finish(undefined);
   }
 
-  /** The other side answers. */
+  /** Handles the response to an outbound stream. */
   #hear(message: StreamMessage, purpose: Purpose): void {
     if (message.type === "error") return this.#finish(`the peer reported: ${message.message}`);
     if (purpose.kind === "push_pull" && message.type === "push_pull") {
@@ -412,27 +425,23 @@ function memberOf(
 }
 
 /**
- * Recognizes in a push/pull what a view knows already, without reading it.
+ * Skips the member states of one push/pull that the view already knows, without decoding them.
  *
- * Nearly all of a push/pull between two members is what both know. A state that
- * equals, byte by byte, the one that this node would tell itself says nothing new; so
- * it is compared with that, which costs less than taking it apart. Which one to compare
- * it with follows from the order: views on one store, or filled by one another,
- * mostly have the same. With another order no more is lost than a look at a few bytes.
- *
- * One for each push/pull.
+ * Nearly all of a push/pull is known to both sides. A state whose bytes equal this node's own
+ * encoding of that member is not new, and comparing is cheaper than decoding. The member to compare
+ * with is predicted from the order: views that share a store, or were filled from one another,
+ * mostly list members in the same order. A wrong prediction costs only a comparison of a few bytes.
  */
 export class KnownStates implements KnownMembers {
   readonly #c: Context;
-  /** Whose state comes next, if the other side tells in our order. */
+  /** The id from which the next member is predicted. */
   #next = 0;
 
-  /** On the shared context. */
   constructor(context: Context) {
     this.#c = context;
   }
 
-  /** How long the state is that begins at `at`, if it is known; else 0. */
+  /** Returns the length of the state at `at` if it is known, or else 0. */
   pass(bytes: Uint8Array, at: number): number {
     const { table, store } = this.#c;
     const id = table.after(this.#next);
@@ -446,7 +455,9 @@ export class KnownStates implements KnownMembers {
     return state.length;
   }
 
-  /** Another state stood there: what follows it in our order is expected next. */
+  /**
+   * Records a state that had to be decoded, and predicts the member that follows it in this view.
+   */
   passed({ node }: AliveFields, bytes: Uint8Array): void {
     this.#next = this.#c.store.find(bytes, node.start, node.end) + 1;
   }

@@ -26,7 +26,7 @@ Deno.test("a member that hears others ends a suspicion when its time is up", () 
 });
 
 Deno.test("time in which nobody was heard counts against no suspect", () => {
-  // Silent for 3 s, longer than two periods: the suspicion begins anew.
+  // Silent for 3 s, longer than two periods: the suspicion starts again.
   about(deadAfter(suspecting(), [3000, 4500, 6000]), 3000 + 3112);
   // Silent from 500 ms to 3500 ms: the 500 before count.
   about(deadAfter(suspecting(), [500, 3500, 5000, 6000]), 3500 + 3112 - 500);

@@ -1,10 +1,9 @@
 /**
- * Packets on their way in: unwrapped, checked, and handed to the room they concern.
+ * Decodes and validates incoming packets, and passes each message to the responsible component.
  *
- * A packet that cannot be read is counted and dropped; in a compound the other
- * messages still count. Layers may be nested, so their depth and all that they
- * unfold to are bounded for each packet, and so are the answers that one packet can
- * ask for: the address that it comes from may be a victim's.
+ * A malformed packet is counted and dropped. In a compound message, the other parts are still
+ * handled. Messages can be nested, so each packet has a limit on depth and on decompressed size.
+ * The replies per packet are limited too, because the source address may be spoofed to a victim's.
  */
 import type { Workbench } from "./cards.ts";
 import type { Context } from "./context.ts";
@@ -16,7 +15,7 @@ import { WireError } from "./wire/msgpack.ts";
 
 const maxDepth = 4;
 const maxUnpackedBytes = 128 * 1024;
-/** Members put one request into a packet. */
+/** The maximum replies per packet. Correct members put only one request in a packet. */
 const maxAnswers = 4;
 
 /** Reads the packets of one machine. */
@@ -30,7 +29,6 @@ export class Dispatcher {
   #unpacked = 0;
   #answers = 0;
 
-  /** On the shared context. */
   constructor(context: Context, judge: Judge, prober: Prober, favours: Favours) {
     this.#c = context;
     this.#judge = judge;
@@ -39,7 +37,7 @@ export class Dispatcher {
     this.#bench = context.store.bench;
   }
 
-  /** A packet. Never throws. */
+  /** Handles a packet. Never throws. */
   receive(packet: Uint8Array, from: string): void {
     const { counters, config, keyring } = this.#c;
     counters.packetsReceived++;
@@ -61,7 +59,7 @@ export class Dispatcher {
     this.#try(bytes, 0, bytes.length, from, 0);
   }
 
-  /** One message; if it cannot be read, the others are read all the same. */
+  /** Handles one message. A malformed message does not affect the others in its packet. */
   #try(bytes: Uint8Array, start: number, end: number, from: string, depth: number): void {
     try {
       // Only a packet as a whole has a checksum.
@@ -129,29 +127,30 @@ export class Dispatcher {
   }
 }
 
-// Whose packets are worth decrypting.
-//
-// To find out that a packet is garbage takes longer than to read a good one, and anybody may
-// send as many as the network carries. So of an address that has sent nothing but garbage
-// one packet in a few is tried. One that can be read earns its address long patience, since
-// the garbage may be somebody else's who forges the address of a member: what is lost until
-// then is what a bad network loses, and probing copes with it.
-
-/** Packets without sense after which an address is not always listened to. */
+/** The number of undecryptable packets after which an address is throttled. */
 const patience = 16;
-/** The same for one from which something has been read. */
+/** The same limit for an address that has also sent a valid packet. */
 const earned = 1000;
-/** Of the rest, one in so many is tried. */
+/** One in this many packets from a throttled address is tried. */
 const oneIn = 16;
-/** Addresses that are remembered; the one that was first heard of is forgotten first. */
+/** The maximum number of tracked addresses; the oldest is evicted. */
 const maxAddresses = 1024;
 
-/** What has come from whom. Holds nothing while no garbage comes. */
+/**
+ * Throttles decryption for addresses that send undecryptable packets. Holds no state until such a
+ * packet arrives.
+ *
+ * Rejecting a packet takes longer than decrypting a valid one, and anyone can send as many as the
+ * network carries. So only a sample of the packets is tried from an address that has sent nothing
+ * valid. One valid packet earns its address a much higher limit, because the garbage may come from
+ * an attacker who spoofs a member's address. Packets dropped until then look like packet loss,
+ * which probing tolerates.
+ */
 export class Garbage {
-  /** Packets that could not be read, by address, less those that are forgiven. */
+  /** The count of undecryptable packets by address. A valid packet makes it negative. */
   readonly #from = new Map<string, number>();
 
-  /** True if a packet from there is not worth the work. */
+  /** Returns true if a packet from this address should be dropped without decrypting it. */
   skips(address: string): boolean {
     if (this.#from.size === 0) return false;
     const count = this.#from.get(address);
@@ -160,7 +159,7 @@ export class Garbage {
     return count % oneIn !== 0;
   }
 
-  /** A packet from there could not be read. */
+  /** Records an undecryptable packet. */
   came(address: string): void {
     const count = this.#from.get(address);
     if (count === undefined && this.#from.size >= maxAddresses) {
@@ -172,7 +171,7 @@ export class Garbage {
     if (count === undefined || count < patience) this.#from.set(address, (count ?? 0) + 1);
   }
 
-  /** One could be. */
+  /** Records a valid packet. */
   read(address: string): void {
     if (this.#from.size > 0 && this.#from.has(address)) this.#from.set(address, patience - earned);
   }

@@ -9,13 +9,13 @@
 
 /** How long a refutation counts, in ms. */
 const windowMs = 30_000;
-/** So many members may refute a suspicion without any effect. */
+/** This many members may refute a suspicion without any effect. */
 const tolerated = 2;
 
-/** Counts the members that have refuted a suspicion lately. */
+/** Counts the members that have recently refuted a suspicion. */
 export class FalseAlarms {
   readonly #max: number;
-  /** By member, the oldest first. */
+  /** The time of each member's last refutation, the oldest first. */
   readonly #refutedMs = new Map<number, number>();
 
   /** Takes the highest value of {@linkcode FalseAlarms.extraPeriods}. */

@@ -1,4 +1,4 @@
-/** What a machine sends: packets, with rumours that ride along, and the rhythms of gossip. */
+/** Outgoing packets with piggybacked broadcasts, and the gossip and push/pull timers. */
 import { pushPullMs, retransmitLimit } from "./config.ts";
 import type { Context } from "./context.ts";
 import { stateOf } from "./table.ts";
@@ -19,11 +19,10 @@ import type { MsgpackWriter } from "./wire/msgpack.ts";
 const crcFromVersion = 5;
 
 /**
- * Packets on their way out: a message, rumours that ride along, wrapping.
+ * Assembles and sends packets: a message, piggybacked broadcasts, and the envelope.
  *
- * Whatever is sent takes rumours with it as long as there is room (SWIM section
- * 4.1); our own first, then those of the layer above. Strangers get the bare
- * message: nobody should be able to draw more out of us than they put in.
+ * A packet to a member carries as many broadcasts as fit (SWIM section 4.1), SWIM's own before the
+ * delegate's. Non-members get only the bare message, which prevents traffic amplification.
  */
 export class PacketSender {
   readonly #c: Context;
@@ -32,7 +31,6 @@ export class PacketSender {
   readonly #packet: MsgpackWriter;
   readonly #parts: Uint8Array[];
 
-  /** On the shared context. */
   constructor(context: Context) {
     this.#c = context;
     const { message, packet, parts } = context.store.bench;
@@ -41,12 +39,12 @@ export class PacketSender {
     this.#parts = parts;
   }
 
-  /** True if there are rumours to spread. */
+  /** True if any broadcasts are queued. */
   get pending(): boolean {
     return this.#c.queue.size > 0 || this.#c.delegate.hasBroadcasts?.() === true;
   }
 
-  /** Sends what `message` holds, and a second message if there is one, with rumours, to a member. */
+  /** Sends `message`, an optional second message and piggybacked broadcasts to a member. */
   send(to: string, pmax: number, second?: Uint8Array): void {
     const parts = this.#parts;
     parts.length = 0;
@@ -58,14 +56,14 @@ export class PacketSender {
     this.#transmit(to, pmax);
   }
 
-  /** Sends what `message` holds and nothing else. */
+  /** Sends `message` without broadcasts. */
   sendBare(to: string): void {
     this.#parts.length = 0;
     this.#parts.push(this.message.view());
     this.#transmit(to, 0);
   }
 
-  /** Sends rumours alone to a member. False if there were none. */
+  /** Sends only broadcasts to a member. Returns false if there were none. */
   gossip(to: string, pmax: number): boolean {
     this.#parts.length = 0;
     this.#fill(0);
@@ -74,7 +72,7 @@ export class PacketSender {
     return true;
   }
 
-  /** How large a single message may be, in bytes. */
+  /** The maximum size of a single message, in bytes. */
   get room(): number {
     return this.#budget;
   }
@@ -94,7 +92,7 @@ export class PacketSender {
       const limit = retransmitLimit(config.retransmitMult, table.size);
       free -= queue.take(free, compoundOverhead, limit, parts, maxCompound - before);
     }
-    // One byte more for each: the type.
+    // Each user message needs one more byte, for its type.
     const overhead = compoundOverhead + 1;
     if (free > overhead && delegate.getBroadcasts !== undefined && parts.length < maxCompound) {
       for (const message of delegate.getBroadcasts(overhead, free)) {
@@ -143,20 +141,19 @@ export class PacketSender {
   }
 }
 
-/** After so many periods of standing still, others may have declared us dead. */
+/** After a pause of this many probe intervals, other members may have declared this node dead. */
 const missedAfterProbes = 2;
 /** Rounds are this many times the event loop lag apart, and at most one probe interval. */
 const gapPerLag = 20;
 
 /**
- * Two rhythms: gossip while there is news, and push/pull now and then.
+ * Schedules gossip rounds while broadcasts are queued, and periodic push/pulls.
  *
- * Probes carry rumours, but a member sends only one in a period; gossip adds
- * packets of rumours alone, to a few members at random, in rounds of their own
- * (memberlist). Without news there are no rounds and no timer, but the phase
- * stays, so that members that hear of something at the same moment do not all
- * speak at the same moment. Push/pull compares everything with one member, which
- * heals whatever gossip lost, a partition among it.
+ * Probes carry broadcasts, but a member sends only one probe per period. As in memberlist, gossip
+ * rounds add packets of broadcasts to a few random members. Without broadcasts there are no rounds
+ * and no timer. The phase is kept, so that members that learn of something at the same moment do
+ * not all send at the same moment. A push/pull compares the full state with one member, which
+ * repairs whatever gossip lost, including after a partition.
  *
  * A member that is short of CPU skips rounds. Its broadcasts then share fewer, fuller packets.
  */
@@ -166,13 +163,13 @@ export class Gossip {
   readonly #sync: (address: string) => void;
   readonly #picked: number[] = [];
   readonly #phaseMs: number;
-  /** When the next round is; Infinity without news. */
+  /** The time of the next round; Infinity if no broadcasts are queued. */
   #gossipMs = Infinity;
   #lastRoundMs = -Infinity;
   #pushPullMs: number;
   #spread = false;
 
-  /** `sync` begins a push/pull. */
+  /** @param sync starts a push/pull. */
   constructor(
     context: Context,
     sender: PacketSender,
@@ -194,7 +191,7 @@ export class Gossip {
     return Math.min(this.#gossipMs, this.#pushPullMs);
   }
 
-  /** To be called after whatever may have made news. */
+  /** Schedules the next round. Call it after anything that may have queued a broadcast. */
   arm(): void {
     if (this.#c.missedNews) {
       this.#c.missedNews = false;
@@ -208,7 +205,7 @@ export class Gossip {
     this.#gossipMs = this.#phaseMs + rounds * gossipIntervalMs;
   }
 
-  /** The time has come, or any other time has. */
+  /** Runs a round or a push/pull if one is due. Safe to call at any time. */
   timer(): void {
     const { nowMs } = this.#c;
     if (nowMs >= this.#gossipMs) {
@@ -219,7 +216,7 @@ export class Gossip {
     if (nowMs >= this.#pushPullMs) this.#exchange();
   }
 
-  /** This process stood still for so long: after a while of that, ask what was missed. */
+  /** Handles a pause of `ms`. After a long pause, a push/pull fetches what was missed. */
   paused(ms: number): void {
     const { nowMs, config } = this.#c;
     if (this.#gossipMs !== Infinity) this.#gossipMs = nowMs;
@@ -234,7 +231,7 @@ export class Gossip {
       if (id === selfId) return false;
       const state = table.state(id);
       if (state <= stateOf.suspect) return true;
-      // The dead hear of their death for a while, in case they are not.
+      // Dead members still get gossip for a while, so that they can refute their death.
       return state === stateOf.dead &&
         nowMs - (table.sinceMs(id) ?? nowMs) <= config.gossipToTheDeadMs;
     }, this.#picked);
@@ -248,7 +245,8 @@ export class Gossip {
     const { table, config, selfId, nowMs, status, random } = this.#c;
     const intervalMs = pushPullMs(config.pushPullIntervalMs, table.size);
     if (!this.#spread) {
-      // The start was spread over the interval of a small cluster; in a large one, over its own.
+      // The first push/pull was staggered over the unscaled interval. In a large cluster, stagger
+      // it over the scaled one.
       this.#spread = true;
       this.#pushPullMs = nowMs + random() * (intervalMs - config.pushPullIntervalMs);
       if (this.#pushPullMs > nowMs) return;

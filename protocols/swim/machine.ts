@@ -1,17 +1,18 @@
 /**
- * One member of a SWIM cluster: packets, bytes and times in; packets, bytes and events out.
+ * The state machine of one SWIM member: packets, bytes and times in; packets, bytes and events out.
  *
- * This is the face of the machine; each room behind it has its own header.
- * Memory: table.ts (who is there, and the order of verdicts), cards.ts (what they
- * say of themselves), suspicions.ts. Decisions: rumours.ts, probing.ts
- * (failure detection, and what others ask of us). Spreading: transmit_queue.ts,
- * gossip.ts. Wire: dispatcher.ts, conversations.ts and wire/.
+ * This file has the public API. The components are:
  *
- * The driver brings datagrams, drives streams, and arms one timer for
- * `nextTimerMs`, read after each call. Nothing that arrives makes a method throw.
- * The machine notices by itself when it was called much later than it had asked:
- * then this process stood still, the time is taken out of every wait, and nobody
- * is blamed.
+ * - State: table.ts (the member list and the precedence of states), cards.ts (member records) and
+ *   suspicions.ts.
+ * - Decisions: rumours.ts (state changes) and probing.ts (failure detection, and answering pings).
+ * - Dissemination: transmit_queue.ts and gossip.ts.
+ * - Wire: dispatcher.ts, conversations.ts and wire/.
+ *
+ * The driver passes in datagrams, drives streams, and arms one timer for `nextTimerMs`, which it
+ * reads after each call. No input makes a method throw. If the machine is called much later than it
+ * asked for, it assumes that the process was paused. It then extends every timeout by the pause, so
+ * that no member is suspected because of it.
  */
 import type { DeprecatedSwimMembers } from "../compat.ts";
 import { isIp } from "./address.ts";
@@ -161,7 +162,7 @@ export class SwimMachine {
     return id < 0 ? undefined : this.#c.table.snapshot(id);
   }
 
-  /** A datagram arrived; the bytes may be reused after the call. */
+  /** Handles a datagram. The bytes may be reused after the call. */
   handlePacket(bytes: Uint8Array, from: string, nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     this.#dispatcher.receive(bytes, from);
@@ -377,7 +378,9 @@ export class SwimMachine {
     return state === stateOf.alive || state === stateOf.suspect;
   }
 
-  /** Every way in. False once stopped. */
+  /**
+   * Advances the clock and detects pauses. Called by every entry point; returns false once stopped.
+   */
   #enter(nowMs: number): boolean {
     const c = this.#c;
     if (c.status === "stopped") return false;
@@ -400,11 +403,11 @@ export class SwimMachine {
     c.emit({ type: "paused", ms });
   }
 
-  /** Every way out. */
+  /** Computes the next timer. Called at the end of every entry point. */
   #settle(): void {
     const c = this.#c;
     if (this.#leaveSent && c.status === "leaving") {
-      // Told here and not where it happens, which is in the middle of a packet.
+      // Reported here, because the broadcast completes while a packet is being assembled.
       c.status = "left";
       c.emit({ type: "leave_sent" });
     }
@@ -416,7 +419,8 @@ export class SwimMachine {
       this.#gossip.nextMs,
       this.#judge.nextMs,
     );
-    // A confirmation may end a suspicion in the past: that is no time slept through.
+    // A confirmation may move a suspicion's deadline into the past, which must not look like a
+    // pause.
     this.#promisedMs = Math.max(nextMs, c.nowMs);
   }
 }

@@ -1,34 +1,39 @@
 /**
- * Finds the row of a member among rows of numbers, each of which names its member.
+ * A compact hash index from member ids to rows of numbers, each of which starts with its member's
+ * id.
  *
- * A `Map` of numbers is an object that the collector of garbage walks through; ten
- * thousand views with a few such maps of a hundred entries are a burden to it, and a
- * look-up visits three places in memory. Here an entry is two bytes, the number of
- * the row, and the row itself tells whether it is the right one: an index of a
- * hundred rows is eight lines of a processor's cache. Open addressing with linear
- * steps; whoever follows in a run closes up when one goes, so no place is ever marked as deleted.
+ * A `Map` would be slower. The garbage collector must trace it, which is costly with ten thousand
+ * views that each have a few maps of a hundred entries, and a lookup touches three places in
+ * memory. Here an entry is a two-byte row number and the key is read from the row itself, so an
+ * index of a hundred rows fits in eight cache lines. It uses open addressing with linear probing.
+ * Removal shifts later entries back, so there are no tombstones.
  */
 
 const smallest = 16;
-/** Scatters neighbouring numbers: 2^32 over the golden ratio (Knuth, volume 3, section 6.4). */
+/**
+ * The multiplier for Fibonacci hashing: 2^32 over the golden ratio (Knuth, volume 3, section 6.4).
+ */
 const scatter = 0x9e3779b1;
 
-/** Rows of numbers; their first one names the member. They belong to the caller, and may be moved and widened. */
+/**
+ * Rows of numbers, each starting with a member id. The caller owns them, and may move or widen
+ * them.
+ */
 export interface Rows {
   /** The rows, one after the other. */
   readonly numbers: Int32Array;
-  /** How many numbers each has. */
+  /** The width of a row. */
   readonly each: number;
 }
 
-/** Places of rows by the member that they are about. */
+/** Maps member ids to row numbers. */
 export class PlaceIndex {
-  /** Places, plus one so that 0 is free. */
+  /** Row numbers plus one, so that 0 marks a free slot. */
   #entries: Uint16Array | Uint32Array = noEntries;
   #shift = 32;
   #size = 0;
 
-  /** The place of a member's row, or -1. */
+  /** Returns the row number of a member, or -1. */
   find(rows: Rows, id: number): number {
     if (this.#size === 0) return -1;
     const entries = this.#entries;
@@ -40,22 +45,22 @@ export class PlaceIndex {
     }
   }
 
-  /** Adds a row, which is written already, of a member that has none. */
+  /** Indexes a row. It must already be written, and its member must have no other row. */
   add(rows: Rows, place: number): void {
-    // Half of the entries stay free, so that runs stay short.
+    // Keep the table at most half full, so that probe sequences stay short.
     if (2 * (this.#size + 1) > this.#entries.length) this.#grow(rows);
     this.#size++;
     this.#put(rows, place);
   }
 
-  /** Removes a row, while it still names its member. */
+  /** Removes a row from the index. The row must still hold its member's id. */
   remove(rows: Rows, place: number): void {
     const entries = this.#entries;
     const mask = entries.length - 1;
     let gap = this.#at(rows, place);
     this.#size--;
     for (let at = gap + 1 & mask; entries[at] !== 0; at = at + 1 & mask) {
-      // Who would be found no worse at the gap than where it stands moves there.
+      // Shift an entry into the gap, unless that would put it before its home slot.
       const home = this.#home(rows, entries[at]! - 1);
       if ((at - home & mask) < (at - gap & mask)) continue;
       entries[gap] = entries[at]!;
@@ -64,19 +69,19 @@ export class PlaceIndex {
     entries[gap] = 0;
   }
 
-  /** A row is about to move to another place. */
+  /** Updates the index before a row moves. */
   move(rows: Rows, from: number, to: number): void {
     this.#entries[this.#at(rows, from)] = to + 1;
   }
 
-  /** Removes all, and gives the room back. */
+  /** Removes all entries and releases their memory. */
   clear(): void {
     this.#entries = noEntries;
     this.#shift = 32;
     this.#size = 0;
   }
 
-  /** Where the entry of a row stands. */
+  /** Returns the slot that holds a row's entry. */
   #at(rows: Rows, place: number): number {
     const entries = this.#entries;
     const mask = entries.length - 1;

@@ -1,23 +1,22 @@
 /**
- * Probing: is the next member in the round still there? (SWIM section 3.1.)
+ * Failure detection by probing (SWIM section 3.1), and answering other members' probes.
  *
- * Each period one member is pinged. Without an ack in time, some others are asked
- * to ping it for us, and it is pinged over a stream, all until the period ends;
- * then it is suspect. A period is stretched by local health (Lifeguard section
- * 4.1), which those asked inform too: a nack says that they are well and the
- * target does not answer them either, and no word at all hints that it is we who
- * are deaf. A suspect is told so together with its ping (Lifeguard section 4.3,
- * the buddy system), so that it can refute at once. Whom another detector doubts is
- * probed ahead of its turn, every other period, so that the round goes on: what that
- * one cannot reach others may.
+ * Each period, one member is pinged. If no ack arrives in time, some other members (helpers) are
+ * asked to ping it, and it is also pinged over a stream. A member that has not answered by the end
+ * of the period is suspected.
  *
- * A member in another datacenter gets the time that its distance takes (round_trips.ts).
+ * - Local health stretches the period (Lifeguard section 4.1). A helper's nack shows that the
+ *   helper is reachable and gets no answer either. Silence from the helpers suggests a problem with
+ *   this node.
+ * - A ping to a suspect carries the suspicion, so that it can refute at once (Lifeguard section
+ *   4.3, the buddy system).
+ * - A member that another failure detector doubts is probed early, because other members may reach
+ *   what that detector cannot. Early probes take at most every other period, so that the round
+ *   robin continues.
+ * - A member in another datacenter gets timeouts that match its distance (round_trips.ts).
  *
- * Sequence numbers are random, so an ack cannot be guessed, and it must come from
- * where it can come from. Probes that others ask for are made only between
- * members, and only so many a second.
- *
- * Below it stands what is done at the request of others.
+ * Sequence numbers are random, so an ack cannot be guessed, and an ack must come from the target or
+ * a helper. Indirect probes are made only between members, and are rate limited.
  */
 import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
@@ -47,24 +46,24 @@ interface Probe {
   readonly sequence: number;
   /** The member's datacenter, if it is not ours. */
   readonly remote: string | undefined;
-  /** It takes the place of a probe of the same member that a pause interrupted. */
+  /** True if this probe repeats one that a pause interrupted. */
   readonly isRepeat: boolean;
   readonly sentMs: number;
-  /** When others are asked. */
+  /** When indirect probes start. */
   timeoutMs: number;
   /** When the period ends. */
   periodMs: number;
-  /** When the verdict falls, as late as local health allows. */
+  /** When the probe fails: the end of the period, stretched by local health. */
   deadlineMs: number;
-  /** Who was asked, by address. Undefined: nobody yet. */
+  /** The addresses of the helpers; undefined until indirect probes start. */
   helpers: string[] | undefined;
-  /** Of those, who should send nacks and has not yet. */
+  /** The helpers that should send a nack and have not yet. */
   silent: Set<string>;
-  /** Whether nacks can tell anything. */
+  /** True if any helper supports nacks. */
   nacksExpected: boolean;
-  /** How many of those who were asked have sent one. */
+  /** The number of nacks received. */
   nacks: number;
-  /** It has outlasted a pause, so its round-trip time says nothing. */
+  /** True if the probe spanned a pause, so that its round-trip time is meaningless. */
   wasPaused: boolean;
   /** An answer came over the stream. */
   streamAnswered: boolean;
@@ -79,10 +78,10 @@ export type StreamPing = (
   answered: () => void,
 ) => void;
 
-/** Members probed ahead of their turn that may wait for it; others are met in the round. */
+/** The maximum number of members waiting for an early probe. Others wait for their turn. */
 const maxEarly = 64;
 
-/** The probes of one machine that it makes on its own account. */
+/** Runs this node's own probes. */
 export class Prober {
   readonly #c: Context;
   readonly #judge: Judge;
@@ -92,13 +91,15 @@ export class Prober {
   readonly #picked: number[] = [];
   #probe: Probe | undefined;
   #nextProbeMs: number;
-  /** Whom to probe ahead of their turn. */
+  /** The members to probe ahead of their turn. */
   readonly #early = new Set<number>();
   #wasEarly = false;
   /** The member whose probe the last pause interrupted, until it is probed again. */
   #interrupted: number | undefined;
 
-  /** The first probe comes within a period, at random, so that members are not in step. */
+  /**
+   * The first probe starts at a random time within a period, so that members are not synchronized.
+   */
   constructor(
     context: Context,
     judge: Judge,
@@ -122,7 +123,7 @@ export class Prober {
     return probe.helpers === undefined ? probe.timeoutMs : this.#verdictMs(probe);
   }
 
-  /** The time has come, or any other time has. */
+  /** Advances the current probe, or starts the next, if due. Safe to call at any time. */
   timer(): void {
     const { nowMs } = this.#c;
     const probe = this.#probe;
@@ -133,7 +134,7 @@ export class Prober {
     if (this.#probe === undefined && nowMs >= this.#nextProbeMs) this.#begin();
   }
 
-  /** An ack arrived. True if it was for the probe under way. */
+  /** Handles an ack. Returns true if it answers the probe in flight. */
   ack(sequence: number, from: string, payload: Uint8Array): boolean {
     const probe = this.#probe;
     if (probe === undefined || probe.sequence !== sequence) return false;
@@ -155,7 +156,7 @@ export class Prober {
     return true;
   }
 
-  /** A nack arrived. True if it was for the probe under way, and from somebody who was asked. */
+  /** Handles a nack. Returns true if it is from a helper of the probe in flight. */
   nack(sequence: number, from: string): boolean {
     const probe = this.#probe;
     if (probe === undefined || probe.sequence !== sequence) return false;
@@ -166,16 +167,15 @@ export class Prober {
   }
 
   /**
-   * When the verdict falls. Local health gives the target more time in case that we are
-   * the one that is slow; if most of those who were asked could tell us in time that
-   * they do not reach it either, we are not.
+   * Returns when the probe fails. Local health gives the target more time in case this node is the
+   * slow one. Timely nacks from most helpers rule that out.
    */
   #verdictMs(probe: Probe): number {
     const most = probe.helpers !== undefined && 2 * probe.nacks > probe.helpers.length;
     return most ? probe.periodMs : probe.deadlineMs;
   }
 
-  /** A member is probed ahead of its turn. */
+  /** Schedules an early probe of a member. */
   hasten(id: number): void {
     if (this.#early.size < maxEarly) this.#early.add(id);
   }
@@ -189,7 +189,7 @@ export class Prober {
     const probe = this.#probe;
     this.#nextProbeMs = nowMs;
     if (probe?.isRepeat) {
-      // An ack may lie unread, so there is always time left to read it.
+      // An ack may be waiting unread, so always leave time to read it.
       const later = (atMs: number) => Math.max(atMs + ms, nowMs + config.probeTimeoutMs);
       probe.timeoutMs += ms;
       probe.periodMs = later(probe.periodMs);
@@ -204,7 +204,7 @@ export class Prober {
   #begin(): void {
     const { config, table, selfId, nowMs, counters, awareness, store, status } = this.#c;
     const { probeIntervalMs } = config;
-    // Missed periods are not made up for; the phase stays.
+    // Missed periods are skipped, and the phase is kept.
     const late = Math.floor((nowMs - this.#nextProbeMs) / probeIntervalMs);
     this.#nextProbeMs += (late + 1) * probeIntervalMs;
     if (status !== "active") return;
@@ -305,7 +305,7 @@ export class Prober {
     this.#probe = undefined;
     const state = table.state(probe.id);
     if (state === stateOf.unknown || state > stateOf.suspect) return;
-    // The member came back under another address meanwhile: this probe was not for it.
+    // The member has since returned at another address, so this probe says nothing about it.
     if (table.card(probe.id).address !== probe.address) return;
     if (probe.streamAnswered) return this.#c.adjustHealth(-1);
     counters.failedPingCount++;
@@ -318,13 +318,13 @@ export class Prober {
     );
   }
 
-  /** What this node tells with a ping: where to send the ack. */
+  /** The source fields of this node's pings, which say where to send the ack. */
   get source(): { ip: Uint8Array; port: number; name: Uint8Array } {
     const { ip, port, nameId } = this.#own.card;
     return { ip, port, name: this.#c.store.nameBytes(nameId) };
   }
 
-  /** A sequence number that nobody can guess. */
+  /** Returns a random sequence number. */
   newSequence(): number {
     return Math.floor(this.#c.random() * 0x100000000);
   }
@@ -332,51 +332,52 @@ export class Prober {
 
 const noneSilent: Set<string> = new Set();
 
-// What is done at the request of others, and single pings of our own.
-//
-// Acks for whoever pings us, pings on behalf of a member that cannot reach
-// another, and the answers to those. A packet's sender can be forged, so this is
-// where an attacker would make us attack somebody: only members are pinged, at
-// the address that we know; only members may ask; a stranger gets a bare ack,
-// smaller than its ping; and all that is not for a member's own probe is bounded
-// by a rate.
-
-/** A ping of ours that waits for its ack. */
+/** A ping that waits for its ack. */
 interface Wait {
   readonly id: number;
   readonly address: string;
   readonly sentMs: number;
   deadlineMs: number;
-  /** On whose behalf; undefined for one of our own. */
+  /** The indirect probe request that it serves; undefined for a ping of this node's own. */
   readonly favour: {
     readonly sequence: number;
     readonly to: string;
     readonly pmax: number;
-    /** A nack is wanted, and has not been sent. */
+    /** True if a nack was requested and has not been sent. */
     nack: boolean;
   } | undefined;
 }
 
 const maxPayloadBytes = 512;
 /**
- * The share of the probe time-out after which a helper sends its nack (Lifeguard
- * section 4.1). With all of it the nack would arrive when the verdict has fallen,
- * where the time-out is half of the period, as it is by default.
+ * The share of the probe timeout after which a helper sends its nack (Lifeguard section 4.1). After
+ * the full timeout, the nack would arrive too late whenever the timeout is half of the period, as
+ * it is by default.
  */
 const nackShare = 0.8;
 const maxWaits = 4096;
 
-/** What one machine does for others. */
+/**
+ * Answers pings, probes members on behalf of others (SWIM's ping-req), and sends single pings for
+ * the `ping` command.
+ *
+ * A packet's source can be forged, so an attacker could use this class to reflect traffic at a
+ * victim. Therefore:
+ *
+ * - Only members are pinged, and only at their known address.
+ * - Only members may request an indirect probe.
+ * - A non-member gets a bare ack, which is smaller than its ping.
+ * - Everything but acks to members is rate limited.
+ */
 export class Favours {
   readonly #c: Context;
   readonly #sender: PacketSender;
   readonly #prober: Prober;
   readonly #waits: Map<number, Wait> = new Map();
-  /** When the first of them is due; perhaps earlier, never later. */
+  /** A lower bound on the earliest deadline. */
   #nextMs = Infinity;
   readonly #limiter: RateLimiter;
 
-  /** On the shared context. */
   constructor(context: Context, sender: PacketSender, prober: Prober) {
     this.#c = context;
     this.#sender = sender;
@@ -390,7 +391,7 @@ export class Favours {
     return this.#nextMs;
   }
 
-  /** Who has an address: the number of a member alive or suspect, or -1. */
+  /** Returns the id of the alive or suspect member at an address, or -1. */
   memberAt(address: string): number {
     const { store, table } = this.#c;
     const card = store.atAddress(address, (card) => {
@@ -401,7 +402,7 @@ export class Favours {
     return card?.nameId ?? -1;
   }
 
-  /** Somebody pings us. */
+  /** Answers a ping. */
   ping(fields: PingFields, bytes: Uint8Array, from: string): void {
     const { store, selfId, table, delegate, counters } = this.#c;
     const { node, sourceIp, sourcePort, sequence } = fields;
@@ -425,7 +426,7 @@ export class Favours {
     this.#sender.send(address, versions[1]);
   }
 
-  /** Somebody asks us to ping another. */
+  /** Handles a request to ping another member. */
   indirectPing(fields: PingFields, bytes: Uint8Array, from: string): void {
     const { store, table, counters, nowMs, status } = this.#c;
     const { node, sourceIp, target } = fields;
@@ -456,7 +457,7 @@ export class Favours {
     }, nowMs + waitMs);
   }
 
-  /** Pings a member once, for whoever called the command. */
+  /** Pings a member once, for the `ping` command. Returns false if too many pings are pending. */
   pingFor(id: number): boolean {
     if (this.#waits.size >= maxWaits) return false;
     this.#pingAndWait(id, undefined, this.#c.nowMs + this.#ackTimeoutMs(id));
@@ -469,7 +470,7 @@ export class Favours {
     return roundTrips.ackTimeoutMs(remote, config.probeTimeoutMs);
   }
 
-  /** An ack arrived that was not for the probe. */
+  /** Handles an ack that does not answer the periodic probe. */
   ack({ sequence, payload }: AckFields, bytes: Uint8Array, from: string): void {
     const c = this.#c;
     const wait = this.#waits.get(sequence);
@@ -477,7 +478,7 @@ export class Favours {
       return void c.counters.unmatchedAcks++;
     }
     this.#waits.delete(sequence);
-    // Left behind, it would look like a time that was slept through.
+    // A stale deadline would later look like a pause.
     if (this.#waits.size === 0) this.#nextMs = Infinity;
     if (wait.favour !== undefined) {
       writeAck(this.#sender.message.reset(), wait.favour.sequence);
@@ -496,7 +497,7 @@ export class Favours {
     c.emit({ type: "pinged", name: member.name, rttMs });
   }
 
-  /** Nobody answered in time. */
+  /** Sends nacks and ends the pings that have timed out. */
   timer(): void {
     const c = this.#c;
     if (c.nowMs < this.#nextMs) return;
@@ -508,7 +509,7 @@ export class Favours {
       }
       const { favour } = wait;
       if (favour?.nack) {
-        // An ack that comes after all is still passed on.
+        // A late ack is still forwarded.
         favour.nack = false;
         wait.deadlineMs += c.config.probeTimeoutMs * (1 - nackShare);
         this.#nextMs = Math.min(this.#nextMs, wait.deadlineMs);
@@ -523,7 +524,10 @@ export class Favours {
     }
   }
 
-  /** This process stood still for so long: those who asked have given up; our own pings get more time. */
+  /**
+   * Handles a pause of `ms`. Indirect probes are dropped, since their requesters have given up, and
+   * this node's own pings are extended.
+   */
   paused(ms: number): void {
     for (const [sequence, wait] of this.#waits) {
       if (wait.favour === undefined) wait.deadlineMs += ms;
@@ -532,7 +536,7 @@ export class Favours {
     this.#nextMs = this.#waits.size === 0 ? Infinity : this.#nextMs + ms;
   }
 
-  /** Ends all. */
+  /** Drops all pending pings. */
   clear(): void {
     this.#waits.clear();
     this.#nextMs = Infinity;
@@ -554,7 +558,10 @@ export class Favours {
     this.#sender.send(address, versions[1]);
   }
 
-  /** The member who asks: by where the packet comes from, else by where it says that it comes from. */
+  /**
+   * Returns the id of the requesting member, found by the packet's source address or else by the
+   * address in the message.
+   */
   #requester(
     from: string,
     bytes: Uint8Array,

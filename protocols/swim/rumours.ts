@@ -1,11 +1,11 @@
 /**
- * What is said about members, and what becomes of it (SWIM section 4.2).
+ * Applies alive, suspect and dead messages to the member list (SWIM section 4.2).
  *
- * A rumour changes something only if it outranks what is known (`outranks`, table.ts), and
- * then it is passed on; so each rumour passes each member about once as news, and
- * echoes die out. An accusation that was refuted already brings the refutation again.
- * Rumours about this node itself go to {@linkcode OwnWord}. They come from packets, from
- * push/pulls and from our own probes; all take the same way through here.
+ * A message takes effect only if it outranks the known state (`outranks` in table.ts), and is then
+ * rebroadcast. So each message is new to each member about once, and echoes die out. An accusation
+ * that was already refuted causes the refutation to be broadcast again. Messages about this node go
+ * to {@linkcode OwnWord}. Packets, push/pulls and this node's own probes all change state through
+ * this file.
  */
 import { sameBytes, spanIs } from "../bytes.ts";
 import { decodeUtf8 } from "../utf8.ts";
@@ -35,20 +35,19 @@ import {
   writeVerdict,
 } from "./wire/messages.ts";
 
-/** The rumours that one machine hears. */
+/** Applies state changes to the member list of one machine. */
 export class Judge {
   readonly #c: Context;
   readonly #rumours: Rumours;
   readonly #own: OwnWord;
 
-  /** On the shared context. */
   constructor(context: Context, rumours: Rumours, own: OwnWord) {
     this.#c = context;
     this.#rumours = rumours;
     this.#own = own;
   }
 
-  /** Somebody is said to be alive. */
+  /** Handles an alive message. */
   hearAlive(fields: AliveFields, bytes: Uint8Array): void {
     const c = this.#c;
     const { table, store, counters } = c;
@@ -73,7 +72,8 @@ export class Judge {
         );
       }
       if (!moved && incarnation <= knownIncarnation) {
-        // The suspicion came before the word that it is about: the contents are still news.
+        // A suspicion at this incarnation arrived before this alive message, so the contents are
+        // still new.
         refresh = incarnation === knownIncarnation && card.incarnation < incarnation;
         if (!refresh) return;
       }
@@ -83,11 +83,11 @@ export class Judge {
     if (card !== undefined) this.#welcome(card, known, refresh);
   }
 
-  /** Somebody is said to be suspect. */
+  /** Handles a suspect message. */
   hearSuspect({ incarnation, node, from }: VerdictFields, bytes: Uint8Array): void {
     const { store, table } = this.#c;
     const id = store.find(bytes, node.start, node.end);
-    // Most of what arrives is an echo; see that first.
+    // Most messages are echoes, so check for that first.
     if (table.echoesSuspicion(id, incarnation)) return;
     const source = store.find(bytes, from.start, from.end);
     if (table.echoesAccuser(id, incarnation, source)) return;
@@ -97,7 +97,7 @@ export class Judge {
     this.suspect(id, incarnation, source, name);
   }
 
-  /** Somebody is said to be dead, or says itself that it leaves. */
+  /** Handles a dead message. If the member itself sent it, the member has left. */
   hearDead({ incarnation, node, from }: VerdictFields, bytes: Uint8Array): void {
     const { store, table } = this.#c;
     const id = store.find(bytes, node.start, node.end);
@@ -106,7 +106,7 @@ export class Judge {
     if (known === stateOf.unknown) return;
     if (incarnation < table.incarnation(id)) return this.#outdated(id);
     if (known >= stateOf.dead && incarnation === table.incarnation(id)) {
-      // Only its own word, that it left, says more than that it is dead.
+      // Only the member's own leave message outranks dead.
       if (known === stateOf.left || !sameSpan(bytes, node, from)) return;
     }
     const source = store.find(bytes, from.start, from.end);
@@ -114,7 +114,7 @@ export class Judge {
     this.#bury(id, incarnation, source === id ? stateOf.left : stateOf.dead, name);
   }
 
-  /** One member as another one sees it, from a push/pull. */
+  /** Handles one member's state from a push/pull. */
   hearState(fields: AliveFields, bytes: Uint8Array): void {
     const { store, table, counters, selfId } = this.#c;
     if (fields.state === 0) return this.hearAlive(fields, bytes);
@@ -125,14 +125,13 @@ export class Judge {
     if (fields.state === 3) {
       return this.#bury(id, fields.incarnation, stateOf.left, store.nameBytes(id));
     }
-    // Dead counts as suspect: the other side may be the one that errs.
+    // Dead counts as suspect, because the other side may be wrong.
     this.suspect(id, fields.incarnation, selfId, store.nameBytes(selfId));
   }
 
   /**
-   * An accusation that is overtaken: somebody missed the refutation, and may have
-   * lost every copy of it. So what refuted it is passed on once more. Where packets
-   * are lost this saves most of those who would be declared dead in spite of it.
+   * Handles an outdated accusation by rebroadcasting the refutation, of which the accuser may have
+   * missed every copy. Under packet loss, this prevents most false declarations of death.
    */
   #outdated(id: number): void {
     const { table, queue, selfId } = this.#c;
@@ -140,7 +139,7 @@ export class Judge {
     if (table.state(id) === stateOf.alive && !queue.has(id)) this.#rumours.alive(table.card(id));
   }
 
-  /** Begins or confirms a suspicion. `source` is -1 for a name that is not known. */
+  /** Starts or confirms a suspicion. `source` is -1 if the accuser is unknown. */
   suspect(id: number, incarnation: number, source: number, sourceName: Uint8Array): void {
     const c = this.#c;
     const { table, suspicions } = c;
@@ -151,7 +150,7 @@ export class Judge {
     if (id === c.selfId) return this.#own.refute(incarnation);
     if (this.#jumps(incarnation, knownIncarnation)) return;
     if (known === stateOf.suspect && incarnation === knownIncarnation && suspicions.has(id)) {
-      // Mostly an echo, for which the accuser need not be looked up.
+      // Usually an echo, for which the accuser need not be looked up.
       if (
         suspicions.wants(id, source) && this.#trusts(source, id) && suspicions.confirm(id, source)
       ) {
@@ -172,10 +171,10 @@ export class Judge {
   }
 
   /**
-   * When a suspicion ends next. Who hears nobody at all is more likely to be cut off
-   * than alone: its suspicions wait until it hears somebody ({@linkcode heard}), or
-   * until it is to be believed that nobody is left. Only where there are enough others
-   * that their silence tells something.
+   * When the next suspicion expires. A node that receives nothing at all is more likely partitioned
+   * than alone. So its suspicions wait until it receives something ({@linkcode heard}), or for the
+   * maximum suspicion timeout. This applies only if there are enough other members for their
+   * silence to be significant.
    */
   get nextMs(): number {
     const { suspicions, config, table, heardMs } = this.#c;
@@ -184,7 +183,10 @@ export class Judge {
     return Math.max(nextMs, heardMs + suspicionMaxMs(config, table.size));
   }
 
-  /** Somebody is heard. If nobody was for long, that time counts against no suspect: refutations may have come to nothing. */
+  /**
+   * Records that traffic was received. A long silence before it does not count against any suspect,
+   * because refutations may have been lost.
+   */
   heard(): void {
     const { suspicions, heardMs, nowMs } = this.#c;
     if (this.#deaf(nowMs)) {
@@ -194,18 +196,18 @@ export class Judge {
     this.#c.heardMs = nowMs;
   }
 
-  /** Suspicions whose time is up. */
+  /** Declares suspects dead whose suspicion has timed out. */
   expire(): void {
     const { suspicions, table, store, selfId, nowMs, status } = this.#c;
     if (nowMs < this.nextMs) return;
     suspicions.expire(nowMs, (id) => {
-      // Who leaves hears no more refutations, and so judges nobody.
+      // A leaving node no longer receives refutations, so it declares no member dead.
       if (status !== "active" || table.state(id) !== stateOf.suspect) return;
       this.#bury(id, table.incarnation(id), stateOf.dead, store.nameBytes(selfId));
     });
   }
 
-  /** Forgets who has been dead or gone for long enough. */
+  /** Removes members that have been dead or left for long enough. */
   reap(): void {
     const { table, selfId, nowMs, config } = this.#c;
     for (const id of table.goneFor(config.gossipToTheDeadMs, nowMs)) {
@@ -213,7 +215,7 @@ export class Judge {
     }
   }
 
-  /** Forgets one that is dead or has left. */
+  /** Removes a member that is dead or has left. */
   forget(id: number): void {
     const c = this.#c;
     const member = c.listening ? c.table.snapshot(id) : undefined;
@@ -222,7 +224,9 @@ export class Judge {
     if (member !== undefined) c.emit({ type: "reaped", member });
   }
 
-  /** The card in a message; undefined if we want no such member, which is counted. */
+  /**
+   * Interns the record in a message. Returns undefined, and counts that, if the member is rejected.
+   */
   #hold(fields: AliveFields, bytes: Uint8Array, port: number): Card | undefined {
     const { store, counters, versions: own, delegate } = this.#c;
     const { node, ip, meta, incarnation } = fields;
@@ -273,14 +277,14 @@ export class Judge {
     if (changed) this.#updated(id);
   }
 
-  /** Reports a new card, unless the member is gone: to Serf, an update is a sign of life. */
+  /** Reports a changed record, unless the member is gone: to Serf, an update is a sign of life. */
   #updated(id: number): void {
     const c = this.#c;
     if (!c.listening || c.table.state(id) >= stateOf.dead) return;
     c.emit({ type: "updated", member: c.table.snapshot(id) });
   }
 
-  /** Takes a newer card. True if it says something else. */
+  /** Stores a newer record. Returns true if its contents differ. */
   #describe(card: Card): boolean {
     const { table } = this.#c;
     const changed = !sameContents(table.card(card.nameId), card);
@@ -325,7 +329,10 @@ export class Judge {
     else if (source >= 0) table.countAccuser(id, source);
   }
 
-  /** Nobody will have been heard for long at some time, if nobody is until then. */
+  /**
+   * True if this node will count as partitioned at `atMs`, unless it receives something before
+   * then.
+   */
   #deaf(atMs: number): boolean {
     const { config, table, heardMs } = this.#c;
     const { deafPeriods, probeIntervalMs } = config;
@@ -333,17 +340,22 @@ export class Judge {
       this.#enoughOthers(table.size);
   }
 
-  /** The word of members counts, but not what one says of itself. */
+  /** True if `source` may confirm a suspicion: it is a member, and not the suspect itself. */
   #trusts(source: number, about: number): boolean {
     return source !== about && this.#c.table.state(source) !== stateOf.unknown;
   }
 
-  /** Enough others, without this node and the accused, must be there to confirm a suspicion. */
+  /**
+   * True if there are enough members, besides this node and the suspect, to confirm a suspicion.
+   */
   #enoughOthers(members: number): boolean {
     return members - 2 >= this.#c.config.suspicionConfirmations;
   }
 
-  /** Suspect and dead members of a push/pull come with a whole card, perhaps newer than ours. */
+  /**
+   * Stores the record of a suspect or dead member from a push/pull, if it is newer than the known
+   * one.
+   */
   #catchUp(id: number, fields: AliveFields, bytes: Uint8Array): void {
     const { table } = this.#c;
     const card = table.card(id);
@@ -360,10 +372,11 @@ export class Judge {
   }
 
   /**
-   * Whether a name may move to the address at which it is said to be now. It may if a later word of
-   * its bearer says so. Where that cannot be told: once the bearer left, or is dead and has spoken
-   * since, or has been dead for as long as the configuration says. An earlier word is old news;
-   * what is left is a conflict.
+   * Returns true if a name may move to the address in an alive message.
+   *
+   * The move is accepted if the delegate finds the message newer, and ignored if it finds it older.
+   * If the delegate cannot tell, it is accepted once the member has left, is dead and announces a
+   * higher incarnation, or has been dead for `deadNodeReclaimMs`. Anything else is a conflict.
    */
   #moves(
     id: number,
@@ -377,7 +390,8 @@ export class Judge {
     const other = this.#elsewhere(member.name, fields, bytes, port);
     const later = delegate.succeeds?.(other, member);
     if (later === false) {
-      // What we said before we moved, or in an earlier life, perhaps at a higher incarnation.
+      // This node's own message from before it moved or restarted, possibly with a higher
+      // incarnation.
       if (id === selfId) this.#own.refute(other.incarnation);
       else this.#outdated(id);
       return false;
@@ -436,23 +450,22 @@ function readable(name: Uint8Array): string {
 }
 
 /**
- * What this member passes on, written into the queue of rumours.
+ * Encodes state messages and queues them for broadcast.
  *
- * Rumours are keyed by the member that they are about, so a newer one takes the
- * place of an older one. They are written anew rather than copied from the packet
- * they came in: what goes on is what was understood, nothing else.
+ * Broadcasts are keyed by member, so a newer one replaces an older one. They are encoded again
+ * instead of copied from the incoming packet, so that only the fields that were understood are
+ * passed on.
  */
 export class Rumours {
   readonly #store: CardStore;
   readonly #queue: TransmitQueue;
 
-  /** Into a queue. */
   constructor(store: CardStore, queue: TransmitQueue) {
     this.#store = store;
     this.#queue = queue;
   }
 
-  /** A member is alive. */
+  /** Broadcasts that a member is alive. */
   alive(card: Card): void {
     const { bench } = this.#store;
     writeAlive(
@@ -467,12 +480,15 @@ export class Rumours {
     this.#queue.add(bench.keep(bench.rumour.view()), card.nameId);
   }
 
-  /** A member is suspect. */
+  /** Broadcasts that a member is suspect. */
   suspect(id: number, incarnation: number, from: Uint8Array): void {
     this.#queue.add(this.#verdict(messageType.suspect, id, incarnation, from), id);
   }
 
-  /** A member is dead, or has left if it says so itself. `done`: it has been sent as often as it should. */
+  /**
+   * Broadcasts that a member is dead, or has left if `from` is the member itself. For `done`, see
+   * {@linkcode TransmitQueue.add}.
+   */
   dead(id: number, incarnation: number, from: Uint8Array, done?: () => void): void {
     this.#queue.add(this.#verdict(messageType.dead, id, incarnation, from), id, done);
   }
@@ -492,12 +508,13 @@ export class Rumours {
 }
 
 /**
- * What this member says of itself (SWIM section 4.2: only it raises its incarnation).
+ * Announces this node's own state, and refutes accusations (SWIM section 4.2: only a member itself
+ * raises its incarnation).
  *
- * Whoever doubts it is answered by the word that it is alive, at an incarnation
- * above the accusation; that costs local health, for there was a reason to doubt.
- * Who accuses it at an earlier one missed that word, and is told it again. Its own
- * departure is a death that it declares itself.
+ * An accusation is answered by an alive message with a higher incarnation. That worsens local
+ * health, since there was a reason for the suspicion. An accusation at an older incarnation shows
+ * that the accuser missed the alive message, which is then repeated. A leave is a dead message that
+ * this node sends about itself.
  */
 export class OwnWord {
   readonly #c: Context;
@@ -510,14 +527,14 @@ export class OwnWord {
     rumours.alive(this.card);
   }
 
-  /** This node's own card. */
+  /** This node's own record. */
   get card(): Card {
     return this.#c.table.card(this.#c.selfId);
   }
 
   /**
-   * We are said to be alive, at our own address. An echo, unless somebody started
-   * with our name and other contents, or we did, before a crash.
+   * Handles an alive message about this node at its own address. It is an echo, unless it comes
+   * from another node with this name or from this node's run before a crash.
    */
   heard(incarnation: number, sameMeta: boolean, versions: Versions): void {
     if (this.#c.status !== "active" || incarnation < this.card.incarnation) return;
@@ -526,7 +543,7 @@ export class OwnWord {
     if (!echo) this.refute(incarnation);
   }
 
-  /** We are said to be suspect, dead or gone, at this incarnation. */
+  /** Refutes a suspect, dead or leave message about this node at incarnation `accused`. */
   refute(accused: number): void {
     const c = this.#c;
     const own = this.card.incarnation;
@@ -542,15 +559,15 @@ export class OwnWord {
   }
 
   /**
-   * An accusation from before our last word: whoever says so has not heard that, and
-   * may have lost every copy of it. So it is said once more, unless it still is.
+   * Rebroadcasts this node's alive message, unless it is still queued, for an accuser that missed
+   * it.
    */
   repeat(): void {
     const { status, queue, selfId } = this.#c;
     if (status === "active" && !queue.has(selfId)) this.#rumours.alive(this.card);
   }
 
-  /** New metadata. */
+  /** Announces new metadata. */
   updateMeta(meta: Uint8Array): void {
     const c = this.#c;
     if (this.card.incarnation >= maxIncarnation) return void c.counters.incarnationJumps++;
@@ -559,7 +576,7 @@ export class OwnWord {
     if (c.listening) c.emit({ type: "updated", member: c.table.snapshot(c.selfId) });
   }
 
-  /** We are to be reached elsewhere. */
+  /** Announces a new address. */
   move(ip: Uint8Array, port: number): void {
     const c = this.#c;
     if (this.card.incarnation >= maxIncarnation) return void c.counters.incarnationJumps++;
@@ -568,13 +585,16 @@ export class OwnWord {
     if (c.listening) c.emit({ type: "updated", member: c.table.snapshot(c.selfId) });
   }
 
-  /** We leave. `sent` is called when everybody should have heard; perhaps at once. */
+  /**
+   * Announces that this node leaves. `sent` is called, possibly at once, when the broadcast is
+   * complete.
+   */
   leave(sent: () => void): void {
     const { table, selfId, store, queue, nowMs } = this.#c;
     const incarnation = table.incarnation(selfId);
     table.judge(selfId, incarnation, stateOf.left, nowMs);
     this.#rumours.dead(selfId, incarnation, store.nameBytes(selfId), sent);
-    // With nobody to tell, the rumour would wait for ever.
+    // With no other members, the broadcast would never complete.
     if (table.live === 0) queue.remove(selfId);
   }
 

@@ -286,7 +286,7 @@ Deno.test("an accusation from before our last word brings that word once more, a
     bench.hear(verdict(type, "self", "b"));
     bench.quiet();
     assert.equal(bench.machine.self.incarnation, 2);
-    // Whoever says so has lost the refutation, perhaps every copy of it.
+    // The accuser has missed the refutation, perhaps every copy of it.
     bench.hear(verdict(type, "self", "b"));
     bench.hear(verdict(type, "self", "b"));
     bench.drain();

@@ -1,46 +1,53 @@
 /**
- * Suspicions under way (SWIM section 4.2, Lifeguard section 4.2).
+ * Suspicion timers (SWIM section 4.2, Lifeguard section 4.2).
  *
- * Each lasts its longest time unless others confirm it. Only members that are
- * known count, each once, and never the one that raised it: a member that errs
- * because it is slow itself finds nobody to agree, and waits long. Time that this
- * process stood still is added to every suspicion, because the refutation may lie
- * unread. They stand side by side in two arrays of numbers, without holes: a
- * hundred at once in each of ten thousand views are a million.
+ * A suspicion lasts its maximum time unless other members confirm it. Only known members count,
+ * each once, and never the original accuser. So a member that suspects others because it is itself
+ * slow gets no confirmations and waits long. A pause of this process is added to every suspicion,
+ * because the refutation may be waiting unread.
+ *
+ * Suspicions are stored densely in two typed arrays, because a hundred in each of ten thousand
+ * views make a million.
  */
 import { PlaceIndex } from "./place_index.ts";
 import { suspicionMs } from "./config.ts";
 
-/** Of one suspicion's times: when it began, pauses of this process added; when it ends; its shortest and longest. */
+/**
+ * The columns of `#times`: the start (shifted by pauses), the deadline, and the minimum and maximum
+ * duration.
+ */
 const [start, deadline, shortest, longest, timesEach] = [0, 1, 2, 3, 4] as const;
-/** Of its numbers: whom it is about, how many confirmations it wants, how many sources it has, and those, the first one included. */
+/**
+ * The columns of `#rows`: the suspect's id, the confirmations wanted, the number of accusers, and
+ * then the accusers, including the first.
+ */
 const [about, wants, known, firstSource] = [0, 1, 2, 3] as const;
 
-/** All of one machine. */
+/** The active suspicions of one machine. */
 export class Suspicions {
   readonly #index: PlaceIndex = new PlaceIndex();
   #times: Float64Array = new Float64Array();
-  /** Numbers of each suspicion: three, and as many sources as one ever wanted, and the first. */
+  /** One row per suspicion, wide enough for the most accusers that any suspicion has wanted. */
   readonly #rows = { numbers: new Int32Array(), each: firstSource + 1 };
   #size = 0;
   #earliestMs = Infinity;
 
-  /** How many there are. */
+  /** The number of active suspicions. */
   get size(): number {
     return this.#size;
   }
 
-  /** When the first one ends; perhaps earlier, never later. Infinity if there is none. */
+  /** A lower bound on the earliest deadline; Infinity if there is no suspicion. */
   get nextMs(): number {
     return this.#earliestMs;
   }
 
-  /** True if a member is under one. */
+  /** True if a member is suspected. */
   has(id: number): boolean {
     return this.#find(id) >= 0;
   }
 
-  /** Begins one. `wanted` 0: its shortest time at once. */
+  /** Starts a suspicion. If `wanted` is 0, it lasts the minimum time. */
   begin(
     id: number,
     source: number,
@@ -69,7 +76,9 @@ export class Suspicions {
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
   }
 
-  /** True if one more source would count: not enough of them are known yet, and this is none of those. */
+  /**
+   * True if `source` would count as a confirmation: more are wanted, and it has not confirmed yet.
+   */
   wants(id: number, source: number): boolean {
     const place = this.#find(id);
     if (place < 0) return false;
@@ -83,7 +92,7 @@ export class Suspicions {
     return true;
   }
 
-  /** Somebody says the same. True if that was new and wanted: pass it on. */
+  /** Records a confirmation. Returns true if it counted, and so should be rebroadcast. */
   confirm(id: number, source: number): boolean {
     if (!this.wants(id, source)) return false;
     const place = this.#find(id);
@@ -102,7 +111,7 @@ export class Suspicions {
     return true;
   }
 
-  /** True if it has as many confirmations as it wants. */
+  /** True if a suspicion has all the confirmations that it wants. */
   confirmed(id: number): boolean {
     const place = this.#find(id);
     if (place < 0) return false;
@@ -110,7 +119,7 @@ export class Suspicions {
     return numbers[place * each + known]! > numbers[place * each + wants]!;
   }
 
-  /** It is over, one way or the other. */
+  /** Removes a member's suspicion, if any. */
   end(id: number): void {
     const place = this.#find(id);
     if (place < 0) return;
@@ -118,14 +127,14 @@ export class Suspicions {
     this.#index.remove(this.#rows, place);
     const last = --this.#size;
     if (place === last) return;
-    // The last one takes its place.
+    // Move the last row into the gap.
     this.#index.move(this.#rows, last, place);
     const { numbers, each } = this.#rows;
     numbers.copyWithin(place * each, last * each, (last + 1) * each);
     this.#times.copyWithin(place * timesEach, last * timesEach, (last + 1) * timesEach);
   }
 
-  /** Takes out those whose time is up, and calls with each. */
+  /** Removes the suspicions that have timed out, and calls `expired` for each. */
   expire(nowMs: number, expired: (id: number) => void): void {
     if (nowMs < this.#earliestMs) return;
     const due: number[] = [];
@@ -139,7 +148,7 @@ export class Suspicions {
     for (const id of due) expired(id);
   }
 
-  /** This process stood still for so long. */
+  /** Extends all suspicions by a pause of this process. */
   postpone(ms: number): void {
     for (let place = 0; place < this.#size; place++) {
       this.#times[place * timesEach + start]! += ms;
@@ -148,7 +157,9 @@ export class Suspicions {
     this.#earliestMs += ms;
   }
 
-  /** Nobody could be heard since some time: it counts for none, from there or from where it began. */
+  /**
+   * Extends each suspicion by the part of it during which nothing was received, from `sinceMs` on.
+   */
   discount(sinceMs: number, nowMs: number): void {
     for (let place = 0; place < this.#size; place++) {
       const time = place * timesEach;
@@ -156,10 +167,10 @@ export class Suspicions {
       this.#times[time + start]! += deafMs;
       this.#times[time + deadline]! += deafMs;
     }
-    // The earliest is found anew when it would be due.
+    // `expire` recomputes the earliest deadline when the old one is due.
   }
 
-  /** Ends all, and gives their room back. */
+  /** Removes all suspicions and releases their memory. */
   clear(): void {
     this.#index.clear();
     this.#size = 0;

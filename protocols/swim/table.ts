@@ -1,16 +1,16 @@
 /**
- * The view of one member: who is there, in what state, at which incarnation.
+ * One machine's member list (its view): each member's state and incarnation.
  *
- * Four bytes a member, indexed by the store's number of the name: the number of its
- * card. That is all of those that are alive as their card says; the others are the
- * exceptions, with state, incarnation and time of the last verdict.
- * The verdict's incarnation and the card's may differ: a suspicion can arrive before
- * the alive message that it is about, and then the card is known to be out of date.
+ * A member takes four bytes, indexed by its name id: the id of its record in the store. That is all
+ * that is needed for a member that is alive at its record's incarnation. The others are exceptions,
+ * which also have the state, incarnation and time of their last verdict (an alive, suspect or dead
+ * message that took effect). The verdict's incarnation may differ from the record's: a suspicion
+ * can arrive before the alive message that it refers to, and the record is then known to be out of
+ * date.
  *
- * The order of probing (SWIM section 4.3: each once in a round, in random order)
- * needs no list: a round walks a random permutation of the numbers, computed by a
- * few steps that are each reversible on so many bits. Who joins in the middle of
- * a round stands at a random place of it.
+ * The probe order (SWIM section 4.3: each member once per round, in random order) needs no list. A
+ * round walks a random permutation of the ids, computed by a few invertible steps. A member that
+ * joins during a round has a random position in it.
  */
 import type { Card, CardStore, EchoSlots } from "./cards.ts";
 import { PlaceIndex } from "./place_index.ts";
@@ -41,39 +41,39 @@ export interface SwimMember {
   readonly sinceMs?: number;
 }
 
-// The order of what can be said about a member (SWIM, section 4.2, with "left" added).
+// The precedence of member states (SWIM section 4.2, with "left" added).
 //
-// A higher incarnation always wins: only the member itself raises it, so whoever
-// speaks of a higher one knows something newer. At one incarnation the graver
-// word wins: alive < suspect < dead < left. Verdicts merged by this order give
-// the same result in whatever order and however often they arrive.
+// A higher incarnation always wins, because only the member itself raises it. At equal
+// incarnations, alive < suspect < dead < left. Merging by this order gives the same result in
+// whatever order, and however often, messages arrive.
 //
-// Memberlist departs from it, and where its programs are members so do we:
+// memberlist departs from this order. Some of its rules are kept for compatibility:
 //
-// | memberlist's rule                            | here                                         |
-// |----------------------------------------------|----------------------------------------------|
-// | dead in a push/pull counts as suspect        | the same: the other side's view may be stale |
-// | left against dead: whichever came first      | left wins; a member keeping dead agrees that it is gone |
-// | what left returns at a new address, whatever its incarnation | the same: a restart knows no incarnation |
-// | what is dead returns at a new address after a set time only  | at once, if it has spoken since          |
-// | of a dead member only alive is believed      | suspect and dead at a higher incarnation too |
-// | suspect keeps the incarnation it began with  | a higher one begins a new suspicion          |
+// | memberlist                                        | here                                      |
+// |---------------------------------------------------|-------------------------------------------|
+// | dead in a push/pull counts as suspect             | same: the remote view may be stale        |
+// | of left and dead, the first to arrive wins        | left wins; both agree that it is gone     |
+// | a member that left may return at a new address,   | same: a restart may not know its          |
+// | at any incarnation                                | incarnation                               |
+// | a dead member may change address after a set time | at once, with a higher incarnation        |
+// | only alive is accepted about a dead member        | also suspect and dead, if newer           |
+// | a suspicion keeps its first incarnation           | a higher one starts a new suspicion       |
 
-/** States as the member table keeps them; 0 is unknown. The numbers are the order. */
+/** The numeric states of the member table, in order of precedence. 0 is unknown. */
 export const stateOf = Object.freeze(
   { unknown: 0, alive: 1, suspect: 2, dead: 3, left: 4 } as const,
 );
 
-/** The names of the states; index 0 is never asked for. */
+/** The names of the numeric states. Index 0 is never used. */
 export const stateNames: readonly MemberState[] = ["dead", "alive", "suspect", "dead", "left"];
 
-/** The largest incarnation; nothing can outrank a verdict at it. */
+/** The largest incarnation. A message at this incarnation cannot be refuted. */
 export const maxIncarnation = 0xffffffff;
 
-/** How far an incarnation may jump. A forged maximum would shut its member out for good. */
+/** The largest accepted incarnation jump. A forged maximum would exclude its member permanently. */
 export const maxIncarnationJump = 0x10000;
 
-/** True if a verdict says more than what is known. */
+/** True if a state takes precedence over the known state. */
 export function outranks(
   incarnation: number,
   state: number,
@@ -85,7 +85,7 @@ export function outranks(
 
 const triesAtRandom = 32;
 
-/** The members known to one machine, by the number of their name. */
+/** The members known to one machine, by name id. */
 export class MemberTable {
   readonly store: CardStore;
   /** Members in any state. */
@@ -94,9 +94,9 @@ export class MemberTable {
   live = 0;
   readonly #random: () => number;
   readonly #exceptions: Exceptions;
-  /** The number of the card, plus one; 0 of who is unknown. */
+  /** Indexed by name id: the record's id plus one, or 0 for an unknown member. */
   #entries: Uint32Array;
-  /** Every number of a member is below this. */
+  /** An exclusive upper bound on the members' ids. */
   #limit = 0;
   #walkBits = 0;
   #walkAt = 0;
@@ -104,7 +104,7 @@ export class MemberTable {
   #walkB = 1;
   #walkC = 0;
 
-  /** Empty. */
+  /** Creates an empty table with room for `expected` members. */
   constructor(store: CardStore, random: () => number, expected: number) {
     this.store = store;
     this.#exceptions = new Exceptions(store.echoSlots);
@@ -131,50 +131,59 @@ export class MemberTable {
     return place >= 0 ? this.#exceptions.incarnation(place) : this.card(id).incarnation;
   }
 
-  /** What the member said of itself last. */
+  /** Returns the member's latest record. */
   card(id: number): Card {
     return this.store.card(this.#entries[id]! - 1);
   }
 
-  /** True if a member is alive, and this card is all that is known of it. */
+  /** True if a member is alive at the incarnation of this record, and the record is current. */
   isAlive(card: Card): boolean {
     return this.#entries[card.nameId] === card.id + 1 && this.#exceptions.find(card.nameId) < 0;
   }
 
-  /** When a member that is not alive became so. */
+  /** Returns when a member became suspect, dead or left. */
   sinceMs(id: number): number | undefined {
     const place = this.#exceptions.find(id);
     return place < 0 ? undefined : this.#exceptions.sinceMs(place);
   }
 
-  /** True if a suspicion at this incarnation is known to say nothing new: the verdict at it is graver, or settled. */
+  /**
+   * True if a suspicion at this incarnation is a known echo: the member is dead or has left, or the
+   * suspicion is fully confirmed.
+   */
   echoesSuspicion(id: number, incarnation: number): boolean {
     return this.#exceptions.echoesSuspicion(id, incarnation);
   }
 
-  /** The same of a suspicion by one member. */
+  /** True if a suspicion by this accuser at this incarnation is a known echo. */
   echoesAccuser(id: number, incarnation: number, accuser: number): boolean {
     return this.#exceptions.echoesAccuser(id, incarnation, accuser);
   }
 
-  /** True if a death at this incarnation is known to say nothing new, unless it is the member's own word that it left. */
+  /**
+   * True if a dead message at this incarnation is a known echo, unless it is the member's own
+   * leave.
+   */
   echoesDeath(id: number, incarnation: number): boolean {
     return this.#exceptions.echoesDeath(id, incarnation);
   }
 
-  /** Marks that echoes of the last verdict, which is not that it is alive, say nothing new. The next verdict clears it. */
+  /**
+   * Marks all further suspicions at the last verdict's incarnation as echoes. The next verdict
+   * clears the mark.
+   */
   settle(id: number): void {
     const place = this.#exceptions.find(id);
     if (place >= 0) this.#exceptions.settle(place);
   }
 
-  /** Marks the same of what one member says. */
+  /** Marks further suspicions by one accuser as echoes. */
   countAccuser(id: number, accuser: number): void {
     const place = this.#exceptions.find(id);
     if (place >= 0) this.#exceptions.count(place, accuser);
   }
 
-  /** Enters a member that is alive. The card's reference becomes the table's. */
+  /** Adds an alive member. The table takes over the record's reference. */
   add(card: Card): void {
     const id = card.nameId;
     this.#room(id);
@@ -184,7 +193,10 @@ export class MemberTable {
     this.live++;
   }
 
-  /** Takes a newer card; the verdict stays. Its reference becomes the table's, the old one's is given back. */
+  /**
+   * Replaces a member's record, and keeps its verdict. The table takes over the new record's
+   * reference and releases the old one's.
+   */
   describe(card: Card): void {
     const id = card.nameId;
     const exceptions = this.#exceptions;
@@ -202,7 +214,7 @@ export class MemberTable {
     this.store.release(old.id);
   }
 
-  /** Takes a verdict. */
+  /** Sets a member's state and incarnation. */
   judge(id: number, incarnation: number, state: number, nowMs: number): void {
     const before = this.state(id);
     if (state === stateOf.alive && incarnation === this.card(id).incarnation) {
@@ -211,7 +223,7 @@ export class MemberTable {
     this.live += Number(state <= stateOf.suspect) - Number(before <= stateOf.suspect);
   }
 
-  /** Forgets a member. */
+  /** Removes a member. */
   remove(id: number): void {
     if (this.state(id) <= stateOf.suspect) this.live--;
     const { id: cardId } = this.card(id);
@@ -221,12 +233,12 @@ export class MemberTable {
     this.store.release(cardId);
   }
 
-  /** Forgets everybody. */
+  /** Removes all members. */
   clear(): void {
     for (let id = 0; id < this.#limit; id++) if (this.#entries[id] !== 0) this.remove(id);
   }
 
-  /** Takes over all that another table on the same store knows, its own knowledge lost. */
+  /** Replaces the contents with those of another table on the same store. */
   copy(other: MemberTable): void {
     this.clear();
     this.#room(other.#limit - 1);
@@ -238,12 +250,12 @@ export class MemberTable {
     this.each((id) => this.store.retain(this.#entries[id]! - 1));
   }
 
-  /** Calls with the number of every member. */
+  /** Calls `visit` with the id of every member. */
   each(visit: (id: number) => void): void {
     for (let id = 0; id < this.#limit; id++) if (this.#entries[id] !== 0) visit(id);
   }
 
-  /** Those that have been dead or gone for longer than `ms`. */
+  /** Returns the members that have been dead or left for longer than `ms`. */
   goneFor(ms: number, nowMs: number): number[] {
     const gone: number[] = [];
     const exceptions = this.#exceptions;
@@ -255,7 +267,7 @@ export class MemberTable {
     return gone;
   }
 
-  /** The first number of a member from `id` on; -1 if there is none. */
+  /** Returns the first member id at or after `id`, or -1. */
   after(id: number): number {
     for (let at = id; at < this.#limit; at++) if (this.#entries[at] !== 0) return at;
     return -1;
@@ -279,8 +291,8 @@ export class MemberTable {
   }
 
   /**
-   * Up to `count` different members that `wanted` accepts, at random, into `into`.
-   * Returns how many.
+   * Writes up to `count` distinct random members that `wanted` accepts to `into`. Returns their
+   * number.
    */
   pick(count: number, wanted: (id: number) => boolean, into: number[]): number {
     let found = 0;
@@ -294,7 +306,7 @@ export class MemberTable {
       let tries = triesAtRandom;
       while (tries > 0 && !take(Math.floor(this.#random() * this.#limit))) tries--;
       if (tries > 0) continue;
-      // Few are wanted among many: look at all, from a random place on.
+      // Few members qualify, so scan all of them from a random start.
       const start = Math.floor(this.#random() * this.#limit);
       for (let i = 0; i < this.#limit && found < count; i++) {
         take(start + i < this.#limit ? start + i : start + i - this.#limit);
@@ -305,8 +317,8 @@ export class MemberTable {
   }
 
   /**
-   * The next of the round that `wanted` accepts, or -1 if a whole round has none.
-   * `onRound` is called where a new round begins.
+   * Returns the next member in probe order that `wanted` accepts, or -1 if a whole round has none.
+   * `onRound` is called at the start of each round.
    */
   next(wanted: (id: number) => boolean, onRound: () => void): number {
     for (let rounds = 0; rounds < 2;) {
@@ -331,7 +343,10 @@ export class MemberTable {
     this.#walkC = Math.floor(this.#random() * 0x100000000);
   }
 
-  /** A bijection of the numbers of `walkBits` bits: odd factors, sums and shifted xors can all be undone. */
+  /**
+   * A bijection on integers of `#walkBits` bits: odd multipliers, additions and xorshifts are all
+   * invertible.
+   */
   #permute(at: number): number {
     const bits = this.#walkBits;
     const mask = (1 << bits) - 1;
@@ -353,79 +368,81 @@ export class MemberTable {
   }
 }
 
-/** Of a row: the number of the member, the state, the incarnation, and the slot of its echoes, plus one. */
+/**
+ * The columns of a row: the member's id, its state, its incarnation, and its echo slot plus one.
+ */
 const [about, verdict, incarnation, slotted] = [0, 1, 2, 3] as const;
-/** What says nothing new: suspicions by some accusers, a bit for each; by anybody; and deaths. */
+/** The bits of an echo mark: one per accuser, one for all suspicions, and one for dead messages. */
 const [accusers, suspicions, deaths] = [0b11_1111, 0b100_0000, 0b1000_0000] as const;
 
 /**
- * The members of a view that are not simply alive at the incarnation of their card.
+ * The verdicts of the members that are not simply alive at the incarnation of their record.
  *
- * They are few, and most rumours are about them: in a cluster of ten thousand of
- * which a hundred crash, thousands of times a second each view is asked about that
- * hundred. So they stand side by side, apart from the many, where a processor's
- * cache holds them: rows without holes, and an index of them.
- *
- * Verdicts by the number of the member; places are valid until the next change.
+ * These members are few, but most gossip is about them: if a hundred of ten thousand members crash,
+ * each view is asked about that hundred thousands of times a second. So they are stored apart, in
+ * dense rows with an index, which fit in the CPU cache. Row numbers are valid until the next
+ * change.
  */
 export class Exceptions {
   readonly #index: PlaceIndex = new PlaceIndex();
   readonly #rows: { numbers: Int32Array; readonly each: 4 } = { numbers: noRows, each: 4 };
-  /** By place: since when a member is not alive. */
+  /** Indexed by row: when the member entered its state. */
   #since: Float64Array = noTimes;
-  /** By slot: what says nothing new. */
+  /** Indexed by echo slot: the marks of the messages that are known echoes. */
   #echoes: Uint8Array = noEchoes;
   readonly #slots: EchoSlots;
   #size = 0;
 
-  /** None yet. The slots are those of the store. */
+  /** @param slots the echo slots of the store. */
   constructor(slots: EchoSlots) {
     this.#slots = slots;
   }
 
-  /** How many there are. */
+  /** The number of rows. */
   get size(): number {
     return this.#size;
   }
 
-  /** Where the verdict about a member stands, or -1. */
+  /** Returns a member's row, or -1. */
   find(id: number): number {
     return this.#index.find(this.#rows, id);
   }
 
-  /** Whom a place is about. */
+  /** Returns the member id of a row. */
   id(place: number): number {
     return this.#rows.numbers[place * 4 + about]!;
   }
 
-  /** The state at a place. */
+  /** Returns the state of a row. */
   state(place: number): number {
     return this.#rows.numbers[place * 4 + verdict]!;
   }
 
-  /** The incarnation of the verdict at a place. */
+  /** Returns the incarnation of a row. */
   incarnation(place: number): number {
     return this.#rows.numbers[place * 4 + incarnation]! >>> 0;
   }
 
-  /** Since when the member is not alive; undefined if it is. */
+  /** Returns when the member entered its state; undefined if it is alive. */
   sinceMs(place: number): number | undefined {
     return this.state(place) === stateOf.alive ? undefined : this.#since[place]!;
   }
 
-  /** What is known to say nothing new about a member at an incarnation. */
+  /** Returns the echo marks of a member at an incarnation. */
   #echoesOf(id: number, atIncarnation: number): number {
     const slot = this.#slots.find(id, atIncarnation);
     // Beyond the end there are no marks.
     return slot < 0 || slot >= this.#echoes.length ? 0 : this.#echoes[slot]!;
   }
 
-  /** True if a suspicion by anybody at this incarnation is known to say nothing new. If not, it still may. */
+  /**
+   * True if any suspicion at this incarnation is a known echo. False does not imply that it is new.
+   */
   echoesSuspicion(id: number, atIncarnation: number): boolean {
     return (this.#echoesOf(id, atIncarnation) & suspicions) !== 0;
   }
 
-  /** The same of a suspicion by one accuser. */
+  /** True if a suspicion by this accuser is a known echo. */
   echoesAccuser(id: number, atIncarnation: number, accuser: number): boolean {
     const echoes = this.#echoesOf(id, atIncarnation) & accusers;
     if (echoes === 0) return false;
@@ -433,25 +450,25 @@ export class Exceptions {
     return which >= 0 && (echoes >>> which & 1) !== 0;
   }
 
-  /** The same of a death, other than the member's own word that it left. */
+  /** True if a dead message is a known echo, unless it is the member's own leave. */
   echoesDeath(id: number, atIncarnation: number): boolean {
     return (this.#echoesOf(id, atIncarnation) & deaths) !== 0;
   }
 
-  /** Marks that suspicions like the verdict at a place say nothing new. The next verdict clears it. */
+  /** Marks all suspicions at a row's incarnation as echoes. The next verdict clears the mark. */
   settle(place: number): void {
     const slot = this.#slot(place);
     if (slot >= 0) this.#echoes[slot]! |= suspicions;
   }
 
-  /** Marks the same of one accuser. */
+  /** Marks suspicions by one accuser as echoes. */
   count(place: number, accuser: number): void {
     const slot = this.#slot(place);
     const which = slot < 0 ? -1 : this.#slots.addAccuser(slot, accuser);
     if (which >= 0) this.#echoes[slot]! |= 1 << which;
   }
 
-  /** A new verdict. The time counts from the first of the same state. */
+  /** Stores a verdict. The time is kept if the state is unchanged. */
   set(id: number, state: number, atIncarnation: number, nowMs: number): void {
     let place = this.find(id);
     if (place < 0) {
@@ -472,7 +489,7 @@ export class Exceptions {
     if (slot >= 0) this.#echoes[slot]! |= suspicions | deaths;
   }
 
-  /** Forgets one; harmless if there is none. */
+  /** Removes a member's row, if any. */
   delete(id: number): void {
     const place = this.find(id);
     if (place < 0) return;
@@ -481,13 +498,13 @@ export class Exceptions {
     this.#index.remove(this.#rows, place);
     const last = --this.#size;
     if (place === last) return;
-    // The last one takes its place.
+    // Move the last row into the gap.
     this.#index.move(this.#rows, last, place);
     this.#rows.numbers.copyWithin(place * 4, last * 4, (last + 1) * 4);
     this.#since[place] = this.#since[last]!;
   }
 
-  /** Forgets all, and gives their room back. */
+  /** Removes all rows and releases their memory. */
   clear(): void {
     for (let place = 0; place < this.#size; place++) this.#unmark(place);
     this.#echoes = noEchoes;
@@ -497,7 +514,7 @@ export class Exceptions {
     this.#since = noTimes;
   }
 
-  /** Takes over all of another one. */
+  /** Replaces the contents with those of `other`. */
   copy(other: Exceptions): void {
     this.clear();
     for (let place = 0; place < other.size; place++) {
@@ -508,7 +525,7 @@ export class Exceptions {
     }
   }
 
-  /** The slot of the verdict at a place, or -1 if there cannot be one. */
+  /** Returns the echo slot of a row, acquiring it if needed; -1 if none is available. */
   #slot(place: number): number {
     const known = this.#rows.numbers[place * 4 + slotted]! - 1;
     if (known >= 0) return known;

@@ -1,4 +1,4 @@
-/** Helpers of the tests; not exported by the package. */
+/** Test helpers. Not exported by the package. */
 import { seeded } from "../testing.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { type SwimConfig, swimPresets } from "./config.ts";
@@ -25,7 +25,9 @@ import { MsgpackReader, MsgpackWriter } from "./wire/msgpack.ts";
 
 const lenient = new TextDecoder();
 
-/** A cipher for tests: 12 bytes of nonce, the text xored with the key, 16 bytes that depend on all of it. Not a cryptographic one. */
+/**
+ * A non-cryptographic cipher: a 12-byte nonce, the plaintext xored with the key, and a 16-byte tag.
+ */
 export const toyCipher: GossipCipher = {
   seal(key, plain, additional) {
     const sealed = new Uint8Array(12 + plain.length + 16).fill(7, 0, 12);
@@ -50,12 +52,12 @@ function toyTag(...parts: readonly Uint8Array[]): Uint8Array {
   return tag;
 }
 
-/** Bytes of hexadecimal digits. */
+/** Decodes hexadecimal. */
 export function unhex(hex: string): Uint8Array<ArrayBuffer> {
   return Uint8Array.from(hex.match(/../g) ?? [], (digits) => parseInt(digits, 16));
 }
 
-/** Hexadecimal digits of bytes. */
+/** Encodes bytes as hexadecimal. */
 export function hex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
@@ -63,7 +65,7 @@ export function hex(bytes: Uint8Array): string {
 /** A message as tests compare it. */
 export type Message = Readonly<Record<string, unknown>> & { readonly type: string };
 
-/** The messages of a plain packet, taken apart. */
+/** Decodes the messages of an unencrypted packet. */
 export function messagesOf(packet: Uint8Array): Message[] {
   const found: Message[] = [];
   const text = (span: Span) => lenient.decode(packet.subarray(span.start, span.end));
@@ -165,12 +167,12 @@ export function indirect(node: string, target: number, source = 9, nack = true):
   return writer.copy();
 }
 
-/** The host of a member named by one letter from `b` on, as `meet` places it. */
+/** Returns the host number that `meet` gives to a one-letter name from `b` on. */
 export function hostOf(name: unknown): number {
   return String(name).charCodeAt(0) - 96;
 }
 
-/** What one machine did, and a clock of its own. */
+/** A machine on a manual clock, with its output and events recorded. */
 export class Bench {
   readonly machine: SwimMachine;
   readonly events: SwimEvent[] = [];
@@ -179,7 +181,7 @@ export class Bench {
   readonly streams: SwimStream[] = [];
   nowMs = 1000;
 
-  /** A member named `self` at 10.0.0.1, whose random numbers are all `random` unless it is a function. */
+  /** Creates a member named `self` at 10.0.0.1, with seeded randomness. */
   constructor(
     config: Partial<SwimConfig> = {},
     options: Partial<SwimOptions> = {},
@@ -206,18 +208,18 @@ export class Bench {
     );
   }
 
-  /** A packet from 10.0.0.`host`. */
+  /** Delivers a packet from 10.0.0.`host`. */
   hear(packet: Uint8Array, host = 9): void {
     this.machine.handlePacket(packet, `10.0.0.${host}:7946`, this.nowMs);
   }
 
-  /** Members `b`, `c`, … at 10.0.0.2, 10.0.0.3, … and no news of them left to spread. */
+  /** Adds members `b`, `c`, … at 10.0.0.2, 10.0.0.3, … and drains the resulting broadcasts. */
   meet(...names: string[]): void {
     names.forEach((name, i) => this.hear(alive(name, i + 2)));
     this.quiet();
   }
 
-  /** Lets all rumours out, and forgets what has happened so far. */
+  /** Drains all broadcasts and clears the recordings. */
   quiet(): void {
     for (let i = 0; i < 100 && this.machine.queued > 0; i++) this.drain();
     this.packets.length =
@@ -227,7 +229,7 @@ export class Bench {
         0;
   }
 
-  /** Sends rumours off with acks to a member, without letting time pass. */
+  /** Pings the machine, so that its ack carries queued broadcasts. No time passes. */
   drain(): void {
     const member = this.machine.members().find(({ name, state }) =>
       name !== "self" && state === "alive"
@@ -237,7 +239,7 @@ export class Bench {
     this.machine.handlePacket(writer.copy(), member.address, this.nowMs);
   }
 
-  /** Lets time pass; the timer fires whenever it should. */
+  /** Advances the clock, firing the timer whenever it is due. */
   run(ms: number): void {
     const end = this.nowMs + ms;
     for (;;) {
@@ -249,7 +251,9 @@ export class Bench {
     this.nowMs = end;
   }
 
-  /** Lets time pass until a message of a type is sent; returns it and where it went. */
+  /**
+   * Advances the clock until a message of a type is sent. Returns the message and its destination.
+   */
   until(type: string, maxMs = 20_000): Message & { readonly to: string } {
     const end = this.nowMs + maxMs;
     let seen = this.packets.length;
@@ -284,7 +288,7 @@ export class Bench {
   }
 }
 
-/** Carries a stream of one machine to another and back, in pieces of at most `piece` bytes. */
+/** Runs one machine's stream against another machine, in chunks of at most `piece` bytes. */
 export function carry(stream: SwimStream, to: Bench, piece = Infinity): SwimStream | undefined {
   stream.handleConnected(to.nowMs);
   const served = to.machine.accept("10.0.0.1:50000", to.nowMs);

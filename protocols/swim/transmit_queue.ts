@@ -1,41 +1,42 @@
 /**
- * Rumours that wait to be sent along, each a limited number of times (SWIM section
- * 4.1: those sent least often go first; memberlist: among equals the one that came last).
+ * A queue of broadcasts to piggyback, each a limited number of times. The least transmitted go
+ * first (SWIM section 4.1) and, as in memberlist, the newest among equals.
  *
- * Rumours stand in buckets by how often they have been sent. A newer rumour with
- * the same key replaces an older one: it cannot matter any more. Taking fills a
- * packet greedily, and what was taken moves one bucket up or is done. The number
- * of rumours is bounded; what has been sent most often gives way first.
+ * Broadcasts are kept in buckets by transmit count. A newer broadcast replaces an older one with
+ * the same key. `take` fills a packet greedily, and each broadcast taken moves up one bucket or is
+ * finished. The queue is bounded, and evicts the most transmitted broadcast first.
  *
- * A rumour is a place in a few arrays, and a bucket a list through one of them, from
- * the one that came last to the one that came first: ten thousand views with a
- * hundred rumours each are no burden to the collector of garbage.
+ * A broadcast is a row in a few arrays, and a bucket is a linked list through one of them, newest
+ * first. So ten thousand views with a hundred broadcasts each do not burden the garbage collector.
  */
 
 import { PlaceIndex } from "./place_index.ts";
 
-/** Of a place: the key, if it is a number; the next older and the next newer one in its bucket, and how often it has been sent. */
+/**
+ * The columns of a row: the key if it is a number, the next older and next newer row in its bucket,
+ * and the transmit count.
+ */
 const [keyed, older, newer, sent, linksEach] = [0, 1, 2, 3, 4] as const;
 const none = -1;
 
-/** Those that do not fit are passed over so often before a search ends. */
+/** `take` stops after skipping this many broadcasts that do not fit. */
 const maxMisses = 32;
 
 /** A queue of broadcasts, each sent a limited number of times. */
 export class TransmitQueue {
   readonly #maxEntries: number;
-  /** By place; undefined where it is free. */
+  /** The broadcasts by row; undefined for a free row. */
   readonly #bytes: (Uint8Array | undefined)[] = [];
-  /** Keys that are text, by place. */
+  /** The string keys by row. */
   readonly #texts: Map<number, string> = new Map();
   readonly #done: Map<number, () => void> = new Map();
   readonly #rows = { numbers: new Int32Array(), each: linksEach };
-  /** The first free place; the others follow as older ones. */
+  /** The head of the free list, which is linked through the `older` column. */
   #free: number = none;
-  /** The newest rumour of each bucket. */
+  /** The newest row of each bucket. */
   readonly #newest: number[] = [];
   readonly #index: PlaceIndex = new PlaceIndex();
-  /** The same of keys that are text, of which there are few. */
+  /** The rows by string key. String keys are rare. */
   readonly #placesByText: Map<string, number> = new Map();
   // Used within one call only, and empty between calls.
   readonly #taken: number[] = [];
@@ -99,7 +100,7 @@ export class TransmitQueue {
     let free = bytes;
     let misses = 0;
     const taken = this.#taken;
-    // Upwards; what is taken moves up only afterwards, or it would be taken twice.
+    // Rows move to their next bucket only after the scan, or they would be taken twice.
     for (let bucket = 0; bucket < this.#newest.length; bucket++) {
       let place = this.#newest[bucket]!;
       while (place !== none) {
@@ -136,14 +137,14 @@ export class TransmitQueue {
     this.#size = 0;
   }
 
-  /** Where the rumour with a key stands, or -1. */
+  /** Returns the row of a key, or -1. */
   #placeOf(key: number | string): number {
     return typeof key === "number"
       ? this.#index.find(this.#rows, key)
       : this.#placesByText.get(key) ?? none;
   }
 
-  /** From the last taken to the first, so that in its new bucket the newest is the newest again. */
+  /** Moves the taken rows to their next bucket, in reverse, so that the newest stays the newest. */
   #moveUp(limit: number): void {
     const taken = this.#taken;
     let finished: (() => void)[] | undefined;
@@ -162,7 +163,7 @@ export class TransmitQueue {
     for (const done of finished ?? []) done();
   }
 
-  /** A free place. */
+  /** Allocates a row. */
   #take(): number {
     const place = this.#free;
     if (place !== none) {
@@ -178,7 +179,7 @@ export class TransmitQueue {
     return added;
   }
 
-  /** Becomes the newest of a bucket. */
+  /** Links a row as the newest of a bucket. */
   #enter(place: number, times: number): void {
     const newest = this.#newest;
     while (newest.length <= times) newest.push(none);
@@ -191,7 +192,7 @@ export class TransmitQueue {
     newest[times] = place;
   }
 
-  /** Is no longer in its bucket. */
+  /** Unlinks a row from its bucket. */
   #leave(place: number): void {
     const links = this.#rows.numbers;
     const at = place * linksEach;
@@ -201,7 +202,7 @@ export class TransmitQueue {
     else this.#newest[links[at + sent]!] = before;
   }
 
-  /** Frees the place of one that is in no bucket any more. Whom to tell that it is done. */
+  /** Frees an unlinked row. Returns its `done` callback, if any. */
   #release(place: number): (() => void) | undefined {
     this.#bytes[place] = undefined;
     if (this.#rows.numbers[place * linksEach + keyed] !== none) {
@@ -225,7 +226,7 @@ export class TransmitQueue {
     for (let bucket = this.#newest.length - 1; bucket >= 0; bucket--) {
       let place = this.#newest[bucket]!;
       if (place === none) continue;
-      // The oldest of those sent most often.
+      // Evict the oldest of the most transmitted.
       for (let next = place; next !== none; next = this.#rows.numbers[place * linksEach + older]!) {
         place = next;
       }

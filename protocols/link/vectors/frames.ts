@@ -1,6 +1,6 @@
 /**
- * Frames as plain data and back, through the writers and readers of the protocol
- * itself. For the golden vectors; not exported by the package.
+ * Converts frames to and from plain data, using the protocol's own readers and writers. Used for
+ * the golden vectors; not exported by the package.
  */
 import { headerBytes, readHeader, readU16, readU32 } from "../../frame/format.ts";
 import { fragmentFlag, writeFragment } from "../../frame/fragment.ts";
@@ -28,22 +28,25 @@ import {
   writeReset,
 } from "../control.ts";
 
-/** What a frame says: its type and version, and what its type has. Bytes stand as `hex:...`. */
+/**
+ * A decoded frame: its type, its version and the fields of that type. Bytes are written as
+ * `hex:...`.
+ */
 export type FrameContents = { readonly type: string; readonly version: number } & {
   readonly [key: string]: unknown;
 };
 
 /** One golden vector. */
 export interface Vector {
-  /** What it shows. */
+  /** The case that the vector covers. */
   readonly name: string;
   /** The whole frame, in hexadecimal. */
   readonly bytes: string;
-  /** What it says. */
+  /** The decoded frame. */
   readonly says: FrameContents;
 }
 
-/** What one frame says. */
+/** Decodes one frame. */
 export function read(bytes: Uint8Array): FrameContents {
   const { type, version, size } = readHeader(bytes);
   const end = headerBytes + size;
@@ -119,7 +122,7 @@ function fragmentContents(payload: Uint8Array): Record<string, unknown> {
   };
 }
 
-/** The frame that says so. */
+/** Encodes one frame. */
 export function write(said: FrameContents): Uint8Array {
   const { type: name, version, ...given } = asBytes(said) as Record<string, never> & FrameContents;
   const type = messageTypes[name as MessageTypeName];

@@ -1,11 +1,9 @@
 /**
- * Serf's messages, delegate versions 2 to 5: one byte that says which, then a map
- * with the names of Go's fields as keys.
+ * Serf's messages for delegate versions 2 to 5: a type byte, then a map keyed by Go field names.
  *
- * They travel as user messages of memberlist. Keys are written in the order in
- * which Go's codec writes them (alphabetical) and empty lists and bytes as nil, so
- * that our bytes equal an agent's; they are read in any order. Times are
- * Lamport times, which Serf counts in 64 bits and we in the 53 that a number holds.
+ * They travel as memberlist user messages. So that the bytes equal an agent's, keys are written in
+ * the order of Go's codec (alphabetical), and empty lists and byte strings as nil. Keys are read in
+ * any order. Times are Lamport times, which have 64 bits in Serf and 53 here.
  */
 import {
   empty,
@@ -34,7 +32,10 @@ export const serfMessage = Object.freeze(
 
 /** The longest name of a member, in bytes. */
 export const maxNodeNameBytes = 255;
-/** The most that an event's or query's name, or its payload, may have on arrival, in bytes: Serf's own ceiling. */
+/**
+ * The maximum size of the name or payload of an incoming event or query, in bytes. This is Serf's
+ * own limit.
+ */
 export const maxPayloadBytes = 9 * 1024;
 /** The longest message that is not a push/pull, in bytes: no packet is longer. */
 export const maxMessageBytes = 65_535;
@@ -42,19 +43,22 @@ export const maxMessageBytes = 65_535;
 /** Flags of queries and their responses. */
 export const queryFlag = Object.freeze(
   {
-    /** Asks for an acknowledgement; in a response: this is one. */
+    /** In a query, requests an acknowledgement. In a response, marks it as one. */
     ack: 1,
-    /** Not to be passed on. */
+    /** The query must not be rebroadcast. */
     noBroadcast: 2,
   } as const,
 );
 
-/** A member says that it joined (to put its earlier leaves into the past), or anybody that it leaves. */
+/**
+ * A join intent, sent by the member itself to supersede earlier leaves, or a leave intent, sent by
+ * any member.
+ */
 export interface IntentMessage {
   readonly kind: "join" | "leave";
   readonly time: number;
   readonly node: string;
-  /** Leave only: forget the member at once. */
+  /** For a leave: remove the member at once. */
   readonly prune: boolean;
 }
 
@@ -63,23 +67,23 @@ export interface UserEventMessage {
   readonly time: number;
   readonly name: string;
   readonly payload: Uint8Array;
-  /** May be merged with others of its name. */
+  /** True if the event may be coalesced with others of the same name. */
   readonly coalesce: boolean;
 }
 
-/** A question to all or some members. */
+/** A query to all or some members. */
 export interface QueryMessage {
   readonly time: number;
   readonly id: number;
-  /** 4 or 16 bytes: where answers go. */
+  /** The address for responses, 4 or 16 bytes. */
   readonly ip: Uint8Array;
   readonly port: number;
-  /** Who asks. */
+  /** The name of the sender. */
   readonly source: string;
-  /** Each as `encodeNodeFilter` or `encodeTagFilter` makes it; all must match. */
+  /** Filters from `encodeNodeFilter` or `encodeTagFilter`; all must match. */
   readonly filters: readonly Uint8Array[];
   readonly flags: number;
-  /** Through how many others an answer is sent once more. */
+  /** The number of other members that also relay each response. */
   readonly relayFactor: number;
   readonly timeoutMs: number;
   readonly name: string;
@@ -101,7 +105,7 @@ export interface EventsAtTime {
   readonly events: readonly { readonly name: string; readonly payload: Uint8Array }[];
 }
 
-/** What a push/pull carries for Serf. */
+/** Serf's state in a push/pull. */
 export interface PushPullMessage {
   readonly time: number;
   /** The time of the newest intent about each member. */
@@ -113,7 +117,7 @@ export interface PushPullMessage {
   readonly queryTime: number;
 }
 
-/** Who somebody believes has a name: answers a query about a conflict. */
+/** A response to a conflict query: the member that the responder knows under the name. */
 export interface ConflictVote {
   readonly name: string;
   /** 4 or 16 bytes. */
@@ -121,7 +125,7 @@ export interface ConflictVote {
   readonly port: number;
 }
 
-/** What changing or listing keys gave at one member. */
+/** One member's response to a key operation. */
 export interface KeyResponseMessage {
   readonly result: boolean;
   readonly message: string;
@@ -131,7 +135,7 @@ export interface KeyResponseMessage {
   readonly primaryKey: string;
 }
 
-/** A message to be handed on. */
+/** A message to relay to another member. */
 export interface RelayMessage {
   readonly ip: Uint8Array;
   readonly port: number;
@@ -180,7 +184,7 @@ export function encodeQuery(writer: MsgpackWriter, query: QueryMessage): Uint8Ar
   return writer.copy();
 }
 
-/** A filter that only these members match. */
+/** Writes a filter that matches only the named members. */
 export function encodeNodeFilter(
   writer: MsgpackWriter,
   nodes: readonly string[],
@@ -190,7 +194,7 @@ export function encodeNodeFilter(
   return writer.copy();
 }
 
-/** A filter that members match one of whose tags matches a regular expression. */
+/** Writes a filter that matches members whose tag matches a regular expression. */
 export function encodeTagFilter(
   writer: MsgpackWriter,
   tag: string,
@@ -234,7 +238,7 @@ export function encodePushPull(
   return writer.copy();
 }
 
-/** Writes an answer to a query about a conflict; undefined: never heard of it. */
+/** Writes a response to a conflict query. Pass undefined if the name is unknown. */
 export function encodeConflictVote(
   writer: MsgpackWriter,
   vote: ConflictVote | undefined,
@@ -245,7 +249,7 @@ export function encodeConflictVote(
   return writer.key("Port").uint(vote.port).copy();
 }
 
-/** Writes what a query that changes keys carries; empty to list them. */
+/** Writes the payload of a key query. The key is empty for `list`. */
 export function encodeKeyRequest(writer: MsgpackWriter, key: Uint8Array): Uint8Array<ArrayBuffer> {
   return writer.reset().byte(serfMessage.keyRequest).map(1).key("Key").raw(key).copy();
 }
@@ -265,38 +269,39 @@ export function encodeKeyResponse(
   return writer.key("Result").bool(response.result).copy();
 }
 
-/** Writes a message to be handed on. */
+/** Writes a relay message. */
 export function encodeRelay(writer: MsgpackWriter, relay: RelayMessage): Uint8Array<ArrayBuffer> {
   writer.reset().byte(serfMessage.relay).map(2).key("DestAddr").map(3);
   writer.key("IP").raw(relay.ip).key("Port").uint(relay.port).key("Zone").text("");
   return writer.key("DestName").text(relay.name).put(relay.message).copy();
 }
 
-// Reads Serf's messages: fields in any order, unknown ones passed over, missing
-// ones zero.
+// Decoding. Fields may come in any order; unknown fields are skipped and missing ones are zero.
 //
-// Everything here may have been written by an enemy who holds the gossip key, or
-// by nobody in particular where gossip is not encrypted. Every name, list and map
-// has a bound, nothing is believed about a length before the bytes for it are
-// seen, and what is read is copied, since the bytes belong to a packet that will
-// be used again. Each function throws WireError and nothing else.
+// The input is untrusted: it may come from an attacker who holds the gossip key, or from anyone if
+// gossip is not encrypted. Every name, list and map is bounded, and no length is trusted before its
+// bytes are seen. Values are copied, because the packet's buffer is reused. Decoders throw only
+// WireError.
 
-/** Fields of a message that are looked at before it is refused. */
+/** The maximum number of fields in a message. */
 const maxFields = 64;
-/** Filters of a query. */
+/** The maximum number of filters in a query. */
 const maxFilters = 64;
-/** Nodes in one filter. */
+/** The maximum number of nodes in a filter. */
 const maxFilterNodes = 1024;
-/** Keys in one response: more do not fit into the 1024 bytes of one. */
+/** The maximum number of keys in a response. More do not fit in its 1024 bytes. */
 const maxListedKeys = 64;
-/** Lamport times in a push/pull that events may have. */
+/** The maximum number of distinct event times in a push/pull. */
 const maxEventTimes = 4096;
-/** Events of one Lamport time. */
+/** The maximum number of events with one Lamport time. */
 const maxEventsAtTime = 4096;
-/** The longest wait that a query can ask for, ms. */
+/** The maximum timeout of an incoming query, in ms. */
 const maxTimeoutMs = 3_600_000;
 
-/** Reads a map with the names of fields as keys; `field` reads the value of those that it knows. */
+/**
+ * Reads a map keyed by field name. `field` reads the value of a known key, and returns false for
+ * others.
+ */
 function readFields(reader: MsgpackReader, field: () => boolean): void {
   for (let left = reader.entries(maxFields); left > 0; left--) {
     reader.raw();
@@ -464,7 +469,7 @@ function decodeEventsAtTime(reader: MsgpackReader): EventsAtTime {
   return { time, events };
 }
 
-/** Reads an answer to a query about a conflict; undefined: it never heard of the name. */
+/** Reads a response to a conflict query; undefined if the responder does not know the name. */
 export function decodeConflictVote(bytes: Uint8Array): ConflictVote | undefined {
   const reader = open(bytes);
   if (reader.nil()) return undefined;
@@ -508,7 +513,7 @@ export function decodeKeyResponse(bytes: Uint8Array): KeyResponseMessage {
   return { result, message, keys, primaryKey };
 }
 
-/** Reads a message to be handed on. */
+/** Reads a relay message. */
 export function decodeRelay(bytes: Uint8Array): RelayMessage {
   const reader = open(bytes);
   let ip: Uint8Array = empty, port = 0, name = "";
@@ -530,8 +535,8 @@ export function decodeRelay(bytes: Uint8Array): RelayMessage {
   return { ip, port, name, message: bytes.slice(reader.at) };
 }
 
-// Tags in the metadata of a member: 0xff and a msgpack map of texts. Metadata
-// without that first byte is the name of a role, as the first Serfs wrote it.
+// Tags are stored in a member's metadata as 0xff and a MessagePack map of strings. Metadata without
+// that first byte is a role name, as early Serf versions wrote it.
 
 /** A member's key-value tags. */
 export type Tags = Readonly<Record<string, string>>;
@@ -577,7 +582,7 @@ export function decodeTags(meta: Uint8Array): Tags {
       tags[name] = reader.looseText(maxTagBytes);
     }
   } catch {
-    // What could be read stands: a member with odd tags is a member all the same.
+    // Keep the tags read so far: malformed tags do not disqualify a member.
   }
   return tags;
 }

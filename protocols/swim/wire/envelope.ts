@@ -1,28 +1,28 @@
 /**
- * What may be wrapped around memberlist's messages: compound, CRC, encryption, compression.
+ * The envelopes of memberlist's messages (compound, compression, CRC and encryption), and the
+ * gossip keyring.
  *
- * A packet goes out as encrypted(crc(compressed(compound(messages)))), each layer
- * optional, and comes apart in the same order. Layers inside an encrypted one are
- * trusted as little as plain ones: every length is checked, and what unfolds is
- * bounded. Encryption versions: 0 pads to blocks of 16 (PKCS 7), 1 does not;
- * members speaking protocol 1 send version 0. The keys stand at the end.
+ * A packet is encrypted(crc(compressed(compound(messages)))), with each layer optional. Decrypted
+ * content is no more trusted than plaintext: every length is checked, and decompression is bounded.
+ * Encryption version 0 pads to 16-byte blocks (PKCS 7) and version 1 does not. Members that speak
+ * protocol 1 send version 0.
  */
 import { joinBytes, sameBytes } from "../../bytes.ts";
 import { lzwDecode, lzwEncode } from "./lzw.ts";
 import { messageType } from "./messages.ts";
 import { empty, MsgpackReader, MsgpackWriter, WireError } from "./msgpack.ts";
 
-/** Messages at most in a compound: their number is a byte. */
+/** The maximum number of messages in a compound, whose count is one byte. */
 export const maxCompound = 255;
-/** What a compound costs by itself, and for each message. */
+/** The bytes that a compound adds once, and again for each message. */
 export const compoundOverhead = 2;
-/** What a CRC costs. */
+/** The bytes that a CRC adds. */
 export const crcOverhead = 5;
 const nonceBytes = 12;
 const tagBytes = 16;
 const blockBytes = 16;
 
-/** What encryption adds to a packet at most, in bytes. */
+/** Returns the most bytes that encryption adds to a packet. */
 export function sealOverhead(version: 0 | 1): number {
   return 1 + nonceBytes + tagBytes + (version === 0 ? blockBytes : 0);
 }
@@ -62,7 +62,10 @@ export function open(
   return undefined;
 }
 
-/** An encrypted message as it goes over a stream: type, length, then what `seal` makes; the first two are authenticated. */
+/**
+ * Encrypts a message for a stream: the type, the length, then the output of `seal`. The type and
+ * length are authenticated.
+ */
 export function sealStream(
   keyring: GossipKeyring,
   version: 0 | 1,
@@ -88,7 +91,7 @@ function unpad(padded: Uint8Array): Uint8Array | undefined {
     : padded.subarray(0, padded.length - more);
 }
 
-/** A message, compressed. */
+/** Wraps a message in a compressed message. */
 export function compress(message: Uint8Array): Uint8Array<ArrayBuffer> {
   const packed = lzwEncode(message);
   const writer = new MsgpackWriter(packed.length + 32);
@@ -97,8 +100,8 @@ export function compress(message: Uint8Array): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * The message in a compressed one, whose type byte `reader` has passed.
- * @throws {WireError}; `incomplete` if more bytes are needed.
+ * Unwraps a compressed message. `reader` must be past its type byte.
+ * @throws {WireError} with `incomplete` if more bytes are needed.
  */
 export function decompress(reader: MsgpackReader, maxBytes: number): Uint8Array<ArrayBuffer> {
   let algorithm = 0;
@@ -116,9 +119,9 @@ export function decompress(reader: MsgpackReader, maxBytes: number): Uint8Array<
 }
 
 /**
- * Calls with the start and end of each message of a compound, whose type byte
- * stands before `start`. Messages that are cut off are left out, as memberlist does.
- * @throws {WireError} if the lengths themselves are cut off.
+ * Calls `visit` with the range of each message in a compound. `start` is past the type byte.
+ * Truncated messages are skipped, as in memberlist.
+ * @throws {WireError} if the list of lengths is truncated.
  */
 export function eachOfCompound(
   bytes: Uint8Array,
@@ -145,7 +148,10 @@ export function writeCompound(writer: MsgpackWriter, messages: readonly Uint8Arr
   for (const message of messages) writer.put(message);
 }
 
-/** True if the packet carries a CRC, and it is right; false if there is none. @throws {WireError} if it is wrong. */
+/**
+ * Returns true if the packet has a valid CRC, and false if it has none.
+ * @throws {WireError} if the CRC is wrong.
+ */
 export function checkCrc(bytes: Uint8Array): boolean {
   if (bytes[0] !== messageType.crc || bytes.length < crcOverhead) return false;
   const expected = (bytes[1]! << 24 | bytes[2]! << 16 | bytes[3]! << 8 | bytes[4]!) >>> 0;
@@ -181,11 +187,10 @@ export function crc32(bytes: Uint8Array, start = 0, end: number = bytes.length):
   return ~c >>> 0;
 }
 
-// The keys of encrypted gossip, and AES-GCM as the driver provides it.
+// The gossip keyring, and AES-GCM as the driver provides it.
 //
-// The first key seals; every key is tried to open, so that a key can be
-// installed everywhere, then used everywhere, then the old one removed, without
-// a moment at which two members do not understand each other.
+// The first key encrypts, and every key is tried for decryption. So keys can be rotated without
+// interruption: install the new key everywhere, use it everywhere, then remove the old one.
 
 /** AES-GCM with a nonce of 12 bytes and a tag of 16; the key's length (16, 24 or 32) selects AES-128, -192 or -256. */
 export interface GossipCipher {

@@ -1,12 +1,11 @@
 /**
- * LZW as Go's compress/lzw speaks it: least significant bit first, literals of
- * 8 bits, codes of 9 to 12 bits, 256 clears the table, 257 ends the text.
+ * LZW compatible with Go's compress/lzw: least significant bit first, 8-bit literals and codes of 9
+ * to 12 bits. Code 256 clears the table and 257 ends the data.
  *
- * The width grows when the table fills the present one, and when it is full at
- * 12 bits the writer sends a clear and both start over. A reader always knows
- * one entry fewer than the writer, because an entry's last byte is the first of
- * the code that follows. Output is bounded by the caller, since a few bytes
- * unfold into thousands.
+ * The code width grows when the table fills the current width. When the table is full at 12 bits,
+ * the writer sends a clear code and both sides start over. The reader is always one entry behind
+ * the writer, because an entry's last byte is the first byte of the next code. The caller bounds
+ * the output, since a few bytes can expand to thousands.
  */
 import { WireError } from "./msgpack.ts";
 
@@ -17,7 +16,7 @@ const maxWidth = 12;
 const maxCode = (1 << maxWidth) - 1;
 const none = 0xffff;
 
-// Shared by all calls: none of them is ever left half way.
+// Shared by all calls, which are synchronous and never nested.
 const prefix = new Uint16Array(1 << maxWidth);
 const suffix = new Uint8Array(1 << maxWidth);
 const stack = new Uint8Array(1 << maxWidth);
@@ -26,8 +25,8 @@ const keys = new Int32Array(tableSize);
 const values = new Uint16Array(tableSize);
 
 /**
- * Unpacks. At most `maxBytes` come out.
- * @throws {WireError} if it is not LZW, is cut off, or unfolds to more.
+ * Decompresses to at most `maxBytes`.
+ * @throws {WireError} if the input is invalid or truncated, or expands to more.
  */
 export function lzwDecode(input: Uint8Array, maxBytes: number): Uint8Array<ArrayBuffer> {
   let output = new Uint8Array(Math.min(maxBytes, Math.max(64, 4 * input.length)));
@@ -35,7 +34,7 @@ export function lzwDecode(input: Uint8Array, maxBytes: number): Uint8Array<Array
   let bits = 0;
   let held = 0;
   let width = 9;
-  let next = end; // The highest code in the table; the entry under way is not in it yet.
+  let next = end; // The code of the entry that the next code completes.
   let last = none;
   for (let at = 0;;) {
     while (held < width) {
@@ -54,7 +53,7 @@ export function lzwDecode(input: Uint8Array, maxBytes: number): Uint8Array<Array
       continue;
     }
     if (code > next) throw new WireError("compressed data has an invalid back reference");
-    // The entry that this very code completes is the last one and its own first byte.
+    // A code may refer to the entry that it completes: the previous string plus its first byte.
     let depth = 0;
     let walk = code;
     if (code === next && last !== none) {
@@ -85,15 +84,15 @@ export function lzwDecode(input: Uint8Array, maxBytes: number): Uint8Array<Array
     if (next >= 1 << width) {
       if (width === maxWidth) {
         last = none;
-        next--; // Full: nothing is added until a clear comes.
+        next--; // The table is full until the next clear code.
       } else width++;
     }
   }
 }
 
-/** Packs. */
+/** Compresses bytes. */
 export function lzwEncode(input: Uint8Array): Uint8Array<ArrayBuffer> {
-  // A code of at most 12 bits for each byte, and a clear now and then.
+  // At most 12 bits per input byte, plus an occasional clear code.
   const output = new Uint8Array(Math.ceil(input.length * 1.51) + 16);
   let length = 0;
   let bits = 0;
@@ -120,7 +119,7 @@ export function lzwEncode(input: Uint8Array): Uint8Array<ArrayBuffer> {
   keys.fill(0);
   emit(clear);
   let code = -1;
-  /** Counts a code into the table. False: the table was full and is new. */
+  /** Allocates the next code. Returns false if the table was full and has been cleared. */
   const count = (): boolean => {
     highest++;
     if (highest === overflow) {
@@ -137,7 +136,7 @@ export function lzwEncode(input: Uint8Array): Uint8Array<ArrayBuffer> {
       code = literal;
       continue;
     }
-    const key = (code << 8 | literal) + 1; // 0 marks a free place.
+    const key = (code << 8 | literal) + 1; // 0 marks a free slot.
     let place = Math.imul(key, 0x9e3779b1) >>> 18;
     while (keys[place] !== 0 && keys[place] !== key) place = place + 1 & tableSize - 1;
     if (keys[place] === key) {

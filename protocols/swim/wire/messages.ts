@@ -1,11 +1,10 @@
 /**
- * Memberlist's messages: one byte that says which, then a map.
+ * memberlist's messages: a type byte, then a map keyed by Go field names.
  *
- * Keys are those of Go's structs, written in the order in which Go's codec writes
- * them (alphabetical), so that our bytes equal a memberlist's; read in any order,
- * unknown ones passed over, missing ones zero. Readers fill a fields object that
- * belongs to the caller, and names stay where they stand (offsets into the
- * packet): the machine looks them up by bytes and makes strings for nobody.
+ * So that the bytes equal memberlist's, keys are written in the order of Go's codec (alphabetical).
+ * They are read in any order; unknown keys are skipped and missing ones are zero. Readers fill a
+ * reusable fields object, in which names are offsets into the packet. The machine looks names up by
+ * their bytes and creates no strings.
  */
 import { empty, encodedKey, type MsgpackReader, type MsgpackWriter, WireError } from "./msgpack.ts";
 
@@ -44,22 +43,22 @@ const stateKeys = {
   vsn: encodedKey("Vsn"),
 } as const;
 
-/** A name, or any bytes, within a packet. */
+/** A range of bytes within a packet, such as a name. */
 export class Span {
   start = 0;
   end = 0;
 
-  /** How many bytes. */
+  /** The length in bytes. */
   get length(): number {
     return this.end - this.start;
   }
 
-  /** Nothing. */
+  /** Makes the span empty. */
   clear(): void {
     this.start = this.end = 0;
   }
 
-  /** Reads it, up to a bound. */
+  /** Reads a string or byte value of at most `max` bytes. */
   read(reader: MsgpackReader, max: number): void {
     reader.raw(max);
     this.start = reader.from;
@@ -71,7 +70,7 @@ export class Span {
 export class VerdictFields {
   incarnation = 0;
   readonly node: Span = new Span();
-  /** Who says so. */
+  /** The name of the accuser. */
   readonly from: Span = new Span();
 
   /** @throws {WireError} */
@@ -91,9 +90,9 @@ export class VerdictFields {
   }
 
   /**
-   * The order and the forms in which everybody writes it: about a third of the time
-   * of reading it in general, and most of what arrives is of this kind. False, and
-   * the reader where it was, if this is written otherwise.
+   * A fast path for the usual key order and encodings, which takes about a third of the time of the
+   * general path. Most incoming messages match it. Returns false, without moving the reader, for
+   * any other form.
    */
   #readUsual(reader: MsgpackReader): boolean {
     const { bytes, at, end } = reader;
@@ -116,7 +115,7 @@ const incarnationKey = Uint8Array.of(
 );
 const nodeKey = Uint8Array.of(0xa4, 0x4e, 0x6f, 0x64, 0x65);
 
-/** The place after `text`, or -1 if something else stands at `at`. */
+/** Returns the offset after `text`, or -1 if the bytes at `at` differ. */
 function passText(bytes: Uint8Array, at: number, end: number, text: Uint8Array): number {
   const after = at + text.length;
   if (after > end) return -1;
@@ -124,7 +123,10 @@ function passText(bytes: Uint8Array, at: number, end: number, text: Uint8Array):
   return after;
 }
 
-/** The place after `text` and fewer than 32 bytes of value, which go into `span`; or -1. */
+/**
+ * Matches `text` and a value of fewer than 32 bytes, which it stores in `span`. Returns the offset
+ * after them, or -1.
+ */
 function passUsual(
   bytes: Uint8Array,
   at: number,
@@ -143,7 +145,7 @@ function passUsual(
 export class AliveFields {
   incarnation = 0;
   port = 0;
-  /** Of a push/pull: 0 alive, 1 suspect, 2 dead, 3 left. */
+  /** In a push/pull: 0 alive, 1 suspect, 2 dead, 3 left. */
   state = 0;
   readonly node: Span = new Span();
   readonly ip: Span = new Span();
@@ -191,7 +193,7 @@ export class AliveFields {
       reader.raw();
       if (reader.is("Addr")) this.ip.read(reader, 16);
       else if (reader.is("Incarnation")) this.incarnation = reader.uint();
-      // Metadata beyond the limit is read, so that the machine can name the culprit.
+      // Oversized metadata is read, so that the machine can tell which member sent it.
       else if (reader.is("Meta")) this.meta.read(reader, 0xffff);
       else if (reader.is("Node") || reader.is("Name")) this.node.read(reader, maxNameBytes);
       else if (reader.is("Port")) this.port = reader.uint();
@@ -207,7 +209,7 @@ export class AliveFields {
 /** The fields of ping and indirect ping. */
 export class PingFields {
   sequence = 0;
-  /** Who is meant; may be empty. */
+  /** The name of the target; may be empty. */
   readonly node: Span = new Span();
   readonly sourceIp: Span = new Span();
   sourcePort = 0;
@@ -262,7 +264,7 @@ export class AckFields {
   }
 }
 
-/** Who asks for an ack, and where to send it. */
+/** The sender of a ping, and the address for its ack. */
 export interface PingSource {
   readonly ip: Uint8Array;
   readonly port: number;
@@ -316,7 +318,7 @@ export function writeNack(writer: MsgpackWriter, sequence: number): void {
   writer.byte(messageType.nack).map(1).key("SeqNo").uint(sequence);
 }
 
-/** Writes that `node` is suspect or dead; a dead one that says so itself has left. */
+/** Writes a suspect or dead message. A dead message from `node` itself means that it has left. */
 export function writeVerdict(
   writer: MsgpackWriter,
   type: typeof messageType.suspect | typeof messageType.dead,
@@ -372,7 +374,7 @@ export function writeVersions(
   for (let i = 0; i < versions.length; i++) writer.byte(versions[i]!);
 }
 
-// Which protocol versions understand each other.
+// Protocol version compatibility.
 
 /**
  * A member's minimum, maximum and current protocol version, then the same for the delegate. Serf
@@ -387,13 +389,12 @@ export type Versions = readonly [
   dcur: number,
 ];
 
-/** What a member announces that announces nothing. */
+/** The versions of a member that announces none. */
 export const noVersions: Versions = [0, 0, 0, 0, 0, 0];
 
 /**
- * True if two members understand each other: each one's current version lies in
- * the other's range, for the protocol and for the layer above. One that announces
- * nothing is taken at its word.
+ * True if two members are compatible: each one's current version is in the other's range, for both
+ * the protocol and the delegate. A member that announces no versions is accepted.
  */
 export function understand(own: Versions, other: Versions): boolean {
   const [pmin, pmax, pcur, dmin, dmax, dcur] = other;
@@ -404,18 +405,21 @@ export function understand(own: Versions, other: Versions): boolean {
     dcur >= own[3] && dcur <= own[4] && own[5] >= dmin && own[5] <= dmax;
 }
 
-/** For people: what another member speaks, beside what we do. */
+/** Formats another member's versions and this node's, for an error message. */
 export function difference(own: Versions, other: Versions): string {
   return `${other.join(",")} (${kindOf(other)}), not ${own.join(",")} (${kindOf(own)})`;
 }
 
-/** The layer above tells apart the two kinds of programs that cannot be mixed. */
+/** Tells plain memberlist from Serf, which cannot be mixed, by the delegate versions. */
 function kindOf([, , , dmin, dmax]: Versions): string {
   if (dmax === 0) return "bare memberlist";
   return dmin >= 2 && dmax <= 5 ? "Serf" : "another program";
 }
 
-/** The versions in a message. Nearly everybody says the same: then `own` itself, no array for each. */
+/**
+ * Reads the versions in a message. Returns `own` if they are equal, as they nearly always are, to
+ * avoid an allocation.
+ */
 export function readVersions(own: Versions, bytes: Uint8Array, { start, end }: Span): Versions {
   if (end - start < 6) return noVersions;
   for (let i = 0; i < 6; i++) {

@@ -1,22 +1,21 @@
 /**
- * The little of MessagePack that the messages of memberlist and Serf are made of.
+ * The subset of MessagePack that memberlist's and Serf's messages use.
  *
- * A message is one map with text keys; values are unsigned integers, booleans,
- * bytes and nil; Serf adds lists, wide maps, integers of 64 bits, doubles and text.
- * Go's old codec writes all bytes and text in the raw family
- * (fixraw, raw 16, raw 32), so the writer does, and the reader takes the newer
- * bin and str as well. A general codec would make an object and strings for each
- * rumour; this reader makes nothing, and its caller compares keys where they
- * stand. Every length is checked against what is there before it is believed.
+ * A message is one map with string keys. Its values are unsigned integers, booleans, bytes and nil;
+ * Serf adds lists, large maps, 64-bit integers, doubles and strings. Go's old codec writes all
+ * bytes and strings in the raw family (fixraw, raw 16, raw 32), so the writer does too. The reader
+ * also accepts the newer bin and str. A general codec would allocate an object and strings for each
+ * message; this reader allocates nothing, and its caller compares keys in place. Every length is
+ * checked against the available bytes.
  */
 import { decodeUtf8, utf8Length, writeUtf8 } from "../../utf8.ts";
 
-/** What arrived is no message. */
+/** Thrown for malformed input. */
 export class WireError extends Error {
-  /** True if it could become one with more bytes. */
+  /** True if more bytes could make the input valid. */
   readonly incomplete: boolean;
 
-  /** Makes one. */
+  /** Creates the error. */
   constructor(message: string, incomplete = false) {
     super(message);
     this.name = "WireError";
@@ -35,7 +34,7 @@ export class MsgpackReader {
   at = 0;
   /** Where reading must stop. */
   end = 0;
-  /** Where the last run of bytes that was read starts and ends. */
+  /** The range of the last string or byte value that was read. */
   from = 0;
   to = 0;
 
@@ -95,7 +94,10 @@ export class MsgpackReader {
     throw new WireError("expected a boolean");
   }
 
-  /** Bytes or text of any family, or nil for none: stands in `from` and `to` afterwards. Returns the length, `max` at most. */
+  /**
+   * Reads a string or byte value of any family, or nil as empty, and sets `from` and `to` to its
+   * range. Returns its length, which must not exceed `max`.
+   */
   raw(max = Infinity): number {
     const length = this.rawLength();
     if (length > this.end - this.at) throw new WireError("bytes reach beyond the end", true);
@@ -106,7 +108,10 @@ export class MsgpackReader {
     return length;
   }
 
-  /** Only the length of bytes or text; they start at `at`, and need not be there yet. */
+  /**
+   * Reads only the length of a string or byte value. Its bytes start at `at`, and need not have
+   * arrived yet.
+   */
   rawLength(): number {
     const type = this.#u8();
     if ((type & 0xe0) === 0xa0) return type & 0x1f;
@@ -131,7 +136,7 @@ export class MsgpackReader {
     return this.raw(max) === 0 ? empty : this.bytes.slice(this.from, this.to);
   }
 
-  /** True, and passes over it, if nil is next. */
+  /** Skips a nil and returns true, if one is next. */
   nil(): boolean {
     if (this.bytes[this.at] !== 0xc0 || this.at >= this.end) return false;
     this.at++;
@@ -149,8 +154,8 @@ export class MsgpackReader {
   }
 
   /**
-   * An unsigned integer of up to 64 bits, nil for 0. Above 2^53 it is rounded, which
-   * is good enough for those who refuse such numbers.
+   * An unsigned integer of up to 64 bits, or nil for 0. Values above 2^53 are rounded, which
+   * suffices to reject them.
    */
   uint64(): number {
     const type = this.bytes[this.at];
@@ -179,7 +184,7 @@ export class MsgpackReader {
     return -value - 1;
   }
 
-  /** A number with a fraction; whole numbers and nil are taken too. */
+  /** A floating-point number. Integers and nil are accepted too. */
   float(): number {
     const type = this.at < this.end ? this.bytes[this.at]! : -1;
     if (type !== 0xca && type !== 0xcb) return this.int64();
@@ -190,7 +195,7 @@ export class MsgpackReader {
     return size === 4 ? view.getFloat32(0) : view.getFloat64(0);
   }
 
-  /** Text of at most `max` bytes, well-formed UTF-8; nil is empty. */
+  /** A valid UTF-8 string of at most `max` bytes; nil is empty. */
   text(max: number): string {
     this.raw(max);
     try {
@@ -200,13 +205,13 @@ export class MsgpackReader {
     }
   }
 
-  /** Text of at most `max` bytes, each malformed byte of it replaced by U+FFFD. */
+  /** A string of at most `max` bytes, with malformed bytes replaced by U+FFFD. */
   looseText(max: number): string {
     this.raw(max);
     return looseUtf8(this.bytes.subarray(this.from, this.to));
   }
 
-  /** True if the run of bytes last read is this text (ASCII). */
+  /** True if the last value read equals this ASCII string. */
   is(text: string): boolean {
     const { bytes, from, to } = this;
     if (to - from !== text.length) return false;
@@ -217,8 +222,8 @@ export class MsgpackReader {
   }
 
   /**
-   * Passes over a key, as {@linkcode encodedKey} gives it, if it comes next. Whoever
-   * reads keys in the order in which they are written saves reading and comparing them.
+   * Skips a key from {@linkcode encodedKey} and returns true, if it is next. This is a fast path
+   * for keys in their usual order.
    */
   passKey(key: Uint8Array): boolean {
     const { bytes, at } = this;
@@ -229,7 +234,7 @@ export class MsgpackReader {
     return true;
   }
 
-  /** Passes over one value of any kind, nested ones to a bound. */
+  /** Skips one value of any type, with bounded nesting. */
   skip(): void {
     let budget = maxSkipped;
     const skip = (depth: number): void => {
@@ -250,7 +255,7 @@ export class MsgpackReader {
     skip(0);
   }
 
-  /** What follows the type byte of everything that is neither container nor fixed. */
+  /** Returns the bytes to skip for a type that is neither a container nor fixed. */
   #size(type: number): number {
     if (type >= 0xd4 && type <= 0xd8) return 1 + (1 << type - 0xd4); // fixext
     switch (type) {
@@ -373,7 +378,7 @@ export class MsgpackWriter {
   put(bytes: Uint8Array): this {
     const { length } = bytes;
     this.#room(length);
-    // A call of `set` costs more than copying a rumour by hand.
+    // For a short message, a loop is faster than `set`.
     if (length > 64) this.bytes.set(bytes, this.at);
     else {
       const target = this.bytes;
@@ -478,12 +483,12 @@ export class MsgpackWriter {
 /** No bytes. */
 export const empty: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 
-/** A key as it is written: ASCII of fewer than 32 characters. */
+/** Encodes a key, which must be ASCII and shorter than 32 characters. */
 export function encodedKey(text: string): Uint8Array {
   return new MsgpackWriter(1 + text.length).key(text).copy();
 }
 
-/** Text from bytes that anybody may have written: what is no UTF-8 becomes U+FFFD, byte by byte. */
+/** Decodes untrusted bytes. If they are not valid UTF-8, each non-ASCII byte becomes U+FFFD. */
 export function looseUtf8(bytes: Uint8Array): string {
   try {
     return decodeUtf8(bytes);

@@ -1,11 +1,9 @@
 /**
- * The one message that each side of a memberlist stream sends, out of bytes that
- * come in any pieces.
+ * Incrementally decodes the single message that each side of a memberlist stream sends.
  *
- * Nothing on the stream says how long the message is, unless it is encrypted: a
- * push/pull ends where its last member and its user state end. So it is read as
- * it comes, and what has been read is not read again when more arrives. Whatever
- * its parts announce, no more than `maxBytes` are kept, packed or unpacked.
+ * Only an encrypted message has a length prefix: a push/pull ends after its last member and its
+ * user state. So the message is parsed as it arrives, and no part is parsed twice. At most
+ * `maxBytes` are buffered, compressed or not, whatever sizes the message announces.
  */
 import { spanIs } from "../../bytes.ts";
 import { crcOverhead, decompress, type GossipKeyring, open } from "./envelope.ts";
@@ -13,19 +11,19 @@ import { AckFields, AliveFields, messageType, PingFields } from "./messages.ts";
 import { empty, MsgpackReader, WireError } from "./msgpack.ts";
 import { decodeUtf8 } from "../../utf8.ts";
 
-/** A whole message of a stream. Bytes are views of what was pushed last or is held, valid until the next push. */
+/** A complete stream message. Its bytes are views that are valid until the next push. */
 export type StreamMessage =
   | {
     readonly type: "push_pull";
     readonly join: boolean;
-    /** Members, one encoded state after the other, from `start` of `bytes` on. */
+    /** The number of member states, which are encoded consecutively from `start` in `bytes`. */
     readonly count: number;
     readonly bytes: Uint8Array;
     readonly start: number;
     readonly end: number;
-    /** Where the states begin that are not {@linkcode KnownMembers}. */
+    /** The offsets of the states that {@linkcode KnownMembers} did not recognize. */
     readonly news: readonly number[];
-    /** All of the news announce the versions that the first one does. */
+    /** True if all states in `news` announce the same versions. */
     readonly uniform: boolean;
     readonly userState: Uint8Array;
   }
@@ -34,21 +32,21 @@ export type StreamMessage =
   | { readonly type: "ack"; readonly sequence: number }
   | { readonly type: "error"; readonly message: string };
 
-/** What a view knows already: most of a push/pull says what both sides know. */
+/** Recognizes the member states that a view already knows, which are most of a push/pull. */
 export interface KnownMembers {
-  /** How long the state is that begins at `at`, if it says what is known, byte by byte; else 0. */
+  /** Returns the length of the state at `at` if its bytes equal a known state, or else 0. */
   pass(bytes: Uint8Array, at: number): number;
-  /** A state was read because it is not known. */
+  /** Reports a state that was decoded because it was not known. */
   passed(fields: AliveFields, bytes: Uint8Array): void;
 }
 
-/** A stream under no key of ours, or plain where it must not be. */
+/** Thrown for a stream with an unknown key, or in plaintext when encryption is required. */
 export class UndecryptableError extends WireError {}
 
 /** The error of a push/pull, at either end, when the two sides have different gossip keys. */
 export const foreignKey = "no gossip key opens the stream";
 
-/** A member's state takes at least so much: a count that cannot be true is refused at once. */
+/** The minimum size of a member state, used to reject an impossible count early. */
 const minStateBytes = 20;
 const maxErrorBytes = 1024;
 const lengthBytes = 4;
@@ -60,7 +58,7 @@ export class StreamReader {
   readonly #maxBytes: number;
   #held: Uint8Array = empty;
   #length = 0;
-  /** No use trying before so much is there. */
+  /** The number of bytes needed before parsing is tried again. */
   #wanted = 1;
   readonly #reader = new MsgpackReader();
   // A push/pull or user message that is partly read.
@@ -74,11 +72,11 @@ export class StreamReader {
   readonly #state = new AliveFields();
   readonly #known: KnownMembers | undefined;
   readonly #news: number[] = [];
-  /** The versions that the first of the news announces. */
+  /** The versions of the first new state. */
   #versions: Uint8Array | undefined;
   #uniform = true;
 
-  /** An empty or absent keyring: no encryption. Without `known` everything is news. */
+  /** An empty or absent keyring means no encryption. Without `known`, every state is new. */
   constructor(
     keyring: GossipKeyring | undefined,
     acceptPlaintext: boolean,
@@ -91,17 +89,17 @@ export class StreamReader {
     this.#maxBytes = maxBytes;
   }
 
-  /** How much is kept. */
+  /** The number of buffered bytes. */
   get heldBytes(): number {
     return this.#length;
   }
 
   /**
-   * Takes what arrived; the message once it is whole, and what follows it is ignored.
-   * @throws {WireError} if it can never be one; {@linkcode UndecryptableError}.
+   * Adds received bytes. Returns the message once it is complete, and ignores any bytes after it.
+   * @throws {WireError} if the input is malformed, or {@linkcode UndecryptableError}.
    */
   push(bytes: Uint8Array): StreamMessage | undefined {
-    // What comes in one piece is read where it stands.
+    // A message that arrives in one chunk is parsed without a copy.
     if (this.#length === 0 && bytes.length > 0) {
       this.#bound(bytes.length);
       const message = this.#read(bytes);
@@ -162,7 +160,7 @@ export class StreamReader {
     return plain;
   }
 
-  /** `whole`: nothing more can come. */
+  /** @param whole true if no more bytes can follow. */
   #unwrap(bytes: Uint8Array, whole: boolean): StreamMessage | undefined {
     try {
       if (bytes[0] !== messageType.compressed) return this.#message(bytes, whole);
@@ -175,7 +173,10 @@ export class StreamReader {
     }
   }
 
-  /** So that a long one is not unpacked again with every piece. */
+  /**
+   * True once a compressed message is complete, so that it is not decompressed again for every
+   * chunk.
+   */
   #compressedIsWhole(bytes: Uint8Array): boolean {
     const reader = this.#reader.reset(bytes, 1);
     for (let left = reader.map(); left > 0; left--) {
