@@ -3,7 +3,6 @@ import type { CallOptions } from "../../core/contracts/services.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { CallError } from "../../core/kit/failure.ts";
 import { checkIdempotencyKey } from "../shared/keyed.ts";
-import * as optionRules from "../../core/node/option_rules.ts";
 import type { CallPlan, MethodTarget } from "./attempts.ts";
 
 type Metadata = Readonly<Record<string, string>> | undefined;

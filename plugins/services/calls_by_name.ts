@@ -6,7 +6,6 @@ import { errorCodes } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { CallError } from "../../core/kit/failure.ts";
 import { type Deadlines, defaultTimeoutMs } from "../../core/kit/time.ts";
-import * as optionRules from "../../core/node/option_rules.ts";
 import type { CallArguments, MethodTarget } from "./attempts.ts";
 import { makingCalls } from "../../core/kit/call_context.ts";
 import type { Directory } from "./directory.ts";
