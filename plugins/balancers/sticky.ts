@@ -12,7 +12,7 @@ import { metricsSources } from "../../core/contracts/telemetry.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { adaptiveExponents, HotSpots, spillAbove } from "../shared/balancing.ts";
-import { Recent } from "../shared/recent.ts";
+import { LruCache } from "../shared/lru_cache.ts";
 
 /** Where the calls of one affinity to one service go. */
 interface Place {
@@ -53,7 +53,7 @@ const plugin: Plugin<Balancer> = definePlugin({
     { id, config: { idle: maxAgeMs, maxAffinities: maxEntries, spillAbove }, host, contribute },
   ): Balancer {
     const limits = { maxEntries, maxAgeMs };
-    const places = new Recent<Place[]>(() => [], () => limits);
+    const places = new LruCache<Place[]>(() => limits);
     const hot = new HotSpots(spillAbove, () => host.now());
     contribute(metricsSources, hot.metrics);
     const random = () => host.random();
@@ -63,7 +63,9 @@ const plugin: Plugin<Balancer> = definePlugin({
       among: ({ affinity }) => affinity === undefined ? "linked" : "all",
       select(candidates, { subject, group, affinity }) {
         if (affinity === undefined) return best(candidates);
-        const place = placeOf(places.of(affinity, host.now()), group ?? subject);
+        const nowMs = host.now();
+        const known = places.get(affinity, nowMs) ?? places.set(affinity, [], nowMs);
+        const place = placeOf(known, group ?? subject);
         if (candidates[place.index]?.id !== place.node) {
           const found = indexOf(candidates, place.node);
           place.index = found < 0 ? best(candidates) : found;

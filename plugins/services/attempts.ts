@@ -12,7 +12,7 @@ import type {
 import { codeOf, type ErrorCode } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { CallError, codeOfReset, type Failure } from "../../core/kit/failure.ts";
-import type { Recent } from "../shared/recent.ts";
+import type { LruCache } from "../shared/lru_cache.ts";
 import { backoffMs, type Deadlines, type TurnClock } from "../../core/kit/time.ts";
 import type { Tracing } from "../shared/tracing.ts";
 import type { TakeOver } from "../../core/node/program.ts";
@@ -75,7 +75,7 @@ export interface CallParts {
   readonly counts: CallCounts;
   readonly parking: ParkingLot;
   /** Where calls with an idempotency key went, by method and key. */
-  readonly places: Recent<KeyedPlace>;
+  readonly places: LruCache<KeyedPlace>;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
   /** How many calls may be made twice. */

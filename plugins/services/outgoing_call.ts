@@ -176,7 +176,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#deadline = this.parts.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
     if (idempotencyKey !== undefined && !target.idempotent) {
-      this.#place = this.parts.places.of(`${target.route}\n${idempotencyKey}`, this.#startedAt);
+      const { places } = this.parts;
+      const key = `${target.route}\n${idempotencyKey}`;
+      this.#place = places.get(key, this.#startedAt) ??
+        places.set(key, { node: undefined }, this.#startedAt);
       this.#bound = this.#place.node;
       this.#mayHaveRun = this.#bound !== undefined;
     }

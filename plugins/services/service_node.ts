@@ -39,7 +39,7 @@ import { atMost, type Host } from "../../core/kernel/host.ts";
 import type { LiveList } from "../../core/kernel/plugin.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
 import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
-import { Recent } from "../shared/recent.ts";
+import { LruCache } from "../shared/lru_cache.ts";
 import { Deadlines, TurnClock } from "../../core/kit/time.ts";
 import { Tracing } from "../shared/tracing.ts";
 import { type CallCounts, type KeyedPlace, ParkingLot } from "./attempts.ts";
@@ -607,11 +607,8 @@ function runs(name: string, balancers: LiveList<Balancer>): boolean {
 export class ServiceMemory {
   /** What became of calls with an idempotency key that were served here. */
   readonly keys: KeyedRequests;
-  /** Where calls with one went. */
-  readonly places: Recent<KeyedPlace> = new Recent<KeyedPlace>(
-    () => ({ node: undefined }),
-    () => defaultResultLimits, // Remembered are as many, for as long, as a serving node keeps its answers.
-  );
+  /** Where calls with one went. Has the same limits as the responses that a server caches. */
+  readonly places: LruCache<KeyedPlace> = new LruCache(() => defaultResultLimits);
   readonly allowance: RetryAllowance = new RetryAllowance();
   /** How calls are shared out, where the program or an operator said so. */
   readonly routes = new Map<string, RouteRule>();

@@ -7,7 +7,7 @@ import { z } from "zod";
 import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
 import type { MetricsSource } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { Recent } from "./recent.ts";
+import { LruCache } from "./lru_cache.ts";
 
 /** Nothing counts. */
 const nothing: Required<Exponents> = {
@@ -129,10 +129,10 @@ export class HotSpots {
     read: () => ({ hotspots_spilled: this.#detected }),
   };
   #detected = 0;
-  readonly #hot = new Recent(
-    () => void this.#detected++,
-    () => ({ maxEntries: mostHot, maxAgeMs: hotAfterSeconds * 1000 }),
-  );
+  readonly #hot = new LruCache<true>(() => ({
+    maxEntries: mostHot,
+    maxAgeMs: hotAfterSeconds * 1000,
+  }));
   readonly #nodes: RateLimiter;
   readonly #now: () => number;
 
@@ -147,7 +147,9 @@ export class HotSpots {
     if (load < spareBelow) return false;
     const nowMs = this.#now();
     if (this.#nodes.take(id, nowMs) === 0) return false;
-    this.#hot.of(id, nowMs);
+    if (this.#hot.get(id, nowMs)) return true;
+    this.#detected++;
+    this.#hot.set(id, true, nowMs);
     return true;
   }
 }

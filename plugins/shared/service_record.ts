@@ -6,7 +6,7 @@ import { z } from "zod";
 import type { ServiceRecord } from "../../core/contracts/services.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
-import { Recent } from "./recent.ts";
+import { LruCache } from "./lru_cache.ts";
 
 /** The longest reason of a failed health check in a record, in characters. */
 export const maxReason = 200;
@@ -62,14 +62,11 @@ const outline = z.object({
 );
 
 /** Parsed service lists by their hash. Replicas serve the same list, and share one copy of it. */
-const parsedLists = new Recent<{ services?: ServiceRecord["services"] }>(
-  () => ({}),
-  () => ({ maxEntries: 64, maxAgeMs: Infinity }),
-);
+const parsedLists = new LruCache<ServiceRecord["services"]>(64);
 
 function readServices({ services }: { services: unknown }): ServiceRecord["services"] {
-  const cached = parsedLists.of(hash("sha256", encode(services)), 0);
-  return cached.services ??= serviceList.parse({ services }).services;
+  const key = hash("sha256", encode(services));
+  return parsedLists.get(key) ?? parsedLists.set(key, serviceList.parse({ services }).services);
 }
 
 /** The record that a spore stands for. @throws if it is none. */

@@ -21,11 +21,11 @@ import {
   hashFile,
   partSuffix,
   pieceBytes,
-  Recent,
   same,
   syncFolder,
   unless,
 } from "./folder.ts";
+import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, type Question, readPut } from "./protocol.ts";
 
 /** Running hashes that are remembered; for others the part is read once more. */
@@ -67,9 +67,9 @@ interface OpenPart {
 /** Takes files in. */
 export class Receiver {
   readonly #setup: ReceiverSetup;
-  readonly #hashes = new Recent<{ readonly hash: Hash; readonly bytes: number }>(maxHashes);
+  readonly #hashes = new LruCache<{ readonly hash: Hash; readonly bytes: number }>(maxHashes);
   readonly #writing = new Map<string, OpenPart>();
-  readonly #swept = new Recent<number>(maxSweptFolders);
+  readonly #swept = new LruCache<number>(maxSweptFolders);
 
   constructor(setup: ReceiverSetup) {
     this.#setup = setup;

@@ -20,8 +20,8 @@ import {
   isPart,
   type OpenFile,
   pieceBytes,
-  Recent,
 } from "./folder.ts";
+import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, pageNames, type Question } from "./protocol.ts";
 
 /** Digests that are remembered. */
@@ -38,7 +38,7 @@ export interface SenderSetup {
 /** Sends files. */
 export class Sender {
   readonly #setup: SenderSetup;
-  readonly #digests = new Recent<string>(maxDigests);
+  readonly #digests = new LruCache<string>(maxDigests);
 
   constructor(setup: SenderSetup) {
     this.#setup = setup;
@@ -169,7 +169,7 @@ interface Window {
 export class FolderReader {
   readonly #folder: Folder;
   readonly #windowNames: number;
-  readonly #windows = new Recent<Window>(maxWindows);
+  readonly #windows = new LruCache<Window>(maxWindows);
   #scanning: Promise<unknown> = Promise.resolve();
 
   /** @param most names that a scan keeps, at least a page. */
