@@ -20,7 +20,7 @@ import {
 } from "../../core/kernel/plugin.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls, limitsConfig } from "./http/calls.ts";
-import { OnceOnly } from "./http/under_way.ts";
+import { gatewayKeys } from "./http/idempotency.ts";
 
 /** A gateway: the group of routes that it hangs on admin. */
 export const gateway: Capability<AdminRoutes> = capability("gateway");
@@ -49,7 +49,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
   }),
   setup(scope) {
     const { host, needs: { services }, config: limits } = scope;
-    const once = scope.lasting("once", () => new OnceOnly(host));
+    const once = scope.lasting("once", () => gatewayKeys(host));
     const calls = scope.own(new HttpCalls({ host, services, limits, once, namesNodes: true }));
     scope.onReconfigure((next) => {
       calls.limits = next;

@@ -26,7 +26,7 @@ import { definePlugin, type Plugin, type Scope } from "../../core/kernel/plugin.
 import { RareLog } from "../../core/kit/rare_log.ts";
 import { isReady } from "../shared/readiness.ts";
 import { HttpCalls, pathOf } from "./http/calls.ts";
-import { OnceOnly } from "./http/under_way.ts";
+import { gatewayKeys } from "./http/idempotency.ts";
 import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
 import { preflight, showTo } from "./public/cross_origin.ts";
@@ -122,7 +122,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     };
     let access = accessBy(config);
     await access.tokens.ready;
-    const once = scope.lasting("once", () => new OnceOnly(host));
+    const once = scope.lasting("once", () => gatewayKeys(host));
     const calls = new HttpCalls({ host, services, limits: config, once, namesNodes: false });
     const answer = answering(scope, calls, () => access);
     const { starting } = scope.needs.control;

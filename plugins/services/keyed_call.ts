@@ -1,42 +1,30 @@
-/** The server side of calls that carry an idempotency key. */
+/**
+ * The server side of calls that carry an idempotency key. plugins/shared/keyed.ts has the guarantees.
+ *
+ * The first call of a key is served like any other, and its response is recorded. It continues if
+ * its link is lost. If its caller gives up, its signal aborts, but a response is still recorded.
+ *
+ * A repeat is served as a call too, so middleware can refuse it, and it counts against the
+ * concurrency limit while it waits. Its handler only waits for the first call. Whatever the
+ * middleware returns, the first call's response is sent.
+ */
 import type { MessageFields } from "@mycnet/protocols/frame";
 import type { IncomingHandlers } from "../../core/contracts/peers.ts";
 import type { Schema } from "../../core/kernel/schema.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
 import {
-  type Answerable,
   cameToNothing,
-  type Entrance,
   inputBytes,
+  type KeyedRequest,
   type KeyedRequests,
-  type Outcome,
-  type Recorder,
   type Refusal,
-  type Repeat,
+  type Replay,
 } from "../shared/keyed.ts";
-import { ServedCall, type ServerExchange } from "./served_call.ts";
+import type { ServerExchange } from "./served_call.ts";
 import type { ServedMethod } from "./served_method.ts";
 import { decodeBody, unread } from "./wire.ts";
 
-/** What a call with a key is served with. */
-interface KeyedCall<M extends ServedMethod> {
-  readonly method: M;
-  readonly exchange: ServerExchange;
-  /** What the link is to tell of the exchange. */
-  handlers(call: IncomingHandlers): IncomingHandlers;
-}
-
-/**
- * Served calls with an idempotency key (plugins/shared/keyed.ts says what is promised).
- *
- * The first call of a key is served as any other, through an exchange that
- * notes its answer, and goes on when its link is lost. If its caller gives up, its
- * signal aborts, and what the handler answers all the same is noted. A repeat is served as a
- * call as well, so that it passes through the middleware, which may refuse it,
- * and takes a place under the limit while it waits; in place of the method's
- * own handler stands one that waits for the first, and whatever comes back
- * through the middleware, the first's answer is what is sent.
- */
+/** Registers a call with a key. Returns the exchange to serve it on, or why it is refused. */
 export function enterKeyed<M extends ServedMethod>(
   requests: KeyedRequests,
   method: M,
@@ -44,18 +32,15 @@ export function enterKeyed<M extends ServedMethod>(
   key: string,
   exchange: ServerExchange,
   body: Uint8Array,
-): KeyedCall<M> | Refusal {
+): KeyedExchange<M> | Refusal {
   const subject = `${method.service.name}/${method.name}`;
   if (method.streaming || method.uploads) {
     const message =
       `${subject} is a streaming method, so its response is not cached; omit idempotencyKey`;
     return { code: "invalid_argument", message, mayHaveRun: false };
   }
-  const roomy = new RoomyExchange(exchange);
-  const entrance: Entrance = requests.enter(caller, subject, key, said(body), roomy);
-  if (entrance.kind === "refused") return entrance.refusal;
-  if (entrance.kind === "first") return new FirstCall(method, entrance.recorder);
-  return new RepeatedCall(method, subject, roomy, entrance);
+  const request = requests.enter(caller, subject, key, said(body));
+  return request.refusal ?? new KeyedExchange(method, exchange, request);
 }
 
 /** What an input says; one that cannot be read is refused later, by its bytes as good as any. */
@@ -67,133 +52,91 @@ function said(body: Uint8Array): Uint8Array {
   }
 }
 
-/** Answers when there is room: what waits for it is what a peer that does not read costs. */
-class RoomyExchange implements Answerable {
-  readonly #exchange: ServerExchange;
-
-  constructor(exchange: ServerExchange) {
-    this.#exchange = exchange;
-  }
-
-  respond(body: Uint8Array, fields?: MessageFields): boolean {
-    const { link } = this.#exchange;
-    if (!link?.full) return this.#exchange.respond(body, fields);
-    link.writable(undefined, body.length).then(
-      () => this.#exchange.respond(body, fields),
-      // The exchange of a link that is gone does nothing any more.
-      () => this.#exchange.fail(encodeFailure(unread)),
-    );
-    return false;
-  }
-
-  fail(body: Uint8Array, fields?: MessageFields): void {
-    this.#exchange.fail(body, fields);
-  }
-}
-
-class FirstCall<M extends ServedMethod> implements KeyedCall<M>, ServerExchange {
+/** Adapts a {@linkcode KeyedRequest} to the exchange on which a served call responds. */
+class KeyedExchange<M extends ServedMethod> implements ServerExchange {
+  /** The method to serve; for a repeat, one that waits for the first call. */
   readonly method: M;
-  readonly exchange = this;
-  readonly keeps = true;
-  readonly #recorder: Recorder;
+  readonly keeps: boolean;
+  readonly #request: KeyedRequest;
+  /** Undefined once the caller can no longer be answered on it. */
+  #exchange: ServerExchange | undefined;
+  #replay: Replay | undefined;
 
-  constructor(method: M, recorder: Recorder) {
-    this.method = method;
-    this.#recorder = recorder;
+  constructor(method: M, exchange: ServerExchange, request: KeyedRequest) {
+    this.#exchange = exchange;
+    this.#request = request;
+    this.keeps = request.isFirst;
+    this.method = request.isFirst ? method : {
+      ...method,
+      definition: { input: anything, output: anything },
+      lasting: true,
+      handler: async (_input, context) => {
+        const replay = this.#replay = await request.replay(context);
+        return "ok" in replay && replay.ok ? decodeBody(replay.body) : undefined;
+      },
+    };
   }
 
   respond(body: Uint8Array, fields?: MessageFields): boolean {
-    return this.#recorder.respond(body, fields);
+    if (!this.keeps) return this.#sendReplay();
+    this.#request.record(true, body);
+    return this.#send(body, fields);
   }
 
   fail(body: Uint8Array, fields?: MessageFields): void {
-    this.#recorder.fail(body, fields);
+    if (this.#replay !== undefined) return void this.#sendReplay();
+    this.#request.record(false, body);
+    this.#exchange?.fail(body, fields);
   }
 
   part(failure: Uint8Array): void {
-    this.#recorder.part(failure);
+    this.#exchange?.fail(failure);
+    this.#exchange = undefined;
   }
 
   released(): void {
-    this.#recorder.released();
+    this.#request.release();
   }
 
+  /** Returns the handlers for the link. A lost link does not end a first call. */
   handlers(call: IncomingHandlers): IncomingHandlers {
+    if (!this.keeps) return call;
     return {
       item: () => {},
       end: () => {},
       writable: () => {},
       closed: (reason) => {
-        this.#recorder.detach();
+        this.#exchange = undefined;
         if (reason.code !== "link_lost") call.closed(reason);
       },
     };
   }
 
-  // It has no items.
+  // A call with a key has no items.
   item(): boolean {
     return true;
   }
   grant(): void {}
-}
 
-class RepeatedCall<M extends ServedMethod> implements KeyedCall<M>, ServerExchange {
-  readonly method: M;
-  readonly exchange = this;
-  readonly #subject: string;
-  readonly #way: Answerable;
-  readonly #repeat: Repeat;
-  #reached = false;
-  #outcome: Outcome | undefined;
-
-  constructor(method: M, subject: string, way: Answerable, repeat: Repeat) {
-    this.#repeat = repeat;
-    this.#subject = subject;
-    this.#way = way;
-    this.method = {
-      ...method,
-      definition: { input: anything, output: anything },
-      lasting: true,
-      handler: async (_input, { signal }: Pick<ServedCall, "signal">) => {
-        signal.addEventListener("abort", repeat.leave);
-        this.#outcome = await repeat.outcome;
-        this.#reached = true;
-        return this.#outcome?.ok ? decodeBody(this.#outcome.body) : undefined;
-      },
-    };
-  }
-
-  respond(): boolean {
-    this.#answer();
+  #sendReplay(): true {
+    const replay = this.#replay ?? cameToNothing(this.#request.subject);
+    if ("code" in replay) this.#exchange?.fail(encodeFailure(replay));
+    else if (replay.ok) this.#send(replay.body);
+    else this.#exchange?.fail(replay.body);
     return true;
   }
 
-  fail(body: Uint8Array): void {
-    if (this.#reached) this.#answer();
-    else this.#way.fail(body); // Middleware refused it, or this node stops.
+  /** Responds once the link has room, which bounds the cost of a peer that does not read. */
+  #send(body: Uint8Array, fields?: MessageFields): boolean {
+    const exchange = this.#exchange;
+    if (!exchange?.link?.full) return exchange?.respond(body, fields) ?? true;
+    exchange.link.writable(undefined, body.length).then(
+      () => exchange.respond(body, fields),
+      // Does nothing if the link is closed.
+      () => exchange.fail(encodeFailure(unread)),
+    );
+    return false;
   }
-
-  /** Middleware may have refused it. */
-  released(): void {
-    this.#repeat.leave();
-  }
-
-  handlers(call: IncomingHandlers): IncomingHandlers {
-    return call;
-  }
-
-  #answer(): void {
-    const outcome = this.#outcome;
-    if (outcome === undefined) this.#way.fail(encodeFailure(cameToNothing(this.#subject)));
-    else if (outcome.ok) this.#way.respond(outcome.body);
-    else this.#way.fail(outcome.body);
-  }
-
-  // It has no items.
-  item(): boolean {
-    return true;
-  }
-  grant(): void {}
 }
 
 /** The first call's values were parsed with the method's own schemas. */

@@ -296,8 +296,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
       ...(this.method.isSession && { details: { notOwner: true } }),
     };
     // After a reload, whoever comes back with the key gets what the handler comes to.
-    if (this.#started && this.#exchange.part !== undefined) {
-      this.#exchange.part(encodeFailure(failure));
+    if (this.#started && this.#exchange.keeps) {
+      this.#exchange.part!(encodeFailure(failure));
     } else this.#answerFailure(failure);
     this.#abort(new CallError("closed", "this node is stopping or reloading"));
   }

@@ -356,7 +356,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       return this.#turnAway(id, bytes, route, exchange, code, message, mayHaveRun);
     }
     const method = keyed?.method ?? route;
-    const way = keyed?.exchange ?? exchange;
+    const way = keyed ?? exchange;
     const call = new ServedCall(this, method, way, caller, fields, metadata, depth, bytes);
     call.sessions = sessions;
     const { owner } = route;

@@ -1,8 +1,8 @@
 /**
  * Requests with an idempotency key, between a link and whoever handles them.
  *
- * The first request of a key goes on to its handler with an exchange that notes
- * what is answered before it passes it on. It outlives its link: when the link
+ * The first request of a key goes on to its handler, and its response is
+ * recorded. It outlives its link: when the link
  * is lost, the handler goes on, and the caller that comes back gets what it
  * found. A repeat never reaches the handler.
  *
@@ -15,7 +15,6 @@
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import { type ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
-import type { MessageFields } from "@mycnet/protocols/frame";
 import { decodeFailure } from "../../core/kit/failure.ts";
 import { copyOf } from "../../core/kit/slab.ts";
 import { fairShare } from "../../core/kit/shares.ts";
@@ -26,12 +25,6 @@ export const defaultResultLimits: ResultLimits = Object.freeze({
   maxBytes: 16 * 1024 * 1024,
   maxAgeMs: 10 * 60_000,
 });
-
-/** The part of an incoming exchange that answers. */
-export interface Answerable {
-  respond(body: Uint8Array, fields?: MessageFields): boolean;
-  fail(body: Uint8Array, fields?: MessageFields): void;
-}
 
 /** What a failure says that decides whether it is remembered. */
 interface FailureHead {
@@ -46,21 +39,6 @@ export interface Refusal {
   readonly message: string;
   readonly mayHaveRun: boolean;
 }
-
-/** Answer what `outcome` says, now or later; undefined: the first came to nothing. */
-export interface Repeat {
-  readonly kind: "repeat";
-  readonly outcome: Outcome | Promise<Outcome | undefined>;
-  /** To be called once nobody wants the answer any more: the first may go on for long, and repeats be many. */
-  leave(): void;
-}
-
-/** What is to be done with a request. */
-export type Entrance =
-  /** Handle it, answering by `recorder`. */
-  | { readonly kind: "first"; readonly recorder: Recorder }
-  | Repeat
-  | { readonly kind: "refused"; readonly refusal: Refusal };
 
 /** Failures that say something about the moment rather than the request. */
 const transient: ReadonlySet<string> = new Set([
@@ -110,52 +88,30 @@ export class KeyedRequests {
   }
 
   /**
-   * A request with a key is here.
-   * @param subject what it asks for, e.g. `service/method`.
+   * Registers a request that has a key.
+   * @param subject what it calls, e.g. `service/method`.
    * @param body its input; valid during the call only.
    */
-  enter(
-    caller: string,
-    subject: string,
-    key: string,
-    body: Uint8Array,
-    exchange: Answerable,
-  ): Entrance {
+  enter(caller: string, subject: string, key: string, body: Uint8Array): KeyedRequest {
     const results = this.#resultsOf(caller);
     const digest = createHash("sha256").update(body).digest("base64");
     const claim = results.claim(`${subject}\n${key}`, digest, this.#now());
-    switch (claim.kind) {
-      case "first":
-        return {
-          kind: "first",
-          recorder: new Recorder(exchange, claim.entry, results, this.#now, this.#headOf),
-        };
-      case "done":
-        return { kind: "repeat", outcome: claim.outcome, leave: () => {} };
-      case "running":
-        return waitFor(claim.entry);
-      case "gone":
-        return refused(
-          "answer_gone",
-          `${subject} already ran with the idempotency key ${JSON.stringify(key)}, but its ` +
-            "response is no longer cached",
-          true,
-        );
-      case "differs":
-        return refused(
-          "invalid_argument",
-          `idempotencyKey ${JSON.stringify(key)} was already used for ${subject} with a ` +
-            "different input",
-          true, // The first one may have run: a new key could do its work twice.
-        );
-      case "full":
-        return refused(
-          "overloaded",
-          `"${caller}" has reached the limit of ${results.size} in-flight idempotency keys; ` +
-            "wait for responses",
-          false,
-        );
+    const request = new KeyedRequest(subject, claim, results, this.#now, this.#headOf);
+    if (claim.kind === "gone") {
+      const message = `${subject} already ran with the idempotency key ${JSON.stringify(key)}, ` +
+        "but its response is no longer cached";
+      request.refusal = { code: "answer_gone", message, mayHaveRun: true };
+    } else if (claim.kind === "differs") {
+      const message = `idempotencyKey ${JSON.stringify(key)} was already used for ${subject} ` +
+        "with a different input";
+      // The first one may have run: a new key could do its work twice.
+      request.refusal = { code: "invalid_argument", message, mayHaveRun: true };
+    } else if (claim.kind === "full") {
+      const message = `"${caller}" has reached the limit of ${results.size} in-flight ` +
+        "idempotency keys; wait for responses";
+      request.refusal = { code: "overloaded", message, mayHaveRun: false };
     }
+    return request;
   }
 
   #resultsOf(caller: string): Results {
@@ -186,66 +142,69 @@ export class KeyedRequests {
   }
 }
 
-function waitFor({ waiting }: KeyedEntry): Repeat {
-  const { promise, resolve } = Promise.withResolvers<Outcome | undefined>();
-  waiting.add(resolve);
-  const leave = () => {
-    waiting.delete(resolve);
-    resolve(undefined);
-  };
-  return { kind: "repeat", outcome: promise, leave };
-}
+/** What a request gets in place of running its handler. */
+export type Replay = Outcome | Refusal;
 
-/** The way back of a first request: notes the answer, then passes it on. */
-export class Recorder implements Answerable {
-  readonly #exchange: Answerable;
-  readonly #entry: KeyedEntry;
+/**
+ * One request with a key. The first runs its handler and calls `record`. Every other one, repeated
+ * or refused, answers with the result of `replay`.
+ */
+export class KeyedRequest {
+  readonly subject: string;
+  /** Set if the key cannot be accepted. */
+  refusal: Refusal | undefined;
+  readonly #claim: Claim;
   readonly #results: Results;
   readonly #now: () => number;
   readonly #headOf: (failure: Uint8Array) => FailureHead;
-  #linked = true;
+  /** Present on a repeat that arrived while the first request was running. */
+  readonly #pending: PromiseWithResolvers<Outcome | undefined> | undefined;
 
-  /** Made by {@linkcode KeyedRequests.enter}. */
+  /** Created by {@linkcode KeyedRequests.enter}. */
   constructor(
-    exchange: Answerable,
-    entry: KeyedEntry,
+    subject: string,
+    claim: Claim,
     results: Results,
     now: () => number,
     headOf: (failure: Uint8Array) => FailureHead,
   ) {
-    this.#exchange = exchange;
-    this.#entry = entry;
+    this.subject = subject;
+    this.#claim = claim;
     this.#results = results;
     this.#now = now;
     this.#headOf = headOf;
+    if (claim.kind !== "running") return;
+    this.#pending = Promise.withResolvers();
+    claim.entry.waiting.add(this.#pending.resolve);
   }
 
-  respond(body: Uint8Array, fields?: MessageFields): boolean {
-    this.#results.keep(this.#entry, { ok: true, body: copyOf(body) }, this.#now());
-    return this.#linked ? this.#exchange.respond(body, fields) : true;
+  get isFirst(): boolean {
+    return this.#claim.kind === "first";
   }
 
-  fail(body: Uint8Array, fields?: MessageFields): void {
-    const { code, mayHaveRun } = this.#headOf(body);
-    if (!mayHaveRun || transient.has(code)) this.#results.drop(this.#entry);
-    else this.#results.keep(this.#entry, { ok: false, body: copyOf(body) }, this.#now());
-    if (this.#linked) this.#exchange.fail(body, fields);
+  /** Caches a copy of the first request's response or failure. A transient failure frees the key. */
+  record(ok: boolean, body: Uint8Array): void {
+    if (this.#claim.kind !== "first") return;
+    const head = ok ? undefined : this.#headOf(body);
+    if (head !== undefined && (!head.mayHaveRun || transient.has(head.code))) this.release();
+    else this.#results.keep(this.#claim.entry, { ok, body: copyOf(body) }, this.#now());
   }
 
-  /** The link is lost: what comes is for whoever asks again. */
-  detach(): void {
-    this.#linked = false;
+  /** Returns the first request's result, or waits for it until the context's signal aborts. */
+  replay(context: { readonly signal: AbortSignal }): Replay | Promise<Replay> {
+    if (this.#claim.kind === "done") return this.#claim.outcome;
+    if (this.#pending === undefined) return this.refusal!;
+    context.signal.addEventListener("abort", () => this.release());
+    return this.#pending.promise.then((outcome) => outcome ?? cameToNothing(this.subject));
   }
 
-  /** Tells the caller that its answer will not come by this way. What the handler comes to is noted all the same. */
-  part(failure: Uint8Array): void {
-    if (this.#linked) this.#exchange.fail(failure);
-    this.#linked = false;
-  }
-
-  /** The handler is over. If it has answered nothing, its caller gave up. */
-  released(): void {
-    this.#results.drop(this.#entry);
+  /** Ends the request. A first one that recorded nothing frees its key; a repeat stops waiting. */
+  release(): void {
+    const claim = this.#claim;
+    if (claim.kind === "first") this.#results.drop(claim.entry);
+    if (claim.kind !== "running") return;
+    claim.entry.waiting.delete(this.#pending!.resolve);
+    this.#pending!.resolve(undefined);
   }
 }
 
@@ -272,10 +231,6 @@ export function cameToNothing(subject: string): Refusal {
 
 function utf8Length(text: string): number {
   return new TextEncoder().encode(text).length;
-}
-
-function refused(code: ErrorCode, message: string, mayHaveRun: boolean): Entrance {
-  return { kind: "refused", refusal: { code, message, mayHaveRun } };
 }
 
 /** Bounds of {@linkcode Results}. */

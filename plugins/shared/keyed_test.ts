@@ -1,15 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import {
-  type Answerable,
-  inputBytes,
-  type KeyedEntry,
-  KeyedRequests,
-  type Outcome,
-  Results,
-} from "./keyed.ts";
-
-const nobody: Answerable = { respond: () => true, fail: () => {} };
+import { inputBytes, type KeyedEntry, KeyedRequests, type Outcome, Results } from "./keyed.ts";
 
 function make(maxAgeMs = 1000) {
   const clock = { now: 0 };
@@ -20,9 +11,9 @@ function make(maxAgeMs = 1000) {
   });
   /** Asks, and answers ten bytes if it is the first to. */
   const ask = (caller: string, key: string): string => {
-    const entrance = requests.enter(caller, "it", key, new Uint8Array(0), nobody);
-    if (entrance.kind === "first") entrance.recorder.respond(new Uint8Array(10));
-    return entrance.kind;
+    const request = requests.enter(caller, "it", key, new Uint8Array(0));
+    request.record(true, new Uint8Array(10));
+    return request.isFirst ? "first" : request.refusal === undefined ? "repeat" : "refused";
   };
   return { clock, requests, ask };
 }

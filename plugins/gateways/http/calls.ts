@@ -61,14 +61,9 @@ import {
 } from "../../shared/http/json_values.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { positionEvent, sessionEvent, sessionKey, subscribeInput } from "./sessions.ts";
-import {
-  CallsUnderWay,
-  type CallUnderWay,
-  type KeyedRequest,
-  type OnceOnly,
-  scopedKey,
-  type UnderWayLimits,
-} from "./under_way.ts";
+import { CallsUnderWay, type CallUnderWay, type UnderWayLimits } from "./under_way.ts";
+import { replayedResponse, scopedKey } from "./idempotency.ts";
+import { inputBytes, type KeyedRequest, type KeyedRequests } from "../../shared/keyed.ts";
 
 /** The fields of a gateway's configuration that bound its calls. */
 export const limitsConfig = {
@@ -155,7 +150,7 @@ interface GatewayParts {
   readonly services: Services;
   readonly limits: Limits;
   /** The keys of its requests, of earlier gateways too. */
-  readonly once: OnceOnly;
+  readonly once: KeyedRequests;
   /** False: lists and failures say nothing of the nodes behind the gateway. */
   readonly namesNodes: boolean;
 }
@@ -166,7 +161,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #log: RareLog;
   readonly #services: Services;
   readonly #underWay: CallsUnderWay;
-  readonly #once: OnceOnly;
+  readonly #once: KeyedRequests;
   readonly #namesNodes: boolean;
   readonly #catalog: Catalog;
   #maxBodyBytes: number;
@@ -297,26 +292,29 @@ export class HttpCalls implements AsyncDisposable {
 
   /** Answers a request with an idempotency key, by `answer` only if it is the first. */
   async #answerOnce(
-    asked: KeyedRequest,
+    keyed: KeyedRequest,
     client: AbortSignal,
     call: CallUnderWay,
     waitMs: number,
     format: AnswerFormat,
-    answer: (key: string) => Promise<unknown>,
+    answer: () => Promise<unknown>,
   ): Promise<Response> {
-    const turn = this.#once.enter(asked, call.signal);
-    if ("answer" in turn) {
+    if (keyed.refusal !== undefined) return await replayedResponse(keyed.refusal);
+    if (!keyed.isFirst) {
+      const response = replayedResponse(keyed.replay(call));
       call.follow(client);
-      const late = `${asked.subject}: the first request with this idempotency key is still running`;
-      return await call.atMost(waitMs, late, turn.answer).catch((error) => {
+      const late = `${keyed.subject}: the first request with this idempotency key is still running`;
+      return await call.atMost(waitMs, late, response).catch((error) => {
         // The first request may be running, even though this one has started nothing.
         throw call.signal.aborted ? new CallError("cancelled", late, { mayHaveRun: true }) : error;
       });
     }
     const failed = (error: unknown) => problemResponse(this.#problem(call.reasonOf(error), format));
-    return await turn.note(
-      await answer(turn.key).then((it) => json(toJsonValue(it, format.encoding))).catch(failed),
+    const response = await answer().then((it) => json(toJsonValue(it, format.encoding))).catch(
+      failed,
     );
+    keyed.record(response.ok, await response.clone().bytes());
+    return response;
   }
 
   async #call(request: Request, caller: Caller, service: string, name: string): Promise<Response> {
@@ -367,13 +365,14 @@ export class HttpCalls implements AsyncDisposable {
         const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
         return call.deliver(`${JSON.stringify(value)}\n`);
       }
+      all.idempotencyKey = scopedKey(caller.name, key);
       const answer = await this.#answerOnce(
-        { client: caller.name, key, subject, input: toJsonValue(input, 2) },
+        this.#once.enter(caller.name, subject, key, inputBytes(toJsonValue(input, 2))),
         request.signal,
         call,
         left(),
         format,
-        (idempotencyKey) => this.#services.call(service, name, input, { ...all, idempotencyKey }),
+        () => this.#services.call(service, name, input, all),
       );
       return call.deliver(await answer.text(), answer);
     } catch (error) {

@@ -35,7 +35,7 @@ import type { Tracing } from "../../shared/tracing.ts";
 import { mayBeLate } from "../../shared/late_request.ts";
 import { holdRequest } from "./held_request.ts";
 import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
-import { handleKeyed } from "./keyed_request.ts";
+import { runKeyed } from "./keyed_request.ts";
 
 /**
  * Messages and requests of one sender that may be in their handlers at once, and half of those of all
@@ -295,13 +295,15 @@ export class Handlers implements Disposable {
     const invocation = new Invocation(this.#setup, peer, name, fields, exchange);
     invocation.places = places;
     const { idempotencyKey: key } = fields;
-    const keyed = key === undefined
-      ? undefined
-      : handleKeyed(this.#keyed, peer.id, name, key, body, handler);
-    invocation.run(keyed?.handler ?? handler, ownOf(body));
+    let handlers: IncomingHandlers = invocation;
+    if (key === undefined) invocation.run(handler, ownOf(body));
+    else {
+      const request = this.#keyed.enter(peer.id, name, key, body);
+      handlers = runKeyed(request, invocation, handler, ownOf(body));
+    }
     if (invocation.over) return undefined;
     this.#keep(invocation);
-    return keyed === undefined ? invocation : keyed.handlers(invocation);
+    return handlers;
   }
 }
 
