@@ -86,6 +86,13 @@ export {
   type ServiceError,
   serviceError,
 } from "./core/kit/failure.ts";
+export {
+  type AdminRoute,
+  type AdminRouteInput,
+  type AdminRouteOptions,
+  route,
+  routeGroup,
+} from "./plugins/shared/http/router.ts";
 export * from "./core/contracts/admin.ts";
 export * from "./core/contracts/bulk.ts";
 export * from "./core/contracts/coordination.ts";

@@ -1,23 +1,19 @@
 /**
- * The application: probes, guards, the node's own routes, and the groups of
- * routes that plugins contribute.
+ * The Hono application of the admin endpoint.
  *
- * The order is the policy. Probes come first and say nothing but a status.
- * Then the Host check. Then groups that are open. Then the token, so that
- * without it even the existence of a path stays unknown. Then the node's own
- * routes, then the plugins', each if the token's scope suffices. What an open group says is not there is told without
- * one. Hono takes no routes after its first request, so
- * a changed list of groups means a new application, built when next asked.
+ * The order of its handlers is the access policy:
+ * 1. Probes, which reveal only a status.
+ * 2. The Host check.
+ * 3. Open routes and groups. Their 404 is returned without a token.
+ * 4. The token check, so that an anonymous client cannot learn which paths exist.
+ * 5. Built-in routes, then the plugins' groups, each behind its scope check.
+ *
+ * Hono accepts no routes after its first request, so a change of groups rebuilds the application.
  */
 import { type Context, Hono, type Next } from "hono";
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
-import type {
-  AdminOperation,
-  AdminRoutes,
-  AdminScope,
-  AdminVisitor,
-} from "../../core/contracts/admin.ts";
+import type { AdminRoutes, AdminVisitor } from "../../core/contracts/admin.ts";
 import type { NodeControl } from "../../core/contracts/node.ts";
 import { isReady } from "../shared/readiness.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -26,19 +22,20 @@ import type { Access, Grant } from "./access.ts";
 import { chunksOf, limitBody, requestError } from "../shared/http/body.ts";
 import {
   isInternal,
+  noRoute,
   notAllowed,
   problem,
   problemOf,
   problemResponse,
 } from "../shared/http/problem.ts";
-import type { Route } from "./routes.ts";
+import { type AdminRoute, routerOf, runRoute, scopeOf } from "../shared/http/router.ts";
 
-/** What an application is built from. */
+/** The dependencies of the application. */
 export interface AppParts {
   readonly control: NodeControl;
-  /** Creates the node's own routes. Called once, at the first request. */
-  createRoutes(): readonly Route[];
-  /** Throws unless the request names a host that is taken here. */
+  /** Creates the built-in routes. Called once, at the first request. */
+  createRoutes(): readonly AdminRoute[];
+  /** Throws unless the request names an allowed host. */
   checkHost(request: Request): void;
   readonly access: Access;
   readonly host: Host;
@@ -46,16 +43,16 @@ export interface AppParts {
   readonly bodyTimeoutMs: number;
 }
 
-/** What a request carries along: the first group's 404, which says more than ours. */
+/** Per-request state. `missing` is a group's 404 or 405, which is more specific than the default. */
 interface Env {
   Variables: { missing: Response | undefined; grant: Grant };
   Bindings: { requestId: string; isBounded: boolean; owner: AdminRoutes | undefined };
 }
 
-/** Where a group may be mounted: plain segments, since Hono would read `:` and `*` as patterns. */
+/** Valid mount points. Hono would read `:` and `*` as patterns. */
 const mountable = /^\/$|^(\/[\w.~-]+)+$/;
 
-/** `/` or a path, as the Hono pattern of everything at and below it. */
+/** Returns the Hono pattern that matches a path and everything below it. */
 function pattern(path: string): string {
   return path === "/" ? "/*" : `${path}/*`;
 }
@@ -67,7 +64,7 @@ function overlap(a: string, b: string): boolean {
   return under(a, b) || under(b, a);
 }
 
-/** Renders a thrown value; what is our fault is logged with its stack. */
+/** Renders a thrown value as a problem document, and logs internal errors. */
 function failure(thrown: unknown, request: Request, requestId: string, { log }: Host): Response {
   const error = requestError(thrown, request);
   if (isInternal(error)) {
@@ -88,7 +85,7 @@ function failure(thrown: unknown, request: Request, requestId: string, { log }: 
 /** Builds one application; its routes are final. */
 function build(
   parts: AppParts,
-  routes: readonly Route[],
+  routes: readonly AdminRoute[],
   groups: readonly AdminRoutes[],
 ): Hono<Env> {
   const { control, host, access } = parts;
@@ -97,8 +94,7 @@ function build(
   app.notFound((context) => {
     const { pathname } = new URL(context.req.url);
     if (!isOpen(control)) return notReady();
-    return context.get("missing") ??
-      problemResponse(problem("not_found", `nothing is served at ${pathname}`));
+    return context.get("missing") ?? noRoute(pathname);
   });
 
   app.get("/livez", () => new Response(null, { status: 200 }));
@@ -113,7 +109,7 @@ function build(
     if (access.refresh !== undefined) await access.refresh();
     await next();
   });
-  for (const route of routes.filter((it) => it.scope === "open")) own(app, route);
+  for (const route of routes.filter((it) => it.scope === "open")) mountBuiltIn(app, route, parts);
   const guarded = groups.filter((it) => it.open !== true);
   mount(app, groups.filter((it) => it.open === true), guarded, parts);
   app.use("*", async (context, next) => {
@@ -127,18 +123,13 @@ function build(
     if (raw.body !== null && context.env.isBounded) context.req.raw = await arrived(raw, parts);
     await next();
   });
-  for (const route of routes.filter((it) => it.scope !== "open")) own(app, route);
+  for (const route of routes.filter((it) => it.scope !== "open")) mountBuiltIn(app, route, parts);
   for (const path of new Set(routes.map((it) => it.path))) {
     const allowed = routes.filter((it) => it.path === path).map((it) => it.method);
     app.all(path, () => notAllowed(allowed.join(", ")));
   }
   mount(app, guarded, [], parts);
   return app;
-}
-
-/** The scope that a route takes. */
-export function scopeOf({ scope, method }: AdminOperation): AdminScope | "open" {
-  return scope ?? (method === "GET" ? "read" : "operate");
 }
 
 function mustOperate({ name, scope }: Grant): void {
@@ -153,33 +144,40 @@ function mustOperate({ name, scope }: Grant): void {
   );
 }
 
-/** Whether a group has said that whoever may read may ask this. */
-function isForReaders({ scope, operations = [] }: AdminRoutes, { method, url }: Request): boolean {
+/** True if the `read` scope is enough for this request to a group. */
+function isForReaders(group: AdminRoutes, request: Request): boolean {
+  if (group.scope === "read") return true;
+  const router = routerOf(group);
+  if (router !== undefined) return router.requiredScope(request) === "read";
+  const { method, url } = request;
   const asked = new URL(url).pathname.split("/");
-  return scope === "read" || operations.some((it) => {
+  return (group.operations ?? []).some((it) => {
     const words = it.path.split("/");
     return it.method === method && scopeOf(it) === "read" && words.length === asked.length &&
       words.every((word, i) => word.startsWith(":") || word === asked[i]);
   });
 }
 
-/** Hangs a route of the node's own into an application. What it tells has an ETag. */
-function own(app: Hono<Env>, route: Route): void {
+/** Mounts a built-in route. Its GET responses have an ETag. */
+function mountBuiltIn(app: Hono<Env>, route: AdminRoute, parts: AppParts): void {
   app.on(route.method, route.path, async (context) => {
     if (scopeOf(route) === "operate") mustOperate(context.get("grant"));
-    const response = await route.answer(context);
+    const { req } = context;
+    const visitor = visitorOf(req.raw, parts);
+    const input = { request: req.raw, visitor, params: req.param(), query: req.query() };
+    const response = await runRoute(route, input);
     const { status, headers } = response;
     const isStream = headers.get("content-type") === "text/event-stream";
     if (route.method !== "GET" || status !== 200 || isStream) return response;
     const body = await response.text();
     const tag = `"${hash("sha1", body, "base64url")}"`;
     headers.set("etag", tag);
-    const isKnown = context.req.header("if-none-match")?.includes(tag);
+    const isKnown = req.header("if-none-match")?.includes(tag);
     return new Response(isKnown ? null : body, { status: isKnown ? 304 : 200, headers });
   });
 }
 
-/** The request once all its body is here. @throws `invalid_argument` when that takes too long. */
+/** Buffers a request's body. @throws `invalid_argument` if it does not arrive in time. */
 async function arrived(request: Request, { host, bodyTimeoutMs }: AppParts): Promise<Request> {
   const late = new AbortController();
   using _limit = host.after(bodyTimeoutMs, () => {
@@ -193,14 +191,14 @@ async function arrived(request: Request, { host, bodyTimeoutMs }: AppParts): Pro
 }
 
 /**
- * Whether all is there that plugins serve. So it is on a node that drains: balancers in front of it
- * take their time to see that it is not ready, and whatever they send is passed on to other nodes.
+ * True if all plugins have mounted their routes. That includes a draining node: load balancers are
+ * slow to notice that it is not ready, and it forwards their requests to other nodes.
  */
 function isOpen({ ready, draining }: NodeControl): boolean {
   return ready || draining;
 }
 
-/** What is served here comes and goes as the node starts, reloads and stops. */
+/** The response while routes may be missing because the node starts, reloads or stops. */
 function notReady(): Response {
   return problemResponse({
     ...problem("closed", "the node is starting, reloading or stopping"),
@@ -208,7 +206,7 @@ function notReady(): Response {
   });
 }
 
-/** Says of a request whether it carries the token, once somebody wants to know. */
+/** Returns a request's visitor. The token is checked on each access. */
 function visitorOf(request: Request, { access }: AppParts): AdminVisitor {
   return {
     get administers() {
@@ -220,7 +218,7 @@ function visitorOf(request: Request, { access }: AppParts): AdminVisitor {
   };
 }
 
-/** Hangs groups into an application; a 404 passes on to the next that matches, at last to those of `later`. */
+/** Mounts groups. A 404 falls through to the next matching group, and finally to `later`. */
 function mount(
   app: Hono<Env>,
   groups: readonly AdminRoutes[],
@@ -237,27 +235,29 @@ function mount(
       let response: Response;
       try {
         if (group.open !== true && !isForReaders(group, raw)) mustOperate(context.get("grant"));
-        // A body can be read once; whoever may have to pass it on reads a copy.
+        // A body can be read only once, so a group that may fall through gets a copy.
         const request = shared && owner === undefined && raw.body !== null ? raw.clone() : raw;
         response = await group.fetch(request, visitorOf(raw, parts));
       } catch (error) {
         response = failure(error, raw, context.env.requestId, parts.host);
       }
-      if (response.status !== 404) return response;
-      if (context.get("missing") === undefined) context.set("missing", response);
+      // A later group may serve the same path with another method.
+      const isWrongMethod = response.status === 405 && routerOf(group) !== undefined;
+      if (response.status !== 404 && !isWrongMethod) return response;
+      if (isWrongMethod || context.get("missing") === undefined) context.set("missing", response);
       await next();
     };
     app.all(pattern(group.path), answer);
   });
 }
 
-/** The application whose groups of routes come and go. */
+/** The admin application. Groups of routes can be added and removed while it runs. */
 export class AdminApp {
   readonly #parts: AppParts;
   readonly #groups: AdminRoutes[] = [];
   readonly #idPrefix: string;
   #requests = 0;
-  #routes: readonly Route[] | undefined;
+  #routes: readonly AdminRoute[] | undefined;
   #app: Hono<Env> | undefined;
 
   constructor(parts: AppParts) {
@@ -289,7 +289,7 @@ export class AdminApp {
     };
   }
 
-  /** The group that lists this very operation and takes a body of any length: it alone gets the request. */
+  /** Returns the group with unbounded bodies that lists this operation. No other group gets it. */
   #ownerOf(request: Request): AdminRoutes | undefined {
     if (request.body === null) return undefined;
     const { pathname } = new URL(request.url);
@@ -299,7 +299,7 @@ export class AdminApp {
     );
   }
 
-  /** True for what goes to a group that takes bodies of any length, and to no other that would need a copy. */
+  /** True if every group that may get this request accepts unbounded bodies. */
   #unbounded(request: Request): boolean {
     if (!this.#groups.some((it) => it.unboundedBodies)) return false;
     const { pathname } = new URL(request.url);

@@ -3,6 +3,7 @@ import type { Admin, AdminRoutes } from "../../core/contracts/admin.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminFixture, ask, peer, post, routesPlugin, token } from "./fakes.ts";
 import type { Problem } from "../shared/http/problem.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 /** Asserts a problem document. */
 async function refused(response: Response, status: number, code: string): Promise<Problem> {
@@ -446,4 +447,19 @@ Deno.test("a group at a path that is no path is left out and reported", async ()
   ]);
   await refused(await ask(app, "/thing"), 404, "not_found");
   assert.ok(fixture.node.logged.some((it) => it.fields.path === "/:any"));
+});
+
+Deno.test("a later group can serve another method of a declared path", async () => {
+  await using fixture = new AdminFixture();
+  const declared = routeGroup("/g", [route("GET", "/g", { summary: "Reads.", handler: () => 1 })]);
+  const later = group(
+    "/g",
+    ({ method }) => new Response(null, { status: method === "PUT" ? 204 : 404 }),
+  );
+  const app = await fixture.runPure([
+    { id: "declared", plugin: routesPlugin("declared", declared) },
+    { id: "later", plugin: routesPlugin("later", later) },
+  ]);
+  assert.equal((await ask(app, "/g", { method: "PUT" })).status, 204);
+  await refused(await ask(app, "/g", { method: "POST" }), 405, "method_not_allowed");
 });

@@ -1,5 +1,4 @@
-/** The whole cluster over HTTP: the routes under /api/v1/cluster, which read and steer `Views`. */
-import type { Context } from "hono";
+/** The admin routes under /api/v1/cluster, which expose `Views` over HTTP. */
 import { z } from "zod";
 import type { ClusterView, Views } from "../../core/contracts/views.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -7,15 +6,14 @@ import type { Host } from "../../core/kernel/host.ts";
 import { levels } from "../../core/node/recorder.ts";
 import { actionSchema } from "./views/wire.ts";
 import { type Access, accountOf } from "./access.ts";
-import { checked, readChecked } from "../shared/http/body.ts";
 import { maxListeners } from "./events.ts";
 import { event, eventHeaders, eventStream } from "../shared/http/event_stream.ts";
 import { json, problemOf } from "../shared/http/problem.ts";
 import { historyRoute } from "./history.ts";
-import type { Route } from "./routes.ts";
 import { clusterSessions } from "./sessions.ts";
+import { type AdminRoute, route } from "../shared/http/router.ts";
 
-/** What the routes need. */
+/** The dependencies of the routes. */
 export interface ClusterParts {
   readonly host: Host;
   readonly access: Access;
@@ -57,113 +55,104 @@ function theViews(parts: ClusterParts): Views {
   return views;
 }
 
-/** The table. */
-export function clusterRoutes(parts: ClusterParts): readonly Route[] {
-  return [historyRoute(parts.host, () => theViews(parts)), {
-    method: "GET",
-    path: root,
-    summary:
-      "Returns all nodes with their failing checks, the links, and reachability between nodes.",
-    answer: async () => json(await theViews(parts).cluster()),
-  }, {
-    method: "GET",
-    path: `${root}/nodes`,
-    summary: "Lists one page of nodes, sorted by id. `next` is the path of the next page.",
-    query: pageQuery,
-    async answer({ req }) {
-      const { limit, after } = checked(req.query(), pageQuery);
-      const rest = (await theViews(parts).cluster()).nodes.filter(({ id }) => id > after);
-      if (rest.length <= limit) return json({ nodes: rest });
-      const next = `${root}/nodes?limit=${limit}&after=${encodeURIComponent(rest[limit - 1].id)}`;
-      return json({ nodes: rest.slice(0, limit), next }, 200, { link: `<${next}>; rel="next"` });
-    },
-  }, {
-    method: "GET",
-    path: `${root}/sessions`,
-    summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
-    answer: async () => json(await clusterSessions(parts.host, theViews(parts))),
-  }, {
-    method: "POST",
-    path: `${root}/nodes/:id/actions`,
-    summary:
-      "Drains, restarts or removes a node, or changes its balancer, log level or configuration.",
-    body: actionSchema,
-    async answer({ req }) {
-      const { name } = parts.access.check(req.raw);
-      await theViews(parts).act(req.param("id")!, await readChecked(req.raw, actionSchema), name);
-      return json({}, 202);
-    },
-  }, {
-    method: "GET",
-    path: `${root}/nodes/:id/:view`,
-    summary: "Returns one view of any node. The view `views` lists the available views.",
-    answer: async ({ req }) =>
-      json(await theViews(parts).read(req.param("id")!, req.param("view")!)),
-  }, ...streamRoutes(parts)];
+/** Creates the routes. */
+export function clusterRoutes(parts: ClusterParts): readonly AdminRoute[] {
+  return [
+    historyRoute(parts.host, () => theViews(parts)),
+    route("GET", root, {
+      summary:
+        "Returns all nodes with their failing checks, the links, and reachability between nodes.",
+      handler: () => theViews(parts).cluster(),
+    }),
+    route("GET", `${root}/nodes`, {
+      summary: "Lists one page of nodes, sorted by id. `next` is the path of the next page.",
+      query: pageQuery,
+      async handler({ query: { limit, after } }) {
+        const rest = (await theViews(parts).cluster()).nodes.filter(({ id }) => id > after);
+        if (rest.length <= limit) return json({ nodes: rest });
+        const next = `${root}/nodes?limit=${limit}&after=${encodeURIComponent(rest[limit - 1].id)}`;
+        return json({ nodes: rest.slice(0, limit), next }, 200, { link: `<${next}>; rel="next"` });
+      },
+    }),
+    route("GET", `${root}/sessions`, {
+      summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
+      handler: () => clusterSessions(parts.host, theViews(parts)),
+    }),
+    route("POST", `${root}/nodes/:id/actions`, {
+      summary:
+        "Drains, restarts or removes a node, or changes its balancer, log level or configuration.",
+      body: actionSchema,
+      async handler({ request, params, body }) {
+        const { name } = parts.access.check(request);
+        await theViews(parts).act(params.id, body, name);
+        return json({}, 202);
+      },
+    }),
+    route("GET", `${root}/nodes/:id/:view`, {
+      summary: "Returns one view of any node. The view `views` lists the available views.",
+      handler: ({ params }) => theViews(parts).read(params.id, params.view),
+    }),
+    ...streamRoutes(parts),
+  ];
 }
 
-function streamRoutes(parts: ClusterParts): readonly Route[] {
+function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
   const stream = streamResponder(parts);
-  /** All who watch are sent the same bytes. */
+  /** Each view is encoded once for all watchers. */
   const frames = new WeakMap<ClusterView, Uint8Array>();
-  return [{
-    method: "GET",
-    path: `${root}/events`,
-    summary: "Lists or streams the events of all nodes. A stream resumes after Last-Event-ID.",
-    query: eventsQuery,
-    async answer(context) {
-      const { follow, tail, ...query } = checked(context.req.query(), eventsQuery);
-      const after = context.req.header("last-event-id") ?? query.after;
-      const views = theViews(parts);
-      if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
-      return stream(context, async function* (follow) {
-        for await (const it of views.events({ after, tail, follow })) {
-          yield event("item", it, it.id);
-        }
-      });
-    },
-  }, {
-    method: "GET",
-    path: `${root}/logs`,
-    summary: "Lists or streams the latest log lines of one node or all nodes.",
-    query: logsQuery,
-    async answer(context) {
-      const { follow, ...query } = checked(context.req.query(), logsQuery);
-      const views = theViews(parts);
-      if (!follow) return json({ lines: await Array.fromAsync(views.logs(query)) });
-      return stream(context, async function* (follow) {
-        for await (const it of views.logs({ ...query, follow })) yield event("item", it);
-      });
-    },
-  }, {
-    method: "GET",
-    path: `${root}/watch`,
-    summary: "Streams the cluster state once per second, as server-sent events.",
-    query: watchQuery,
-    answer(context) {
-      const { events: tail, ...query } = checked(context.req.query(), watchQuery);
-      let after = context.req.header("last-event-id") ?? query.after;
-      const views = theViews(parts);
-      return stream(context, async function* (signal) {
-        for await (const cluster of views.watch(signal)) {
-          for await (const it of tail ? views.events({ after, tail }) : []) {
-            yield event("event", it, after = it.id);
+  return [
+    route("GET", `${root}/events`, {
+      summary: "Lists or streams the events of all nodes. A stream resumes after Last-Event-ID.",
+      query: eventsQuery,
+      async handler({ request, query: { follow, tail, ...query } }) {
+        const after = request.headers.get("last-event-id") ?? query.after;
+        const views = theViews(parts);
+        if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
+        return stream(request, async function* (follow) {
+          for await (const it of views.events({ after, tail, follow })) {
+            yield event("item", it, it.id);
           }
-          if (!frames.has(cluster)) frames.set(cluster, event("item", cluster));
-          yield frames.get(cluster)!;
-        }
-      });
-    },
-  }];
+        });
+      },
+    }),
+    route("GET", `${root}/logs`, {
+      summary: "Lists or streams the latest log lines of one node or all nodes.",
+      query: logsQuery,
+      async handler({ request, query: { follow, ...query } }) {
+        const views = theViews(parts);
+        if (!follow) return json({ lines: await Array.fromAsync(views.logs(query)) });
+        return stream(request, async function* (follow) {
+          for await (const it of views.logs({ ...query, follow })) yield event("item", it);
+        });
+      },
+    }),
+    route("GET", `${root}/watch`, {
+      summary: "Streams the cluster state once per second, as server-sent events.",
+      query: watchQuery,
+      handler({ request, query: { events: tail, ...query } }) {
+        let after = request.headers.get("last-event-id") ?? query.after;
+        const views = theViews(parts);
+        return stream(request, async function* (signal) {
+          for await (const cluster of views.watch(signal)) {
+            for await (const it of tail ? views.events({ after, tail }) : []) {
+              yield event("event", it, after = it.id);
+            }
+            if (!frames.has(cluster)) frames.set(cluster, event("item", cluster));
+            yield frames.get(cluster)!;
+          }
+        });
+      },
+    }),
+  ];
 }
 
-/** Answers with streams: a bounded number for each token, and only while that token holds. */
+/** Creates event stream responses. Each token has a limit, and its streams end when it is revoked. */
 function streamResponder({ host, access, signal }: ClusterParts) {
   const open = new Map<string, number>();
-  return ({ req }: Context, source: (ends: AbortSignal) => AsyncIterator<Uint8Array>): Response => {
+  return (request: Request, source: (ends: AbortSignal) => AsyncIterator<Uint8Array>): Response => {
     const headers = eventHeaders;
-    if (req.method === "HEAD") return new Response(null, { headers }); // Nobody would cancel it.
-    const shown = { method: "GET", headers: new Headers(req.raw.headers) };
+    if (request.method === "HEAD") return new Response(null, { headers }); // Nobody would cancel it.
+    const shown = { method: "GET", headers: new Headers(request.headers) };
     const name = accountOf(access.check(shown));
     const held = open.get(name) ?? 0;
     if (held >= maxListeners) {

@@ -10,7 +10,7 @@ import { NodeEvents } from "../../core/node/events.ts";
 import type { Access } from "./access.ts";
 import { eventHeaders, eventStream } from "../shared/http/event_stream.ts";
 import { problemOf } from "../shared/http/problem.ts";
-import type { Route } from "./routes.ts";
+import { type AdminRoute, route } from "../shared/http/router.ts";
 
 /** Clients that listen at a time. */
 export const maxListeners = 64;
@@ -26,15 +26,13 @@ export interface EventsRouteParts {
 }
 
 /** The route. */
-export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts): Route {
+export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts): AdminRoute {
   let listeners = 0;
-  return {
-    method: "GET",
-    path: "/api/v1/network/events",
+  return route("GET", "/api/v1/network/events", {
     summary: "Streams this node's new events, as server-sent events.",
     scope: "operate",
-    answer: ({ req }) => {
-      if (req.method === "HEAD") return new Response(); // Nobody would cancel its stream.
+    handler: ({ request }) => {
+      if (request.method === "HEAD") return new Response(); // Nobody would cancel its stream.
       if (listeners >= maxListeners) {
         throw new MycnetError(
           "overloaded",
@@ -42,9 +40,9 @@ export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts)
         );
       }
       listeners++;
-      const shown = { method: "GET", headers: new Headers(req.raw.headers) };
+      const shown = { method: "GET", headers: new Headers(request.headers) };
       const events = new NodeEvents(host, stateOf);
-      const ended = AbortSignal.any([req.raw.signal, signal]);
+      const ended = AbortSignal.any([request.signal, signal]);
       const items = events.subscribe({ signal: ended });
       const stream = eventStream(host, {
         next: async () => {
@@ -60,5 +58,5 @@ export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts)
       });
       return new Response(stream, { headers: eventHeaders });
     },
-  };
+  });
 }

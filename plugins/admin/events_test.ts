@@ -1,4 +1,3 @@
-import type { Context } from "hono";
 import assert from "node:assert/strict";
 import { memberEvent } from "../../core/contracts/membership.ts";
 import { peerDown, peerUp } from "../../core/contracts/peers.ts";
@@ -6,11 +5,12 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import { FakeHost } from "../../core/kernel/fakes.ts";
 import { eventsRoute, maxListeners } from "./events.ts";
 import { event, eventStream } from "../shared/http/event_stream.ts";
+import type { AdminRouteInput } from "../shared/http/router.ts";
 
 const node = { cluster: "c", type: "sclerotia", id: "b", generation: 7, version: "1" } as const;
 const access = { check: () => ({ name: "admin", scope: "operate" } as const) };
 const ended = () => new AbortController();
-const context = (): Context => ({ req: { raw: new Request("http://localhost/") } }) as Context;
+const context = () => ({ request: new Request("http://localhost/") }) as AdminRouteInput;
 
 /** The events that have come, as far as they fit one read. */
 async function readOne(reader: ReadableStreamDefaultReader<Uint8Array>): Promise<unknown> {
@@ -24,14 +24,14 @@ Deno.test("what happens to nodes is streamed, and a client that goes makes room 
   const stop = ended();
   const route = eventsRoute({ host, access, stateOf: () => undefined, signal: stop.signal });
   const answers: Response[] = [];
-  for (let i = 0; i < maxListeners; i++) answers.push(await route.answer(context()));
+  for (let i = 0; i < maxListeners; i++) answers.push(route.handler(context()) as Response);
   assert.equal(answers[0]!.headers.get("content-type"), "text/event-stream");
-  assert.throws(() => route.answer(context()), (error) => codeOf(error) === "overloaded");
+  assert.throws(() => route.handler(context()), (error) => codeOf(error) === "overloaded");
   host.emit(peerUp, node);
   const reader = answers[0]!.body!.getReader();
   assert.deepEqual(await readOne(reader), { at: host.wallTime(), type: "node_joined", node });
   await reader.cancel();
-  await (await route.answer(context())).body!.cancel();
+  await (route.handler(context()) as Response).body!.cancel();
   stop.abort();
   for (const { body } of answers.slice(1)) {
     for await (const _ of body!) {
@@ -45,7 +45,7 @@ Deno.test("of a node that gossips membership tells, of another its links", async
   const stop = ended();
   const known = new Map<string, "alive" | "dead">([["b", "alive"]]);
   const route = eventsRoute({ host, access, stateOf: (id) => known.get(id), signal: stop.signal });
-  const reader = (await route.answer(context())).body!.getReader();
+  const reader = (route.handler(context()) as Response).body!.getReader();
   const member = {
     id: "b",
     address: "10.0.0.2:7946",

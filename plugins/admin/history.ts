@@ -2,11 +2,9 @@
 import { z } from "zod";
 import type { Views } from "../../core/contracts/views.ts";
 import { atMost, type Host } from "../../core/kernel/host.ts";
-import { checked } from "../shared/http/body.ts";
-import { json } from "../shared/http/problem.ts";
-import type { Route } from "./routes.ts";
 import { historySchema, maxSamples, type NodeHistory, stepMs } from "./views/sampler.ts";
 import { askedInRound, roundMs } from "./views/survey.ts";
+import { type AdminRoute, route } from "../shared/http/router.ts";
 
 /** One value for each step, oldest first. `null` is a gap. */
 export type Series = (number | null)[];
@@ -103,20 +101,17 @@ async function collect(host: Host, views: Views, only?: string): Promise<Cluster
 }
 
 /** Creates the route. Requests for the whole cluster within one second share one answer. */
-export function historyRoute(host: Host, views: () => Views): Route {
+export function historyRoute(host: Host, views: () => Views): AdminRoute {
   let shared: { readonly untilMs: number; readonly history: Promise<ClusterHistory> } | undefined;
-  return {
-    method: "GET",
-    path: "/api/v1/cluster/history",
+  return route("GET", "/api/v1/cluster/history", {
     summary: "Returns call, error, traffic and CPU rates of the last 15 minutes, in 5 s steps.",
     query,
-    async answer({ req }) {
-      const { node } = checked(req.query(), query);
-      if (node) return json(await collect(host, views(), node));
+    handler({ query: { node } }) {
+      if (node) return collect(host, views(), node);
       if (shared === undefined || host.now() >= shared.untilMs) {
         shared = { untilMs: host.now() + roundMs, history: collect(host, views()) };
       }
-      return json(await shared.history);
+      return shared.history;
     },
-  };
+  });
 }

@@ -1,8 +1,8 @@
-/** OpenAPI 3.1 of an endpoint, made when asked out of its routes and the services of the directory. */
+/** Generates the OpenAPI 3.1 document from the admin routes and the service directory. */
 import type { AdminOperation } from "../../core/contracts/admin.ts";
 import type { JsonSchema, ServiceListing } from "../../core/contracts/services.ts";
 import { jsonSchemaOf } from "../../core/kernel/schema.ts";
-import { scopeOf } from "./app.ts";
+import { scopeOf } from "../shared/http/router.ts";
 
 const text = { type: "string" };
 const sessionKey = {
@@ -26,7 +26,7 @@ const problem = {
 };
 const failure = { $ref: "#/components/responses/problem" };
 
-/** The document. */
+/** Returns the document. */
 export function openApi(
   version: string,
   operations: readonly AdminOperation[],
@@ -34,7 +34,7 @@ export function openApi(
 ): object {
   const paths: Record<string, Record<string, object>> = {};
   const schemas: Record<string, unknown> = {};
-  /** A schema's references are to its own root, which is another place here. */
+  /** Registers a schema as a component, and rebases its references to that location. */
   const content = (name: string, schema: JsonSchema = {}, type = "application/json") => {
     const key = name.replace(/[^\w.-]/g, "_");
     const $ref = `#/components/schemas/${key}`;

@@ -1,17 +1,11 @@
-/**
- * The node's own routes, as one table: GET reads a view, POST acts.
- * Paths under /api/v1/network tell of the network and act on it.
- */
-import type { Context } from "hono";
+/** The admin routes for this node's health, peers, outbox and load balancing. */
 import { z } from "zod";
-import type { AdminOperation } from "../../core/contracts/admin.ts";
 import type { Delivery } from "../../core/contracts/messenger.ts";
 import type { Peers } from "../../core/contracts/peers.ts";
 import type { Services } from "../../core/contracts/services.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Logger } from "../../core/kernel/host.ts";
 import { addressField } from "../../core/kit/address.ts";
-import { readChecked } from "../shared/http/body.ts";
 import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import { describedCall } from "./described_call.ts";
 import {
@@ -23,14 +17,10 @@ import {
   stats,
   topology,
 } from "./summaries.ts";
+import { type AdminRoute, route } from "../shared/http/router.ts";
 
-/** Dead letters that one answer lists. */
+/** The maximum number of dead letters in one response. */
 const maxLetters = 1000;
-
-/** One route of the node's own. */
-export interface Route extends AdminOperation {
-  answer(context: Context): Response | Promise<Response>;
-}
 
 const joinBody: z.ZodType<{ readonly seed_nodes: readonly string[] }> = z.strictObject({
   seed_nodes: z.array(addressField()).min(1, "must list at least one seed").max(
@@ -52,11 +42,6 @@ const routeBody = z.strictObject({
 const dropBody: z.ZodType<{ readonly node: string }> = z.strictObject({
   node: z.string().min(1).max(63),
 });
-
-/** A path parameter; the router has decoded it. */
-function parameter(context: Context, name: string): string {
-  return context.req.param(name) ?? "";
-}
 
 function thePeers(view: EndpointView): Peers {
   const peers = view.peers();
@@ -82,27 +67,13 @@ function theDelivery(view: EndpointView): Delivery {
   return delivery;
 }
 
-/** Guaranteed messages: what waits for whom, what was set aside, and what can be done about either. */
-function outboxRoutes(view: EndpointView): readonly Route[] {
+/** The routes for pending guaranteed messages and dead letters. */
+function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
   const path = "/api/v1/network/outbox";
-  const post = <B>(
-    name: string,
-    summary: string,
-    body: z.ZodType<B>,
-    act: (body: B) => Promise<object>,
-  ): Route => ({
-    method: "POST",
-    path: `${path}/${name}`,
-    summary,
-    body,
-    answer: async (context) => json(await act(await readChecked(context.req.raw, body))),
-  });
   return [
-    {
-      method: "GET",
-      path,
+    route("GET", path, {
       summary: "Lists pending guaranteed messages and dead letters.",
-      answer: () => {
+      handler: () => {
         const delivery = theDelivery(view);
         const waiting = delivery.waiting().filter(({ level }) => level === "guaranteed");
         const deadLetters = delivery.deadLetters(maxLetters);
@@ -110,63 +81,53 @@ function outboxRoutes(view: EndpointView): readonly Route[] {
         const problem = view.control.health().reports.delivery?.reason;
         return json({ now: view.wallTime(), waiting, deadLetters, problem });
       },
-    },
-    post("retry", "Retries dead letters.", lettersBody, async ({ ids }) => ({
-      results: await theDelivery(view).retryDead(ids),
-    })),
-    post("delete", "Deletes dead letters.", lettersBody, async ({ ids }) => ({
-      count: await theDelivery(view).deleteDead(ids),
-    })),
-    post(
-      "drop",
-      "Drops the pending messages for a node.",
-      dropBody,
-      async ({ node }) => ({ count: await theDelivery(view).drop(node) }),
-    ),
+    }),
+    route("POST", `${path}/retry`, {
+      summary: "Retries dead letters.",
+      body: lettersBody,
+      handler: async ({ body }) => ({ results: await theDelivery(view).retryDead(body.ids) }),
+    }),
+    route("POST", `${path}/delete`, {
+      summary: "Deletes dead letters.",
+      body: lettersBody,
+      handler: async ({ body }) => ({ count: await theDelivery(view).deleteDead(body.ids) }),
+    }),
+    route("POST", `${path}/drop`, {
+      summary: "Drops the pending messages for a node.",
+      body: dropBody,
+      handler: async ({ body }) => ({ count: await theDelivery(view).drop(body.node) }),
+    }),
   ];
 }
 
-/** How this node shares out its calls: why one would go where it goes, and other rules. */
-function sharingRoutes(view: EndpointView): readonly Route[] {
-  const change = async (service: string | undefined, request: Request) => {
-    const rule = await readChecked(request, routeBody);
+/** The routes that explain and change load balancing. */
+function balancingRoutes(view: EndpointView): readonly AdminRoute[] {
+  const change = (service: string | undefined, rule: z.output<typeof routeBody>) => {
     theServices(view).setRoute(service, rule);
     return json({ service, ...rule });
   };
   return [
-    {
-      method: "GET",
-      path: "/api/v1/services/:name/route",
+    route("GET", "/api/v1/services/:name/route", {
       summary: "Explains which node a call would go to, with routing rules, costs and health.",
-      answer: (context) => {
-        const affinity = context.req.query("affinity");
-        const method = context.req.query("method");
-        const service = parameter(context, "name");
-        const call = describedCall(context.req.query("call"));
-        return json(theServices(view).explain(service, { affinity, method, ...call }));
-      },
-    },
-    {
-      method: "POST",
-      path: "/api/v1/services/:name/route",
+      handler: ({ params, query: { affinity, method, call } }) =>
+        theServices(view).explain(params.name, { affinity, method, ...describedCall(call) }),
+    }),
+    route("POST", "/api/v1/services/:name/route", {
       summary: "Changes how this node load-balances its calls to one service.",
       body: routeBody,
-      answer: (context) => change(parameter(context, "name"), context.req.raw),
-    },
-    {
-      method: "POST",
-      path: "/api/v1/route",
+      handler: ({ params, body }) => change(params.name, body),
+    }),
+    route("POST", "/api/v1/route", {
       summary: "Changes how this node load-balances all its calls.",
       body: routeBody,
-      answer: (context) => change(undefined, context.req.raw),
-    },
+      handler: ({ body }) => change(undefined, body),
+    }),
   ];
 }
 
-async function join(view: EndpointView, request: Request): Promise<Response> {
-  const { seed_nodes } = await readChecked(request, joinBody);
+async function join(view: EndpointView, seeds: readonly string[]): Promise<Response> {
   thePeers(view);
-  const joined = await view.control.join(seed_nodes);
+  const joined = await view.control.join(seeds);
   await Promise.all(joined.map((it) => it.ok ? view.introduced(it.node.id) : undefined));
   const outcomes = joined.map((it) => it.ok ? { ...it, node: it.node.id } : it);
   const success = outcomes.some((it) => it.ok);
@@ -179,82 +140,61 @@ async function join(view: EndpointView, request: Request): Promise<Response> {
   });
 }
 
-async function leave(view: EndpointView, log: Logger, request: Request): Promise<Response> {
-  const { reason } = await readChecked(request, leaveBody);
-  // Not awaited: leaving stops this endpoint, which waits for this very answer.
+function leave(view: EndpointView, log: Logger, reason: string): Response {
+  // Not awaited: leaving stops this endpoint, which waits for this response.
   view.control.leave(reason).catch((error) =>
     log.error("Failed to leave the cluster", errorFields(error))
   );
   return json({ leaving: true, reason }, 202);
 }
 
-/** The table. */
-export function routes(view: EndpointView, log: Logger): readonly Route[] {
+/** Creates the routes. */
+export function routes(view: EndpointView, log: Logger): readonly AdminRoute[] {
   const network = "/api/v1/network";
   return [
-    {
-      method: "GET",
-      path: `${network}/health`,
+    route("GET", `${network}/health`, {
       summary: "Returns the cluster's health as seen by this node.",
-      answer: () => json(networkHealth(view)),
-    },
-    {
-      method: "GET",
-      path: `${network}/node/:id/health`,
+      handler: () => networkHealth(view),
+    }),
+    route("GET", `${network}/node/:id/health`, {
       summary: "Returns one node's health, with reasons and statistics.",
-      answer: (context) => json(nodeHealth(view, parameter(context, "id"))),
-    },
-    {
-      method: "GET",
-      path: `${network}/peers`,
+      handler: ({ params }) => nodeHealth(view, params.id),
+    }),
+    route("GET", `${network}/peers`, {
       summary: "Lists peers with their links, health statistics and phi (failure suspicion level).",
-      answer: () => json({ peers: view.peers()?.list() ?? [] }),
-    },
-    {
-      method: "GET",
-      path: `${network}/peers/:id`,
+      handler: () => ({ peers: view.peers()?.list() ?? [] }),
+    }),
+    route("GET", `${network}/peers/:id`, {
       summary: "Returns one peer.",
-      answer: (context) => json(peerNamed(view, parameter(context, "id"))),
-    },
+      handler: ({ params }) => peerNamed(view, params.id),
+    }),
     ...outboxRoutes(view),
-    {
-      method: "GET",
-      path: `${network}/topology`,
+    route("GET", `${network}/topology`, {
       summary: "Returns members, links, reachability, and partially connected nodes.",
-      answer: async () => json(await topology(view)),
-    },
-    {
-      method: "GET",
-      path: `${network}/stats`,
+      handler: () => topology(view),
+    }),
+    route("GET", `${network}/stats`, {
       summary: "Returns this node's counters and gauges.",
-      answer: () => json(stats(view)),
-    },
-    {
-      method: "GET",
-      path: `${network}/plugins`,
+      handler: () => stats(view),
+    }),
+    route("GET", `${network}/plugins`, {
       summary: "Lists the running plugins.",
-      answer: () => json({ plugins: view.control.plugins() }),
-    },
-    {
-      method: "POST",
-      path: `${network}/join`,
+      handler: () => ({ plugins: view.control.plugins() }),
+    }),
+    route("POST", `${network}/join`, {
       summary: "Joins a cluster through seed nodes.",
       body: joinBody,
-      answer: (context) => join(view, context.req.raw),
-    },
-    {
-      method: "POST",
-      path: `${network}/leave`,
+      handler: ({ body }) => join(view, body.seed_nodes),
+    }),
+    route("POST", `${network}/leave`, {
       summary: "Makes this node leave the cluster and stop.",
       body: leaveBody,
-      answer: (context) => leave(view, log, context.req.raw),
-    },
-    {
-      method: "GET",
-      path: "/api/v1/services",
+      handler: ({ body }) => leave(view, log, body.reason),
+    }),
+    route("GET", "/api/v1/services", {
       summary: "Lists services with their schemas and the nodes that serve them.",
-      answer: () => json({ services: theServices(view).list() }),
-    },
-    ...sharingRoutes(view),
+      handler: () => ({ services: theServices(view).list() }),
+    }),
+    ...balancingRoutes(view),
   ];
 }

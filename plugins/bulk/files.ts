@@ -27,7 +27,7 @@ import {
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { Shares } from "../../core/kit/shares.ts";
 import { nodeTypes, type Principal } from "@mycnet/protocols/identity";
-import { Client, FileRoutes } from "./files/routes.ts";
+import { Client, fileRoutes } from "./files/routes.ts";
 import { Folder, PrivateFiles } from "./files/folder.ts";
 import { FolderReader, Sender } from "./files/sender.ts";
 import { FolderMaker, Receiver } from "./files/receiver.ts";
@@ -112,7 +112,7 @@ const plugin: Plugin<Files> = definePlugin({
     const { config, host, needs, signal } = scope;
     const { messenger, bulk } = needs;
     const client = new Client({ host, messenger, bulk });
-    scope.contribute(adminRoutes, new FileRoutes(host, client, signal));
+    scope.contribute(adminRoutes, fileRoutes(client, signal));
     if (config.root === undefined) return { root: undefined };
 
     const own = new PrivateFiles(() => needs.privates, () => host.now());

@@ -7,7 +7,7 @@
  * disk, so whoever is cut off from the majority can decide nothing, and whoever is not can go on.
  */
 import { z } from "zod";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
+import { json } from "../shared/http/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import {
   type Coordination,
@@ -41,6 +41,7 @@ import { electionWon } from "./raft/election_observer.ts";
 import { raftParticipants } from "./raft/formation.ts";
 import { followOffers } from "./raft/offers.ts";
 import { Seat } from "./raft/seat.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 /** The plugin. */
 const plugin: Plugin<Coordination> = definePlugin({
@@ -184,59 +185,42 @@ class QuorumTouch implements Disposable {
 }
 
 /**
- * What people do when more full nodes are lost than a group survives:
- *
- *     GET  /api/v1/coordination/state          everything that was agreed, as a file
- *     POST /api/v1/coordination/state          has this node go on alone, with the body, such a file
- *     POST /api/v1/coordination/state/recover  the same with what is on its disk
- *     POST /api/v1/coordination/state/bootstrap  starts the group of a cluster that has none
- *
- * With `?wait`, a restore or a recovery answers once the former group has given way.
+ * Creates the routes for backup, bootstrap and recovery from a permanent loss of quorum. After a
+ * restore or a recovery this node is the only voter. With `?wait`, both respond once the former
+ * group has stepped down.
  */
 function stateRoutes(seat: Seat, cipher: RecordCipher): AdminRoutes {
   const path = "/api/v1/coordination/state";
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Downloads a backup of the Raft state.", scope: "operate" },
-      { method: "POST", path, summary: "Restores the Raft state from a backup." },
-      {
-        method: "POST",
-        path: `${path}/recover`,
-        summary: "Recovers the Raft group after a permanent loss of quorum.",
+  const settled = async (wait: string | undefined) =>
+    wait === undefined ? {} : { formerMembers: await seat.formerMembers() };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Downloads a backup of the Raft state.",
+      scope: "operate",
+      handler: async () =>
+        new Response(ReadableStream.from(packParts(await seat.backup(), cipher)), {
+          headers: { "content-type": "application/octet-stream" },
+        }),
+    }),
+    route("POST", path, {
+      summary: "Restores the Raft state from a backup.",
+      async handler({ request, query: { wait } }) {
+        const backup = await unpackParts(request.body ?? new ReadableStream(), cipher);
+        await seat.recover(backup);
+        const { group: history, revision } = backup;
+        return json({ history, revision, ...await settled(wait) }, 202);
       },
-      {
-        method: "POST",
-        path: `${path}/bootstrap`,
-        summary: "Bootstraps the cluster's Raft group.",
+    }),
+    route("POST", `${path}/recover`, {
+      summary: "Recovers the Raft group after a permanent loss of quorum.",
+      async handler({ query: { wait } }) {
+        await seat.recover();
+        return json(await settled(wait), 202);
       },
-    ],
-    unboundedBodies: true,
-    async fetch(request) {
-      const { pathname, searchParams } = new URL(request.url);
-      const settled = async () =>
-        searchParams.has("wait") ? { formerMembers: await seat.formerMembers() } : {};
-      switch (`${request.method} ${pathname.slice(path.length)}`) {
-        case "GET ":
-          return new Response(ReadableStream.from(packParts(await seat.backup(), cipher)), {
-            headers: { "content-type": "application/octet-stream" },
-          });
-        case "POST ": {
-          const backup = await unpackParts(request.body ?? new ReadableStream(), cipher);
-          await seat.recover(backup);
-          return json(
-            { history: backup.group, revision: backup.revision, ...await settled() },
-            202,
-          );
-        }
-        case "POST /bootstrap":
-          await seat.bootstrap();
-          return json({}, 202);
-        case "POST /recover":
-          await seat.recover();
-          return json(await settled(), 202);
-      }
-      return problemResponse(problem("not_found", "nothing is served there"));
-    },
-  };
+    }),
+    route("POST", `${path}/bootstrap`, {
+      summary: "Bootstraps the cluster's Raft group.",
+      handler: () => seat.bootstrap().then(() => json({}, 202)),
+    }),
+  ], { unboundedBodies: true });
 }

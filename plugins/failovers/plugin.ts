@@ -26,11 +26,11 @@ import { views } from "../../core/contracts/views.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import type { FailoversView } from "../shared/failover_views.ts";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import { Incidents } from "./incidents.ts";
 import { findHeldWork, type PendingParts } from "./pending.ts";
 import { Reporter, type ReporterParts } from "./reporter.ts";
 import { groupReports, maxReports, recordOf, reportsTable } from "./reports.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 const maxPending = 1024;
 const probeMs = 1000;
@@ -174,12 +174,5 @@ async function withPending(
 function routes(read: () => Promise<FailoversView>): AdminRoutes {
   const path = "/api/v1/failovers";
   const summary = "Lists recent node failures, with the work that moved and the work that has not.";
-  return {
-    path,
-    operations: [{ method: "GET", path, summary, view: "failovers" }],
-    fetch: async (request: Request) =>
-      request.method === "GET" && new URL(request.url).pathname === path
-        ? json(await read())
-        : problemResponse(problem("not_found", "nothing is served there")),
-  };
+  return routeGroup(path, [route("GET", path, { summary, view: "failovers", handler: read })]);
 }

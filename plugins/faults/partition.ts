@@ -17,8 +17,6 @@
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
-import { readChecked } from "../shared/http/body.ts";
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import { identity } from "../../core/contracts/identity.ts";
 import { membership } from "../../core/contracts/membership.ts";
@@ -31,6 +29,7 @@ import {
 } from "../../core/contracts/transport.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { hostOf } from "../../core/kit/address.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 const path = "/api/v1/network/partition";
 const order = z.strictObject({
@@ -68,20 +67,23 @@ const plugin: Plugin<NetworkFault> = definePlugin({
       const reason = `simulated network partition: ${cut} separated from the other nodes`;
       return cut === "" ? { status: "healthy" } : { status: "degraded", reason };
     });
-    contribute(adminRoutes, {
-      path,
-      async fetch(request) {
-        if (new URL(request.url).pathname !== path || !["GET", "PUT"].includes(request.method)) {
-          return problemResponse(problem("not_found", "nothing is served there"));
-        }
-        if (request.method === "PUT") {
-          const given = await readChecked(request, order);
-          part(given.apart, given.hosts);
+    const routes = [
+      route("GET", path, {
+        summary: "Shows the simulated network partition.",
+        scope: "operate",
+        handler: cuts,
+      }),
+      route("PUT", path, {
+        summary: "Simulates a network partition. An empty list heals it.",
+        body: order,
+        handler({ body }) {
+          part(body.apart, body.hosts);
           host.log.warn("Simulated network partition changed.", cuts());
-        }
-        return json(cuts());
-      },
-    });
+          return cuts();
+        },
+      }),
+    ];
+    contribute(adminRoutes, routeGroup(path, routes));
     return {
       connection(connection) {
         const { authentication } = connection;

@@ -14,8 +14,7 @@ import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
-import { readChecked } from "../shared/http/body.ts";
+import { json } from "../shared/http/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import {
   type Credentials,
@@ -47,6 +46,7 @@ import { checkDatabaseFormat } from "../shared/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
 import { Book } from "./invitations/book.ts";
 import { Desk } from "./invitations/desk.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
 const maxUses = 10_000;
@@ -244,27 +244,21 @@ const bodies = {
 
 function routesOf(invitations: Invitations): AdminRoutes {
   const path = "/api/v1/network/invitations";
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Lists invitations, without their secrets." },
-      { method: "POST", path, summary: "Creates an invitation." },
-      { method: "POST", path: `${path}/revoke`, summary: "Revokes an invitation." },
-    ],
-    async fetch(request) {
-      switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
-        case "GET ":
-          return json({ invitations: invitations.list() });
-        case "POST ": {
-          const { id: node, expires, ...rest } = await readChecked(request, bodies.invite);
-          return json(await invitations.invite({ ...rest, node, lifeMs: expires }), 201);
-        }
-        case "POST /revoke": {
-          const { token } = await readChecked(request, bodies.revoke);
-          return json(invitations.revoke(token));
-        }
-      }
-      return problemResponse(problem("not_found", "nothing is served there"));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists invitations, without their secrets.",
+      handler: () => ({ invitations: invitations.list() }),
+    }),
+    route("POST", path, {
+      summary: "Creates an invitation.",
+      body: bodies.invite,
+      handler: async ({ body: { id: node, expires, ...rest } }) =>
+        json(await invitations.invite({ ...rest, node, lifeMs: expires }), 201),
+    }),
+    route("POST", `${path}/revoke`, {
+      summary: "Revokes an invitation.",
+      body: bodies.revoke,
+      handler: ({ body }) => invitations.revoke(body.token),
+    }),
+  ]);
 }

@@ -33,8 +33,6 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
-import { decodePath, readChecked } from "../shared/http/body.ts";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import {
   type Identity,
@@ -71,6 +69,7 @@ import {
   type SignedRemovals,
   writeRemoved,
 } from "../shared/removed_nodes.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 /** What a signature of the set is for, and for nothing else. */
 const purpose = "mycnet removals 1";
@@ -579,24 +578,20 @@ const body = z.strictObject({
 
 function routesOf(removal: NodeRemoval, removals: Removals): AdminRoutes {
   const path = "/api/v1/network/removal";
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Lists removed nodes.", view: "removals" },
-      { method: "GET", path: `${path}/:id`, summary: "Previews the effects of removing a node." },
-      { method: "POST", path, summary: "Permanently removes a node.", body },
-    ],
-    async fetch(request) {
-      const { pathname } = new URL(request.url);
-      const id = decodePath(pathname.slice(path.length + 1));
-      if (request.method === "GET") {
-        return json(id === "" ? { removed: removals.list } : removal.plan(id));
-      }
-      if (request.method !== "POST" || id !== "") {
-        return problemResponse(problem("not_found", "nothing is served there"));
-      }
-      const { id: node, ...options } = await readChecked(request, body);
-      return json(await removal.remove(node, options));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists removed nodes.",
+      view: "removals",
+      handler: () => ({ removed: removals.list }),
+    }),
+    route("GET", `${path}/:id{.+}`, {
+      summary: "Previews the effects of removing a node.",
+      handler: ({ params }) => removal.plan(params.id),
+    }),
+    route("POST", path, {
+      summary: "Permanently removes a node.",
+      body,
+      handler: ({ body: { id, ...options } }) => removal.remove(id, options),
+    }),
+  ]);
 }

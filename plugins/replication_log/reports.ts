@@ -2,12 +2,11 @@
 import { z } from "zod";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
 import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.ts";
-import { readChecked } from "../shared/http/body.ts";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";
 import type { ShardPlacer } from "./placer.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 const path = "/api/v1/shards";
 const lossSchema = z.strictObject({
@@ -135,32 +134,16 @@ export function logFamilies(logs: Logs): MetricFamily[] {
 
 /** The admin routes. */
 export function logRoutes(logs: Logs): AdminRoutes {
-  return {
-    path,
-    operations: [
-      {
-        method: "GET",
-        path,
-        summary: "Lists the shards of all session types and replication logs.",
-        view: "shards",
-      },
-      {
-        method: "POST",
-        path: `${path}/accept-loss`,
-        summary: "Restarts shards whose in-sync copies are all gone. Data may be lost.",
-        body: lossSchema,
-      },
-    ],
-    async fetch(request) {
-      switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
-        case "GET ":
-          return json({ logs: await logs.status() });
-        case "POST /accept-loss": {
-          const { name, shard } = await readChecked(request, lossSchema);
-          return json({ shards: await logs.acceptLoss(name, shard) });
-        }
-      }
-      return problemResponse(problem("not_found", "nothing is served there"));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists the shards of all session types and replication logs.",
+      view: "shards",
+      handler: async () => ({ logs: await logs.status() }),
+    }),
+    route("POST", `${path}/accept-loss`, {
+      summary: "Restarts shards whose in-sync copies are all gone. Data may be lost.",
+      body: lossSchema,
+      handler: async ({ body }) => ({ shards: await logs.acceptLoss(body.name, body.shard) }),
+    }),
+  ]);
 }

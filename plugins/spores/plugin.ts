@@ -1,9 +1,14 @@
 /** The plugin `spores`: the table of signed records that a node holds. It is always present. */
 import { defaultSporeTableConfig as usual } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import { adminRoutes } from "../../core/contracts/admin.ts";
-import { identity, policy } from "../../core/contracts/identity.ts";
-import { sporeExchange, type Spores, spores } from "../../core/contracts/spores.ts";
+import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
+import { type Identity, identity, policy } from "../../core/contracts/identity.ts";
+import {
+  type SporeExchange,
+  sporeExchange,
+  type Spores,
+  spores,
+} from "../../core/contracts/spores.ts";
 import { store } from "../../core/contracts/store.ts";
 import { healthSources, metricsSources } from "../../core/contracts/telemetry.ts";
 import { storeRoutes } from "../shared/store_routes/routes.ts";
@@ -13,6 +18,33 @@ import { Divergence } from "./divergence.ts";
 import { Keeper } from "./keeper.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../../core/node/coordination/latent_tables.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
+
+/** Creates the admin routes. Their handlers are loaded with the first request. */
+function sporeRoutes(
+  node: Spores,
+  exchanges: Iterable<SporeExchange>,
+  identity: Identity,
+): AdminRoutes {
+  const path = "/api/v1/spores";
+  const handlers = () => import("./routes.ts");
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Shows the spore tiers and the nodes they list.",
+      view: "spores",
+      handler: async () =>
+        (await handlers()).overview(node, [...exchanges], identity.credentials !== undefined),
+    }),
+    route("GET", `${path}/explain`, {
+      summary: "Explains which spore won for a ?subject=.",
+      handler: async ({ query }) => (await handlers()).explain(node, query.subject ?? ""),
+    }),
+    route("POST", `${path}/exchange`, {
+      summary: "Triggers a spore exchange now.",
+      handler: async ({ request }) => (await handlers()).exchangeNow(exchanges, request.signal),
+    }),
+  ]);
+}
 
 const plugin: Plugin<Spores> = definePlugin({
   name: "spores",
@@ -76,34 +108,7 @@ const plugin: Plugin<Spores> = definePlugin({
         spores_dropped: table.counts.dropped,
       }),
     });
-    contribute(adminRoutes, {
-      path: "/api/v1/spores",
-      operations: [
-        {
-          method: "GET",
-          path: "/api/v1/spores",
-          summary: "Shows the spore tiers and the nodes they list.",
-          view: "spores",
-        },
-        {
-          method: "GET",
-          path: "/api/v1/spores/explain",
-          summary: "Explains which spore won for a ?subject=.",
-        },
-        {
-          method: "POST",
-          path: "/api/v1/spores/exchange",
-          summary: "Triggers a spore exchange now.",
-        },
-      ],
-      fetch: async (request) =>
-        (await import("./routes.ts")).answer(
-          request,
-          node,
-          exchanges,
-          scope.needs.identity.credentials !== undefined,
-        ),
-    });
+    contribute(adminRoutes, sporeRoutes(node, exchanges, identity));
     contribute(adminRoutes, storeRoutes(scope, "latent", new LatentTables(host, node, false)));
     return node;
   },

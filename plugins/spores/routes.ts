@@ -1,10 +1,4 @@
-/**
- * What the admin endpoint tells of spores:
- *
- *     GET  /api/v1/spores                    tiers, histories, nodes, stores
- *     GET  /api/v1/spores/explain?subject=   which spore won over which, and why
- *     POST /api/v1/spores/exchange           one session of every exchange, now
- */
+/** The handlers of the admin routes under /api/v1/spores. */
 import { decode } from "@mycnet/protocols/codec";
 import {
   decidedBy,
@@ -16,19 +10,18 @@ import {
 } from "@mycnet/protocols/spore";
 import { textOf } from "@mycnet/protocols/text";
 import { inspect } from "node:util";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import type { SporeExchange, SporeExchangeResult, Spores } from "../../core/contracts/spores.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 import { latestNodes, ofKind } from "./registry.ts";
 
-/** Subjects in one explanation. */
+/** The maximum number of subjects in one explanation. */
 const maxSubjects = 1000;
-/** Of a value: up to how many bytes it is read, and how many characters are shown. */
+/** The largest value that is previewed, and the preview's length in characters. */
 const preview = { bytes: 2048, length: 60 };
 
-/** What a node holds. Times are ms since 1970. */
+/** The contents of a node's spore table. Times are ms since 1970. */
 export interface SporesView {
   readonly tiers: readonly {
     tier: SporeTier;
@@ -48,43 +41,32 @@ export interface SporesView {
 /** The spores about one subject, the winner first. */
 export interface Explanation {
   readonly key: string;
-  /** For people: how the winner's value begins, or where its node is. */
+  /** A preview of the winner's value, or its node's address. */
   readonly says: string;
   /** `lostBy` is the first part of the key in which it is below the one that beat it. */
   readonly spores:
     readonly (SporeRank & { origin: string; lostBy?: keyof SporeRank | undefined })[];
 }
 
-/** What came of one exchange. */
+/** The outcome of one exchange. */
 export type SessionView = SporeExchangeResult | {
   readonly tier: SporeTier;
   readonly error: string;
 };
 
-/** Answers a request. */
-export async function answer(
-  request: Request,
-  spores: Spores,
+/** Runs one session of every exchange. */
+export async function exchangeNow(
   exchanges: Iterable<SporeExchange>,
-  signs: boolean,
-): Promise<Response> {
-  const { pathname, searchParams } = new URL(request.url);
-  switch (`${request.method} ${pathname}`) {
-    case "GET /api/v1/spores":
-      return json(overview(spores, [...exchanges], signs));
-    case "GET /api/v1/spores/explain":
-      return json(explain(spores, searchParams.get("subject") ?? ""));
-    case "POST /api/v1/spores/exchange": {
-      const sessions = [...exchanges].map((it): Promise<SessionView> =>
-        it.exchange(request.signal).catch((error) => ({ tier: it.tier, error: textOf(error) }))
-      );
-      return json({ sessions: await Promise.all(sessions) });
-    }
-  }
-  return problemResponse(problem("not_found", "nothing is served there"));
+  signal: AbortSignal,
+): Promise<{ sessions: SessionView[] }> {
+  const sessions = [...exchanges].map((it): Promise<SessionView> =>
+    it.exchange(signal).catch((error) => ({ tier: it.tier, error: textOf(error) }))
+  );
+  return { sessions: await Promise.all(sessions) };
 }
 
-function overview(
+/** Lists the tiers, histories, nodes and stores of this node's spore table. */
+export function overview(
   { table, now }: Spores,
   exchanges: readonly SporeExchange[],
   signs: boolean,
@@ -129,11 +111,15 @@ function says({ spore: { kind, body }, value }: HeldSpore): string {
 }
 
 /**
+ * Explains which spore won for a subject, and why.
  * @param subject with its kind, or without for all kinds. A store stands for its values, and a node
  * also for those that it has written.
  * @returns the first subjects, and how many more there are.
  */
-function explain({ table }: Spores, subject: string): { subjects: Explanation[]; more: number } {
+export function explain(
+  { table }: Spores,
+  subject: string,
+): { subjects: Explanation[]; more: number } {
   const all = [...new Set(sporeTiers.flatMap((it) => [...table.tier(it).keys()]))].sort();
   const bare = (key: string) => key.slice(key.indexOf("/") + 1);
   const values = new Set(

@@ -10,11 +10,10 @@ import { z } from "zod";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
 import type { PendingTransaction, Transactions } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { readChecked } from "../shared/http/body.ts";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import type { CommitSetup } from "./commit.ts";
 import { abortedRecord } from "./failover.ts";
 import type { History, StoredRecord } from "./records.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 const path = "/api/v1/transactions";
 
@@ -103,28 +102,16 @@ export async function resolvePending(
 
 /** Creates the admin routes. */
 export function transactionRoutes(transactions: Transactions): AdminRoutes {
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Lists unfinished transactions, with age and reason." },
-      {
-        method: "POST",
-        path: `${path}/resolve`,
-        summary: "Commits or aborts a transaction that is in doubt.",
-        body: resolveBody,
-      },
-    ],
-    async fetch(request) {
-      switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
-        case "GET ":
-          return json({ transactions: await transactions.pending() });
-        case "POST /resolve": {
-          const { id, outcome } = await readChecked(request, resolveBody);
-          await transactions.resolve(id, outcome);
-          return json({ id, outcome });
-        }
-      }
-      return problemResponse(problem("not_found", "there is no such route"));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists unfinished transactions, with age and reason.",
+      handler: async () => ({ transactions: await transactions.pending() }),
+    }),
+    route("POST", `${path}/resolve`, {
+      summary: "Commits or aborts a transaction that is in doubt.",
+      body: resolveBody,
+      handler: ({ body: { id, outcome } }) =>
+        transactions.resolve(id, outcome).then(() => ({ id, outcome })),
+    }),
+  ]);
 }

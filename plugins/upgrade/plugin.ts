@@ -22,9 +22,9 @@ import {
   type UpgradeBlocker,
   type UpgradeStatus,
 } from "../shared/cluster_format.ts";
-import { json, problem, problemResponse } from "../shared/http/problem.ts";
 import { currentRelease } from "../shared/release.ts";
 import { findBlockers } from "./blockers.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 
 /** The blockers that an error names. */
 const maxNamed = 10;
@@ -93,31 +93,18 @@ function refuseFor(blockers: readonly UpgradeBlocker[]): void {
 
 function routes({ status, blockers, finalize }: Upgrade): AdminRoutes {
   const path = "/api/v1/upgrade";
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Shows whether the upgrade to this release is finalized." },
-      {
-        method: "GET",
-        path: `${path}/blockers`,
-        summary: "Lists the nodes that keep the upgrade from being finalized.",
-      },
-      {
-        method: "POST",
-        path: `${path}/finalize`,
-        summary: "Turns on the formats of this release. No rollback is possible afterwards.",
-      },
-    ],
-    async fetch(request) {
-      switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
-        case "GET ":
-          return json(await status());
-        case "GET /blockers":
-          return json({ blockers: await blockers() });
-        case "POST /finalize":
-          return json(await finalize());
-      }
-      return problemResponse(problem("not_found", "nothing is served there"));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Shows whether the upgrade to this release is finalized.",
+      handler: () => status(),
+    }),
+    route("GET", `${path}/blockers`, {
+      summary: "Lists the nodes that keep the upgrade from being finalized.",
+      handler: async () => ({ blockers: await blockers() }),
+    }),
+    route("POST", `${path}/finalize`, {
+      summary: "Turns on the formats of this release. No rollback is possible afterwards.",
+      handler: () => finalize(),
+    }),
+  ]);
 }

@@ -9,21 +9,12 @@
  *
  * Only full nodes may ask that of others; who else tries stands in the audit log. It is answered past
  * the messenger, which a node that drains has paused.
- *
- *     GET  /api/v1/network/upkeep           the nodes that answer, and who does not
- *     GET  /api/v1/network/upkeep/{id}      one
- *     POST /api/v1/network/upkeep/drain     {"id"?, "timeout"?}
- *     POST /api/v1/network/upkeep/restart   {"id"?, "turn"?}
- *     POST /api/v1/network/upkeep/leave     {"id"?, "force"?}
- *     POST /api/v1/network/upkeep/hold      {"turn", "ms"}
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { json, problem, problemResponse } from "../../shared/http/problem.ts";
-import { decodePath, readChecked } from "../../shared/http/body.ts";
-import { notAllowed } from "../../shared/http/problem.ts";
+import { json } from "../../shared/http/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import { identity, type Policy, policy } from "../../../core/contracts/identity.ts";
 import { type Messenger, messenger } from "../../../core/contracts/messenger.ts";
@@ -52,6 +43,7 @@ import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { handOver, leaveHandoverMs } from "../../../core/node/handover.ts";
 import { ownChannel } from "../../../core/node/rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
+import { route, routeGroup } from "../../shared/http/router.ts";
 
 /** Its name as a message. */
 const name = "node.upkeep";
@@ -369,54 +361,36 @@ const holdBody = z.strictObject({ turn, ms });
 
 function routesOf(upkeep: NodeUpkeep, self: string): AdminRoutes {
   const path = "/api/v1/network/upkeep";
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Lists the nodes as ready, draining or unresponsive." },
-      {
-        method: "GET",
-        path: `${path}/:id`,
-        summary: "Returns the maintenance status of one node.",
-      },
-      { method: "POST", path: `${path}/drain`, summary: "Drains a node.", body: drainBody },
-      { method: "POST", path: `${path}/restart`, summary: "Restarts a node.", body: restartBody },
-      {
-        method: "POST",
-        path: `${path}/leave`,
-        summary: "Makes a node leave the cluster.",
-        body: leaveBody,
-      },
-      {
-        method: "POST",
-        path: `${path}/hold`,
-        summary: "Acquires or renews the rolling restart lock.",
-        body: holdBody,
-      },
-    ],
-    async fetch(request) {
-      const { pathname } = new URL(request.url);
-      const rest = decodePath(pathname.slice(path.length + 1));
-      if (request.method === "GET") {
-        return json(
-          rest === "" ? { self, ...await upkeep.nodes() } : await upkeep.report(rest),
-        );
-      }
-      if (request.method !== "POST") return notAllowed("GET, POST");
-      if (rest === "drain") {
-        const { id = self, timeout } = await readChecked(request, drainBody);
-        await upkeep.drain(id, { timeout });
-      } else if (rest === "restart") {
-        const { id = self, turn } = await readChecked(request, restartBody);
-        await upkeep.restart(id, turn);
-      } else if (rest === "leave") {
-        const { id = self, force = false } = await readChecked(request, leaveBody);
-        await upkeep.leave(id, force);
-        return json({ self }, 202);
-      } else if (rest === "hold") {
-        const { turn, ms } = await readChecked(request, holdBody);
-        await upkeep.hold(turn, ms);
-      } else return problemResponse(problem("not_found", "nothing is served there"));
-      return json({}, 202);
-    },
-  };
+  const accepted = () => json({}, 202);
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists the nodes as ready, draining or unresponsive.",
+      handler: async () => ({ self, ...await upkeep.nodes() }),
+    }),
+    route("GET", `${path}/:id`, {
+      summary: "Returns the maintenance status of one node.",
+      handler: ({ params }) => upkeep.report(params.id),
+    }),
+    route("POST", `${path}/drain`, {
+      summary: "Drains a node.",
+      body: drainBody,
+      handler: ({ body: { id = self, timeout } }) => upkeep.drain(id, { timeout }).then(accepted),
+    }),
+    route("POST", `${path}/restart`, {
+      summary: "Restarts a node.",
+      body: restartBody,
+      handler: ({ body: { id = self, turn } }) => upkeep.restart(id, turn).then(accepted),
+    }),
+    route("POST", `${path}/leave`, {
+      summary: "Makes a node leave the cluster.",
+      body: leaveBody,
+      handler: ({ body: { id = self, force = false } }) =>
+        upkeep.leave(id, force).then(() => json({ self }, 202)),
+    }),
+    route("POST", `${path}/hold`, {
+      summary: "Acquires or renews the rolling restart lock.",
+      body: holdBody,
+      handler: ({ body: { turn, ms } }) => upkeep.hold(turn, ms).then(accepted),
+    }),
+  ]);
 }

@@ -1,21 +1,17 @@
 /**
- * A rolling restart over REST. It runs in the node that is asked, and outlives the request.
- *
- *     POST   /api/v1/network/rolling-restart   {"only"?, "type"?, "delay"?, "timeout"?}
- *     GET    /api/v1/network/rolling-restart   the state of the latest one
- *     DELETE /api/v1/network/rolling-restart   restarts no further node
+ * The admin routes of a rolling restart. It runs on the node that is asked, and outlives
+ * the request.
  */
 import { nodeTypes } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { json, problem, problemResponse } from "../../shared/http/problem.ts";
-import { readChecked } from "../../shared/http/body.ts";
-import { notAllowed } from "../../shared/http/problem.ts";
+import { json } from "../../shared/http/problem.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { RollingRestartProgress } from "../../../core/contracts/node.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { type RestartChannel, RollingRestart } from "../../../core/node/rolling_restart.ts";
+import { route, routeGroup } from "../../shared/http/router.ts";
 
 const path = "/api/v1/network/rolling-restart";
 const duration = z.union([z.string().max(20), z.number()]).optional();
@@ -48,11 +44,11 @@ export function rollingRestartRoutes(
   let status: Status = { state: "idle" };
   let cancel = new AbortController();
 
-  async function start(request: Request): Promise<void> {
+  async function start(options: z.output<typeof body>): Promise<void> {
     const own = new AbortController();
     const signal = AbortSignal.any([own.signal, stopped]);
     const restart = new RollingRestart(channel, host, {
-      ...await readChecked(request, body),
+      ...options,
       signal,
       onProgress: (current) => void (status = { ...status, current }),
     });
@@ -72,26 +68,22 @@ export function rollingRestartRoutes(
     });
   }
 
-  return {
-    path,
-    operations: [
-      {
-        method: "GET",
-        path,
-        summary: "Returns the state of the latest rolling restart started on this node.",
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Returns the state of the latest rolling restart started on this node.",
+      handler: () => status,
+    }),
+    route("POST", path, {
+      summary: "Starts a rolling restart.",
+      body,
+      handler: ({ body }) => start(body).then(() => json(status, 202)),
+    }),
+    route("DELETE", path, {
+      summary: "Cancels the rolling restart.",
+      handler() {
+        cancel.abort(new MycnetError("cancelled", "cancelled"));
+        return json(status, 202);
       },
-      { method: "POST", path, summary: "Starts a rolling restart.", body },
-      { method: "DELETE", path, summary: "Cancels the rolling restart." },
-    ],
-    async fetch(request) {
-      if (new URL(request.url).pathname !== path) {
-        return problemResponse(problem("not_found", "nothing is served there"));
-      }
-      if (request.method === "GET") return json(status);
-      if (request.method === "POST") await start(request);
-      else if (request.method === "DELETE") cancel.abort(new MycnetError("cancelled", "cancelled"));
-      else return notAllowed("GET, POST, DELETE");
-      return json(status, 202);
-    },
-  };
+    }),
+  ]);
 }

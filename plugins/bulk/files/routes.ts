@@ -1,7 +1,7 @@
 /**
- * What files hang on the admin endpoint, for `mycnet cp`. All at /api/v1/files/{node}?path=P; the
- * path begins in the folder that the node declares. (It is no part of the URL's path, in which a
- * client would resolve two dots before anybody could refuse them.)
+ * The admin routes behind `mycnet cp`, at /api/v1/files/{node}?path=P. P is relative to the node's
+ * shared folder. It is in the query because a client would resolve `..` in a URL's path before the
+ * node could refuse it.
  *
  *     GET  &op=stat                                   {"kind", "size", "version", "mode"}
  *     GET  &op=list&after=NAME                        {"entries", "skipped", "next"?}: a page of a folder
@@ -13,16 +13,15 @@
  *     POST &op=make&transfer=T {"mode"?}              {"made"}: sees to it that a folder is there
  *     POST &op=finish&transfer=T                      that folder's copy is complete
  *
- * Whatever breaks in the middle can be asked again: see protocol.ts.
+ * Every interrupted request can be repeated: see protocol.ts.
  */
 import { z } from "zod";
-import { json, notAllowed, problemOf, problemResponse } from "../../shared/http/problem.ts";
 import { limitBody, readChecked } from "../../shared/http/body.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Bulk, IncomingBulk } from "../../../core/contracts/bulk.ts";
 import type { Messenger } from "../../../core/contracts/messenger.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/kernel/host.ts";
 import {
   type Answer,
   getPrefix,
@@ -35,6 +34,7 @@ import {
   written,
 } from "./protocol.ts";
 import { linkDown } from "../../../core/contracts/peers.ts";
+import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
 
 const root = "/api/v1/files";
 
@@ -48,31 +48,13 @@ const makeBody = z.strictObject({
   mode: z.int().min(0).max(0o777).optional(),
 });
 
-/** Which file of which node, and the rest of the question. */
+/** The parsed target of a request. */
 interface FileRequest {
+  readonly request: Request;
   readonly node: string;
   readonly path: string;
   readonly query: URLSearchParams;
-}
-
-function asked({ pathname, searchParams: query }: URL): FileRequest {
-  const [node, ...more] = pathname.slice(root.length + 1).split("/");
-  const path = query.get("path");
-  if (node === "" || more.length > 0) {
-    throw new MycnetError("not_found", `expected ${root}/{node}?path={path}`);
-  }
-  // An empty one is the folder itself, of which some may be asked: the other node knows.
-  if (path === null || path.length > maxPath) {
-    throw new MycnetError(
-      "invalid_argument",
-      `path: required, and must be at most ${maxPath} characters`,
-    );
-  }
-  try {
-    return { node: decodeURIComponent(node), path, query };
-  } catch {
-    throw new MycnetError("invalid_argument", "node: must be percent-encoded UTF-8");
-  }
+  readonly signal: AbortSignal;
 }
 
 function count(query: URLSearchParams, field: string): number {
@@ -90,140 +72,125 @@ function transferOf(query: URLSearchParams): string {
   throw new MycnetError("invalid_argument", "transfer: must be 16 to 32 hexadecimal digits");
 }
 
-/** The routes. */
-export class FileRoutes implements AdminRoutes {
-  readonly path = root;
-  readonly unboundedBodies = true;
-  readonly #host: Pick<Host, "log">;
-  readonly #client: Client;
-  readonly #signal: AbortSignal;
-
-  /** @param signal ends what is under way. */
-  constructor(host: Pick<Host, "log">, client: Client, signal: AbortSignal) {
-    this.#host = host;
-    this.#client = client;
-    this.#signal = signal;
-  }
-
-  async fetch(request: Request): Promise<Response> {
-    try {
-      return await this.#route(request);
-    } catch (error) {
-      const document = problemOf(error);
-      if (document.status === 500) {
-        this.#host.log.error("File request failed.", errorFields(error));
-      }
-      // What helps is known better here than by the code alone.
-      const { remedy } = error as { readonly remedy?: unknown };
-      return problemResponse(typeof remedy === "string" ? { ...document, remedy } : document);
+/** Creates the routes. @param stopped Aborts the requests in flight. */
+export function fileRoutes(client: Client, stopped: AbortSignal): AdminRoutes {
+  const parse = ({ request, params: { node } }: AdminRouteInput): FileRequest => {
+    const query = new URL(request.url).searchParams;
+    const path = query.get("path");
+    // An empty path is the shared folder itself. The other node decides whether that is allowed.
+    if (path === null || path.length > maxPath) {
+      throw new MycnetError(
+        "invalid_argument",
+        `path: required, and must be at most ${maxPath} characters`,
+      );
     }
-  }
+    return { request, node, path, query, signal: AbortSignal.any([request.signal, stopped]) };
+  };
+  return routeGroup(root, [
+    route("GET", `${root}/:node`, {
+      summary: "Reads the file or folder at ?path= in a node's shared folder.",
+      scope: "operate",
+      handler: (input) => read(client, parse(input)),
+    }),
+    route("PUT", `${root}/:node`, {
+      summary: "Uploads part of the file at ?path=.",
+      handler: (input) => upload(client, parse(input)),
+    }),
+    route("POST", `${root}/:node`, {
+      summary: "Completes an upload, or creates the folder at ?path=.",
+      handler: (input) => commit(client, parse(input)),
+    }),
+  ], { unboundedBodies: true });
+}
 
-  async #route(request: Request): Promise<Response> {
-    const { node, path, query } = asked(new URL(request.url));
-    const signal = AbortSignal.any([request.signal, this.#signal]);
-    switch (request.method) {
-      case "GET":
-        return await this.#get({ node, path, query }, signal);
-      case "PUT": {
-        const transfer = transferOf(query);
-        const range = {
-          offset: count(query, "offset"),
-          end: query.has("end") ? count(query, "end") : undefined,
-        };
-        const body = request.body ?? new Blob().stream();
-        return json(await this.#client.put(node, { path, transfer }, body, range, signal));
-      }
-      case "POST":
-        return await this.#post(request, { node, path, query }, signal);
-      default:
-        return notAllowed("GET, PUT, POST");
-    }
-  }
+function upload(
+  client: Client,
+  { request, node, path, query, signal }: FileRequest,
+): Promise<object> {
+  const transfer = transferOf(query);
+  const offset = count(query, "offset");
+  const end = query.has("end") ? count(query, "end") : undefined;
+  const body = request.body ?? new Blob().stream();
+  return client.put(node, { path, transfer }, body, { offset, end }, signal);
+}
 
-  async #post(
-    request: Request,
-    { node, path, query }: FileRequest,
-    signal: AbortSignal,
-  ): Promise<Response> {
-    const client = this.#client;
-    switch (query.get("op")) {
-      case null: {
-        const transfer = transferOf(query);
-        const committed = await readChecked(limitBody(request), commitBody);
-        await client.ask(node, { op: "commit", path, transfer, ...committed }, signal);
-        return json({ path, bytes: committed.bytes });
-      }
-      case "make": {
-        const transfer = query.has("transfer") ? { transfer: transferOf(query) } : {};
-        const { mode } = await readChecked(limitBody(request), makeBody);
-        const bits = mode === undefined ? {} : { mode };
-        return json(await client.ask(node, { op: "make", path, ...transfer, ...bits }, signal));
-      }
-      case "finish": {
-        const transfer = transferOf(query);
-        return json(await client.ask(node, { op: "finish", path, transfer }, signal));
-      }
-      default:
-        throw new MycnetError("invalid_argument", "op: must be make or finish, or be omitted");
+async function commit(
+  client: Client,
+  { request, node, path, query, signal }: FileRequest,
+): Promise<object> {
+  switch (query.get("op")) {
+    case null: {
+      const transfer = transferOf(query);
+      const committed = await readChecked(limitBody(request), commitBody);
+      await client.ask(node, { op: "commit", path, transfer, ...committed }, signal);
+      return { path, bytes: committed.bytes };
     }
-  }
-
-  async #get({ node, path, query }: FileRequest, signal: AbortSignal): Promise<Response> {
-    const client = this.#client;
-    const version = query.get("version") ?? "";
-    switch (query.get("op")) {
-      case "stat":
-        return json(await client.ask(node, { op: "stat", path }, signal));
-      case "list": {
-        const after = query.has("after") ? { after: query.get("after")! } : {};
-        return json(await client.ask(node, { op: "list", path, ...after }, signal));
-      }
-      case "digest":
-        return json(await client.ask(node, { op: "digest", path, version }, signal));
-      case "have": {
-        const total = query.has("total") ? { total: count(query, "total") } : {};
-        const transfer = transferOf(query);
-        return json(await client.ask(node, { op: "have", path, transfer, ...total }, signal));
-      }
-      case "read": {
-        const offset = count(query, "offset");
-        const { body, bytes } = await client.get(node, { path, version }, offset, signal);
-        return new Response(body, {
-          headers: {
-            "content-type": "application/octet-stream",
-            "content-length": `${bytes}`,
-            "cache-control": "no-store",
-          },
-        });
-      }
-      default:
-        throw new MycnetError(
-          "invalid_argument",
-          "op: must be stat, list, read, digest or have",
-        );
+    case "make": {
+      const transfer = query.has("transfer") ? { transfer: transferOf(query) } : {};
+      const { mode } = await readChecked(limitBody(request), makeBody);
+      const bits = mode === undefined ? {} : { mode };
+      return await client.ask(node, { op: "make", path, ...transfer, ...bits }, signal);
     }
+    case "finish": {
+      const transfer = transferOf(query);
+      return await client.ask(node, { op: "finish", path, transfer }, signal);
+    }
+    default:
+      throw new MycnetError("invalid_argument", "op: must be make or finish, or be omitted");
   }
 }
 
-// Files of other nodes, for whoever may use this node's admin endpoint.
-//
-// Questions go to the node that has the files; bytes to it are a transfer from here, bytes from it a
-// transfer that it sends back under a name made up for this one, which only that node may use.
+async function read(client: Client, { node, path, query, signal }: FileRequest): Promise<object> {
+  const version = query.get("version") ?? "";
+  switch (query.get("op")) {
+    case "stat":
+      return await client.ask(node, { op: "stat", path }, signal);
+    case "list": {
+      const after = query.has("after") ? { after: query.get("after")! } : {};
+      return await client.ask(node, { op: "list", path, ...after }, signal);
+    }
+    case "digest":
+      return await client.ask(node, { op: "digest", path, version }, signal);
+    case "have": {
+      const total = query.has("total") ? { total: count(query, "total") } : {};
+      const transfer = transferOf(query);
+      return await client.ask(node, { op: "have", path, transfer, ...total }, signal);
+    }
+    case "read": {
+      const offset = count(query, "offset");
+      const { body, bytes } = await client.get(node, { path, version }, offset, signal);
+      return new Response(body, {
+        headers: {
+          "content-type": "application/octet-stream",
+          "content-length": `${bytes}`,
+          "cache-control": "no-store",
+        },
+      });
+    }
+    default:
+      throw new MycnetError(
+        "invalid_argument",
+        "op: must be stat, list, read, digest or have",
+      );
+  }
+}
 
-/** How long a question may take: the other side may have to read a whole file, in ms. */
+/** The timeout of a request, in ms. The other node may have to read a whole file. */
 const questionMs = 10 * 60_000;
-/** How long a node may take from promising a file to sending it, in ms. */
+/** How long a node may take to start sending a file after it accepted the request, in ms. */
 const startMs = 30_000;
 
-/** What a client works with. */
+/** The dependencies of a {@linkcode Client}. */
 export interface ClientSetup {
   readonly host: Host;
   readonly messenger: Messenger;
   readonly bulk: Bulk;
 }
 
-/** Asks other nodes. */
+/**
+ * Reads and writes the files of other nodes. A download is a bulk transfer that the other node sends
+ * back under a random name, which only that node may use.
+ */
 export class Client {
   readonly #setup: ClientSetup;
 
@@ -231,7 +198,7 @@ export class Client {
     this.#setup = setup;
   }
 
-  /** Asks a node. @throws `unhandled` where it serves no files. */
+  /** Sends a request to a node. @throws `unhandled` if it shares no files. */
   async ask<Q extends Question>(
     node: string,
     question: Q,
@@ -253,7 +220,10 @@ export class Client {
     return readAnswer<Q["op"]>(question.op, answer);
   }
 
-  /** Sends bytes of a transfer, from `offset` on, up to `end` where that is known. @throws `unavailable` if the node has another number of them. */
+  /**
+   * Uploads bytes from `offset` up to `end`, if that is known.
+   * @throws `unavailable` if the node's partial file does not end at `offset`.
+   */
   async put(
     node: string,
     file: { readonly path: string; readonly transfer: string },
@@ -277,8 +247,8 @@ export class Client {
   }
 
   /**
-   * The bytes of a file from `offset` on. If they break off the stream ends before it has given
-   * `bytes`: as the body of a response that announces them, it then cuts the connection.
+   * Downloads a file from `offset` on. If the transfer fails, the stream ends before `bytes`, so an
+   * HTTP response with that Content-Length closes its connection.
    */
   async get(
     node: string,
@@ -317,7 +287,7 @@ export class Client {
       const { bytes } = await this.ask(node, { op: "fetch", ...file, offset, reply }, signal);
       return { body: await begun.promise, bytes };
     } catch (error) {
-      // The bytes may have begun before the answer got lost: nobody will read them.
+      // The transfer may have started although the response was lost.
       begun.promise.then((body) => body.cancel(), () => {});
       throw error;
     } finally {
@@ -326,7 +296,7 @@ export class Client {
   }
 }
 
-/** Hands the stream of a transfer over; the transfer lasts as long as somebody reads it. */
+/** Passes a transfer's stream to `begun`, and resolves when it has been read to its end. */
 async function passOn(
   transfer: IncomingBulk,
   begun: (stream: ReadableStream<Uint8Array<ArrayBuffer>>) => void,

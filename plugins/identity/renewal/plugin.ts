@@ -84,6 +84,7 @@ const plugin: Plugin<Issuer> = definePlugin({
     for (const renewal of renewals) {
       contribute(healthSources, () => renewalReport(renewal, host.wallTime()));
     }
+    // Not a `routeGroup`: clients may rely on it answering every method and subpath.
     contribute(adminRoutes, {
       path: "/api/v1/network/certificates",
       operations: [

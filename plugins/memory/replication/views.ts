@@ -1,56 +1,37 @@
-/**
- * What people see of memories: health, metrics, and on the admin endpoint
- *
- *     GET  /api/v1/memory            all memories of the cluster, with the figures of their primaries
- *     POST /api/v1/memory/failover   {"name"}: its backup takes over
- *     POST /api/v1/memory/remove     {"name"}
- */
+/** The admin routes, health report and metrics of replicated memories. */
 import { z } from "zod";
-import { json, problem, problemResponse } from "../../shared/http/problem.ts";
-import { readChecked } from "../../shared/http/body.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { Leadership } from "./leadership.ts";
 import type { Memories } from "./memories.ts";
 import type { Records } from "./records.ts";
+import { route, routeGroup } from "../../shared/http/router.ts";
 
 const path = "/api/v1/memory";
 const named = z.strictObject({ name: z.string().min(1).max(200) });
 
-/** The routes. */
+/** Creates the admin routes. */
 export function memoryRoutes(memories: Memories): AdminRoutes {
-  return {
-    path,
-    operations: [
-      {
-        method: "GET",
-        path,
-        summary: "Lists replicated memories with their replicas and lag.",
-        view: "memories",
-      },
-      {
-        method: "POST",
-        path: `${path}/failover`,
-        summary: "Fails a memory over to its backup.",
-        body: named,
-      },
-      { method: "POST", path: `${path}/remove`, summary: "Removes a memory.", body: named },
-    ],
-    async fetch(request) {
-      switch (`${request.method} ${new URL(request.url).pathname.slice(path.length)}`) {
-        case "GET ":
-          return json({ memories: (await memories.list()).map(({ details: _, ...it }) => it) });
-        case "POST /failover":
-          await memories.failOver((await readChecked(request, named)).name);
-          return json({});
-        case "POST /remove":
-          await memories.remove((await readChecked(request, named)).name);
-          return json({});
-      }
-      return problemResponse(problem("not_found", "nothing is served there"));
-    },
-  };
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists replicated memories with their replicas and lag.",
+      view: "memories",
+      handler: async () => ({
+        memories: (await memories.list()).map(({ details: _, ...it }) => it),
+      }),
+    }),
+    route("POST", `${path}/failover`, {
+      summary: "Fails a memory over to its backup.",
+      body: named,
+      handler: ({ body }) => memories.failOver(body.name).then(() => ({})),
+    }),
+    route("POST", `${path}/remove`, {
+      summary: "Removes a memory.",
+      body: named,
+      handler: ({ body }) => memories.remove(body.name).then(() => ({})),
+    }),
+  ]);
 }
 
 /** Degraded while this node has the only copy of a memory, or cannot tell who holds one. */

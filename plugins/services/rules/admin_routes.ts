@@ -7,6 +7,7 @@ import type { Offers } from "../offers.ts";
 import type { RouteRules } from "../route_rules.ts";
 import type { ClusterRules } from "./cluster_rules.ts";
 import { jsonRules } from "./schema.ts";
+import { route, routeGroup } from "../../shared/http/router.ts";
 
 const path = "/api/v1/routing";
 const body: z.ZodType<{ readonly service: string; readonly rules: readonly RoutingRule[] }> = z
@@ -19,39 +20,27 @@ export function routingRoutes(
   offers: Offers,
   log: Logger,
 ): AdminRoutes {
-  return {
-    path,
-    operations: [
-      { method: "GET", path, summary: "Lists the routing rules in effect on this node." },
-      {
-        method: "POST",
-        path,
-        summary: "Replaces the cluster's routing rules for a service.",
-        body,
-      },
-    ],
-    async fetch(request: Request, visitor?: { readonly name?: string | undefined }) {
-      const { json, notAllowed } = await import("../../shared/http/problem.ts");
-      if (new URL(request.url).pathname !== path) return new Response(null, { status: 404 });
-      if (request.method === "GET") {
-        const services = rules.services().map((service) => ({
-          service,
-          rules: rules.listed(service),
+  return routeGroup(path, [
+    route("GET", path, {
+      summary: "Lists the routing rules in effect on this node.",
+      handler: () => ({
+        services: rules.services().map((service) => ({ service, rules: rules.listed(service) })),
+      }),
+    }),
+    route("POST", path, {
+      summary: "Replaces the cluster's routing rules for a service.",
+      body,
+      async handler({ body: { service, rules: list }, visitor }) {
+        await cluster.set(service, list);
+        const names = list.map(({ name }) => name);
+        log.info("Set the cluster's routing rules.", { service, rules: names, by: visitor.name });
+        const servers = offers.serving(service).map((it) => ({
+          ...it.details(),
+          version: it.version,
         }));
-        return json({ services });
-      }
-      if (request.method !== "POST") return notAllowed("GET, POST");
-      const { readChecked } = await import("../../shared/http/body.ts");
-      const { service, rules: list } = await readChecked(request, body);
-      await cluster.set(service, list);
-      const names = list.map(({ name }) => name);
-      log.info("Set the cluster's routing rules.", { service, rules: names, by: visitor?.name });
-      const servers = offers.serving(service).map((it) => ({
-        ...it.details(),
-        version: it.version,
-      }));
-      const unmatched = new RuleTable(service, list).unmatched(servers);
-      return json({ service, rules: rules.listed(service), servers: servers.length, unmatched });
-    },
-  };
+        const unmatched = new RuleTable(service, list).unmatched(servers);
+        return { service, rules: rules.listed(service), servers: servers.length, unmatched };
+      },
+    }),
+  ]);
 }

@@ -1,8 +1,8 @@
 /** The metrics and the admin route of hosted sessions. */
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { MetricFamily } from "../../../core/contracts/telemetry.ts";
-import { json } from "../../shared/http/problem.ts";
 import type { TypeStatistics } from "./hosted_type.ts";
+import { route, routeGroup } from "../../shared/http/router.ts";
 
 type Field = Exclude<keyof TypeStatistics, "type" | "durability" | "hotKeys">;
 
@@ -32,12 +32,6 @@ export function sessionMetrics(read: () => readonly TypeStatistics[]): MetricFam
 export function sessionRoutes(read: () => readonly TypeStatistics[]): AdminRoutes {
   const path = "/api/v1/sessions";
   const summary = "Lists the session types that this node hosts, with their hot keys.";
-  return {
-    path,
-    operations: [{ method: "GET", path, summary, view: "sessions" }],
-    fetch: (request: Request) =>
-      request.method === "GET" && new URL(request.url).pathname === path
-        ? json({ types: read() })
-        : new Response(null, { status: 404 }),
-  };
+  const handler = () => ({ types: read() });
+  return routeGroup(path, [route("GET", path, { summary, view: "sessions", handler })]);
 }

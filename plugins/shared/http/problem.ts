@@ -189,6 +189,11 @@ export function problemResponse(value: Problem, headers?: HeadersInit): Response
   return json(value, value.status, all);
 }
 
+/** The response to a path that no route matches. Older command lines match its message. */
+export function noRoute(path: string): Response {
+  return problemResponse(problem("not_found", `nothing is served at ${path}`));
+}
+
 /** The answer to a request with another method than these, e.g. `"GET, POST"`. */
 export function notAllowed(allow: string): Response {
   return problemResponse(

@@ -2,10 +2,10 @@
 import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { checked, invalidFields, limitBody, readJson } from "../http/body.ts";
+import { invalidFields, limitBody, readJson } from "../http/body.ts";
 import { eventHeaders, eventStream } from "../http/event_stream.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../http/json_values.ts";
-import { json, notAllowed, problem, problemOf, problemResponse } from "../http/problem.ts";
+import { problemOf } from "../http/problem.ts";
 import type { AdminVisitor } from "../../../core/contracts/admin.ts";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
 import { drained } from "../../../core/contracts/node.ts";
@@ -15,16 +15,16 @@ import type { Schema } from "../../../core/kernel/schema.ts";
 import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
 import { within } from "../../../core/kit/within.ts";
 import { RequestLimit } from "./request_limit.ts";
-import {
+import type {
   deleteQuery,
-  type JsonRecord,
+  JsonRecord,
   listQuery,
-  type RecordPage,
+  RecordPage,
   recordQuery,
   setQuery,
-  type WatchItem,
+  WatchItem,
   watchQuery,
-  type WriteReceipt,
+  WriteReceipt,
 } from "./messages.ts";
 import {
   SharedStore,
@@ -47,8 +47,6 @@ export interface StoreApiSetup {
   readonly host: Host;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
-  /** Where the routes are mounted. */
-  readonly path: string;
   readonly engine: StoreEngine;
   /** The schemas with which this node's program has opened stores, by store name. */
   readonly schemas: ReadonlyMap<string, Schema<unknown, unknown>>;
@@ -83,30 +81,7 @@ export class StoreApi {
     this.#setup = setup;
   }
 
-  /** Answers a request to one of the routes. */
-  async answer(request: Request, visitor: AdminVisitor): Promise<Response> {
-    const { pathname, searchParams } = new URL(request.url);
-    const query = Object.fromEntries(searchParams);
-    const route = pathname.slice(this.#setup.path.length);
-    const { signal } = request;
-    switch (`${request.method} ${route}`) {
-      case "GET /records":
-        return json(await this.#list(checked(query, listQuery), visitor, signal));
-      case "GET /record":
-        return json(await this.#get(checked(query, recordQuery), signal));
-      case "PUT /record":
-        return json(await this.#set(checked(query, setQuery), request));
-      case "DELETE /record":
-        return json(await this.#delete(checked(query, deleteQuery), signal));
-      case "GET /watch":
-        return this.#watch(checked(query, watchQuery), visitor, signal);
-    }
-    if (route === "/record") return notAllowed("GET, PUT, DELETE");
-    if (route === "/records" || route === "/watch") return notAllowed("GET");
-    return problemResponse(problem("not_found", `nothing is served at ${pathname}`));
-  }
-
-  async #list(
+  async list(
     { store, prefix, after, limit, values }: z.output<typeof listQuery>,
     visitor: AdminVisitor,
     signal: AbortSignal,
@@ -140,7 +115,7 @@ export class StoreApi {
     return entries.find((it) => it.key === key);
   }
 
-  async #get(
+  async get(
     { store, key }: z.output<typeof recordQuery>,
     signal: AbortSignal,
   ): Promise<JsonRecord> {
@@ -158,7 +133,7 @@ export class StoreApi {
     });
   }
 
-  async #set(
+  async set(
     { store, key, expect, force, ttl }: z.output<typeof setQuery>,
     request: Request,
   ): Promise<WriteReceipt> {
@@ -186,7 +161,7 @@ export class StoreApi {
     return { key, revision, validated: schema !== undefined };
   }
 
-  async #delete(
+  async delete(
     { store, key, expect }: z.output<typeof deleteQuery>,
     signal: AbortSignal,
   ): Promise<{ key: string; existed: boolean }> {
@@ -204,7 +179,7 @@ export class StoreApi {
     return new SharedStore(host, () => engine, name, schema);
   }
 
-  #watch(query: z.output<typeof watchQuery>, visitor: AdminVisitor, signal: AbortSignal): Response {
+  watch(query: z.output<typeof watchQuery>, visitor: AdminVisitor, signal: AbortSignal): Response {
     const { host } = this.#setup;
     const owned = new DisposableStack();
     owned.use(this.#watches.enter());

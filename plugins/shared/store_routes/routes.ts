@@ -5,7 +5,7 @@
  * `read` token sees keys and sizes, as in the dashboard. Values take `operate`, as a backup does.
  */
 import { z } from "zod";
-import type { AdminOperation, AdminRoutes } from "../../../core/contracts/admin.ts";
+import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Scope } from "../../../core/kernel/plugin.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
 import type { StoreApi } from "./api.ts";
@@ -15,6 +15,7 @@ import {
   storeOpened,
   type StoreTier,
 } from "../../../core/node/coordination/stores.ts";
+import { route, routeGroup } from "../http/router.ts";
 
 /** How many stores' schemas are remembered. The one opened least recently is dropped. */
 const maxSchemas = 1024;
@@ -24,40 +25,6 @@ export type RouteScope = Pick<
   Scope<unknown, Record<never, never>>,
   "host" | "signal" | "own" | "lasting"
 >;
-
-function operationsAt(path: string): AdminOperation[] {
-  const record = `${path}/record`;
-  return [
-    {
-      method: "GET",
-      path: `${path}/records`,
-      summary: "Lists one page of a store's keys.",
-      query: listQuery,
-    },
-    {
-      method: "GET",
-      path: record,
-      summary: "Reads a value.",
-      scope: "operate",
-      query: recordQuery,
-    },
-    {
-      method: "PUT",
-      path: record,
-      summary: "Writes the body as a value.",
-      query: setQuery,
-      body: z.unknown(),
-    },
-    { method: "DELETE", path: record, summary: "Deletes a value.", query: deleteQuery },
-    {
-      method: "GET",
-      path: `${path}/watch`,
-      summary: "Streams a store's values and their changes as server-sent events.",
-      scope: "operate",
-      query: watchQuery,
-    },
-  ];
-}
 
 /** Creates the routes for the stores of one tier. The handlers are loaded with the first request. */
 export function storeRoutes(scope: RouteScope, tier: StoreTier, engine: StoreEngine): AdminRoutes {
@@ -70,15 +37,40 @@ export function storeRoutes(scope: RouteScope, tier: StoreTier, engine: StoreEng
     if (schemas.size > maxSchemas) schemas.delete(schemas.keys().next().value!);
   }));
   const path = `/api/v1/stores/${tier}`;
-  let api: Promise<StoreApi> | undefined;
-  return {
-    path,
-    operations: operationsAt(path),
-    unboundedBodies: true, // A value of 1 MiB is longer as JSON, so the handler has its own limit.
-    async fetch(request, visitor) {
-      api ??= import("./api.ts")
-        .then(({ StoreApi }) => new StoreApi({ host, signal, path, engine, schemas }));
-      return await (await api).answer(request, visitor);
-    },
-  };
+  let loaded: Promise<StoreApi> | undefined;
+  const api = () =>
+    loaded ??= import("./api.ts")
+      .then(({ StoreApi }) => new StoreApi({ host, signal, engine, schemas }));
+  return routeGroup(path, [
+    route("GET", `${path}/records`, {
+      summary: "Lists one page of a store's keys.",
+      query: listQuery,
+      handler: async ({ query, visitor, request }) =>
+        (await api()).list(query, visitor, request.signal),
+    }),
+    route("GET", `${path}/record`, {
+      summary: "Reads a value.",
+      scope: "operate",
+      query: recordQuery,
+      handler: async ({ query, request }) => (await api()).get(query, request.signal),
+    }),
+    route("PUT", `${path}/record`, {
+      summary: "Writes the body as a value.",
+      query: setQuery,
+      documented: { body: z.unknown() },
+      handler: async ({ query, request }) => (await api()).set(query, request),
+    }),
+    route("DELETE", `${path}/record`, {
+      summary: "Deletes a value.",
+      query: deleteQuery,
+      handler: async ({ query, request }) => (await api()).delete(query, request.signal),
+    }),
+    route("GET", `${path}/watch`, {
+      summary: "Streams a store's values and their changes as server-sent events.",
+      scope: "operate",
+      query: watchQuery,
+      handler: async ({ query, visitor, request }) =>
+        (await api()).watch(query, visitor, request.signal),
+    }),
+  ], { unboundedBodies: true }); // A value of 1 MiB is longer as JSON, so `set` has its own limit.
 }

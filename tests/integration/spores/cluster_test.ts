@@ -5,8 +5,7 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import type { NewNode } from "../../../plugins/identity/authority.ts";
-import type { Explanation } from "../../../plugins/spores/routes.ts";
-import { answer } from "../../../plugins/spores/routes.ts";
+import { explain } from "../../../plugins/spores/routes.ts";
 import { defineService, type MycnetConfig, type Node } from "../../../mod.ts";
 import { balancer, coordination, providePlugin, spores } from "../../../plugin.ts";
 import { exchange, probe } from "../../conformance/spore_exchange.ts";
@@ -162,9 +161,7 @@ clusterTest(
       return `${keys.filter((key) => key.startsWith("network/"))}` === `network/${id}`;
     });
 
-    const request = new Request("http://node/api/v1/spores/explain?subject=node/b");
-    const [{ spores: ranked }]: Explanation[] =
-      (await (await answer(request, b.get(spores), [])).json()).subjects;
+    const [{ spores: ranked }] = explain(b.get(spores), "node/b").subjects;
     const firsts = ranked.filter((it, at) => it.tier !== ranked[at - 1]?.tier);
     assert.deepEqual(firsts.map((it) => `${it.tier} ${it.lostBy}`), [
       "primary undefined",

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { tellLoss } from "../../../cli/commands/spores.ts";
 import type { Output } from "../../../cli/output.ts";
-import { answer, type Explanation, type SporesView } from "../../../plugins/spores/routes.ts";
+import { explain, overview, type SporesView } from "../../../plugins/spores/routes.ts";
 import { spores } from "../../../plugin.ts";
 import { createTestCluster } from "../../../testing.ts";
 
@@ -12,17 +12,19 @@ Deno.test("explain tells what a value is, and finds it by its key, its store or 
   const [node] = cluster.nodes;
   await node.store("flags", z.unknown(), { tier: "latent" })
     .write({ on: { percent: 5n }, off: undefined, red: `\x1b[31m${"x".repeat(999)}` });
-  const ask = async (path: string) =>
-    (await answer(new Request(`http://node/api/v1/spores${path}`), node.get(spores), [])).json();
-  const values = async (subject: string) =>
-    ((await ask(`/explain?subject=${subject}`)).subjects as Explanation[])
+  const values = (subject: string) =>
+    explain(node.get(spores), subject).subjects
       .filter(({ key }) => key.startsWith("store/")).map((it) => it.says);
 
   const all = ["deleted", "{ percent: 5n }", `'\\x1b[31m${"x".repeat(50)}…`];
-  assert.deepEqual(await values("flags/off"), ["deleted"]);
-  assert.deepEqual(await values("flags"), all);
-  assert.deepEqual(await values(node.id), all);
-  assert.deepEqual((await ask("")).stores, [{ name: "flags", values: 2, deletions: 1 }]);
+  assert.deepEqual(values("flags/off"), ["deleted"]);
+  assert.deepEqual(values("flags"), all);
+  assert.deepEqual(values(node.id), all);
+  assert.deepEqual(overview(node.get(spores), [], false).stores, [{
+    name: "flags",
+    values: 2,
+    deletions: 1,
+  }]);
 });
 
 Deno.test("a restore claims no loss of nothing where the seed is no later than the backup", () => {
