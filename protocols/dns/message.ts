@@ -124,16 +124,16 @@ class Reader {
 
   name(): string {
     const labels: string[] = [];
-    let back: number | undefined;
+    let resumeAt: number | undefined;
     for (let jumps = 0, length = 0;;) {
       const size = this.uint8();
       if (size >= 192) {
         const to = (size & 63) << 8 | this.uint8();
-        back ??= this.#at;
+        resumeAt ??= this.#at;
         if (++jumps > maxJumps) throw new RangeError("an unterminated name");
         this.#at = to;
       } else if (size === 0) {
-        if (back !== undefined) this.#at = back;
+        if (resumeAt !== undefined) this.#at = resumeAt;
         return labels.join(".").toLowerCase();
       } else {
         if ((length += size + 1) > 255) throw new RangeError("a name that is too long");
@@ -168,7 +168,7 @@ class Reader {
     }
     if (type === dnsTypes.AAAA) {
       const groups = Array.from({ length: 8 }, () => this.uint16().toString(16));
-      return { ...head, type: "AAAA", address: shortened(groups.join(":")) };
+      return { ...head, type: "AAAA", address: compressIpv6(groups.join(":")) };
     }
     if (type !== dnsTypes.SRV) return undefined;
     const [priority, weight, port] = [this.uint16(), this.uint16(), this.uint16()];
@@ -177,7 +177,7 @@ class Reader {
 }
 
 /** Returns the canonical form of an IPv6 address (RFC 5952), without its longest run of zeros. */
-function shortened(address: string): string {
+function compressIpv6(address: string): string {
   const runs = address.match(/\b0(:0)+\b/g) ?? [];
   const longest = runs.reduce((a, b) => b.length > a.length ? b : a, "");
   return longest === "" ? address : address.replace(longest, ":").replace(/:{2,}/g, "::");

@@ -33,7 +33,7 @@ const algorithmShift = 3;
 const firstMessageType = 0x0100;
 const firstCapacity = 64 * 1024;
 // Trades the cost of copying on growth against allocating for bytes that may never arrive.
-const growth = 4;
+const growthFactor = 4;
 
 /**
  * Writes a fragment's frame header and prefix. Returns the offset of its data.
@@ -119,28 +119,30 @@ export class FragmentReader {
    * @throws {FrameError} if the fragment is invalid.
    */
   push(bytes: Uint8Array, start: number, end: number): AssembledMessage | undefined {
-    if (end - start < 2) throw wrong("shorter than its fixed part");
+    if (end - start < 2) throw invalidFragment("shorter than its fixed part");
     const lane = bytes[start]!;
     const flags = bytes[start + 1]!;
     let at = start + 2;
-    if (lane >= laneCount) throw wrong(`of lane ${lane}`);
+    if (lane >= laneCount) throw invalidFragment(`of lane ${lane}`);
     let assembly = this.#lanes[lane];
     if (flags & fragmentFlag.first) {
-      if (assembly !== undefined) throw wrong("that begins a message inside another");
-      if (end - at < 6) throw wrong("without a type and a total");
+      if (assembly !== undefined) throw invalidFragment("that begins a message inside another");
+      if (end - at < 6) throw invalidFragment("without a type and a total");
       assembly = this.#begin(readU16(bytes, at), readU32(bytes, at + 2));
       this.#lanes[lane] = assembly;
       at += 6;
-    } else if (assembly === undefined) throw wrong("of a message that never began");
+    } else if (assembly === undefined) throw invalidFragment("of a message that never began");
     let size = end - at;
     if (flags & fragmentFlag.compressed) {
-      if (size < 4) throw wrong("without its original size");
+      if (size < 4) throw invalidFragment("without its original size");
       size = readU32(bytes, at);
       at += 4;
-      if (size > maxSliceBytes) throw wrong(`of ${size} bytes before compression`);
+      if (size > maxSliceBytes) throw invalidFragment(`of ${size} bytes before compression`);
     }
-    if (size === 0) throw wrong("without bytes");
-    if (size > assembly.total - assembly.held) throw wrong("beyond the end of its message");
+    if (size === 0) throw invalidFragment("without bytes");
+    if (size > assembly.total - assembly.held) {
+      throw invalidFragment("beyond the end of its message");
+    }
     let piece = bytes.subarray(at, end);
     if (flags & fragmentFlag.compressed) {
       piece = this.#decompress(piece, size, flags >> algorithmShift & 3 || undefined);
@@ -148,7 +150,9 @@ export class FragmentReader {
     append(assembly, piece);
     const last = (flags & fragmentFlag.last) !== 0;
     if (last !== (assembly.held === assembly.total)) {
-      throw wrong(last ? "that ends its message too early" : "that does not end its message");
+      throw invalidFragment(
+        last ? "that ends its message too early" : "that does not end its message",
+      );
     }
     if (!last) return undefined;
     this.#lanes[lane] = undefined;
@@ -161,7 +165,7 @@ export class FragmentReader {
   }
 
   #begin(type: number, total: number): Assembly {
-    if (type < firstMessageType) throw wrong(`of a control frame`);
+    if (type < firstMessageType) throw invalidFragment(`of a control frame`);
     if (total > this.#maxBytes) {
       throw new FrameError(
         "peer",
@@ -175,7 +179,7 @@ export class FragmentReader {
 function append(assembly: Assembly, piece: Uint8Array): void {
   const held = assembly.held + piece.length;
   if (held > assembly.buffer.length) {
-    const grown = Math.max(held, firstCapacity, growth * assembly.buffer.length);
+    const grown = Math.max(held, firstCapacity, growthFactor * assembly.buffer.length);
     const buffer = new Uint8Array(Math.min(assembly.total, grown));
     buffer.set(assembly.buffer.subarray(0, assembly.held));
     assembly.buffer = buffer;
@@ -184,7 +188,7 @@ function append(assembly: Assembly, piece: Uint8Array): void {
   assembly.held = held;
 }
 
-function wrong(what: string): FrameError {
+function invalidFragment(what: string): FrameError {
   return new FrameError("peer", `a fragment ${what}`);
 }
 
@@ -204,7 +208,7 @@ export interface Compressor {
 }
 
 // A piece smaller than this waits for the next slice.
-const leastPieceBytes = 4 * 1024;
+const minPieceBytes = 4 * 1024;
 
 /**
  * An outgoing frame with a large body, which is fragmented and compressed as it is sent.
@@ -241,7 +245,7 @@ export class LargeFrame {
   fits(room: number, sliceBytes: number): boolean {
     if (room === sliceBytes) return true;
     const whole = this.#body.length <= sliceBytes;
-    return room >= (whole ? this.left : Math.min(this.left, leastPieceBytes));
+    return room >= (whole ? this.left : Math.min(this.left, minPieceBytes));
   }
 
   /**
@@ -257,16 +261,16 @@ export class LargeFrame {
   ): number {
     const size = this.#body.length;
     if (compressor !== undefined && size < compressor.thresholdBytes) compressor = undefined;
-    if (size <= sliceBytes) return this.#whole(target, at, compressor);
-    if (this.left > size) at = this.#first(target, at);
+    if (size <= sliceBytes) return this.#writeWhole(target, at, compressor);
+    if (this.left > size) at = this.#writeFirst(target, at);
     const piece = this.#body.subarray(this.#at, this.#at + room);
     this.#at += piece.length;
     this.left -= piece.length;
     let flags: number = this.left === 0 ? fragmentFlag.last : 0;
     let bytes = piece;
-    const small = compressor?.compress(piece, this.#type);
-    if (small !== undefined && small.length < piece.length) {
-      bytes = small;
+    const compressed = compressor?.compress(piece, this.#type);
+    if (compressed !== undefined && compressed.length < piece.length) {
+      bytes = compressed;
       flags |= fragmentFlag.compressed | (compressor!.fragmentAlgorithm ?? 0) << algorithmShift;
     }
     const start = writeFragment(
@@ -284,7 +288,7 @@ export class LargeFrame {
   }
 
   /** Writes the first fragment, which carries only the prefix. */
-  #first(target: Uint8Array, at: number): number {
+  #writeFirst(target: Uint8Array, at: number): number {
     const prefix = this.#prefix;
     const total = prefix.length + this.#body.length;
     const start = writeFragment(
@@ -303,20 +307,20 @@ export class LargeFrame {
   }
 
   /** Writes the whole message as an ordinary frame. */
-  #whole(target: Uint8Array, at: number, compressor: Compressor | undefined): number {
+  #writeWhole(target: Uint8Array, at: number, compressor: Compressor | undefined): number {
     const prefix = this.#prefix;
     const start = at + headerBytes;
     target.set(prefix, start);
     let end = start + prefix.length;
     let body = this.#body;
-    const small = compressor?.compress(body, this.#type);
-    if (small !== undefined && small.length + compressedFieldBytes < body.length) {
+    const compressed = compressor?.compress(body, this.#type);
+    if (compressed !== undefined && compressed.length + compressedFieldBytes < body.length) {
       target[end] = compressor!.algorithm;
       writeU32(target, end + 1, body.length);
       end += compressedFieldBytes;
       target[start] = target[start]! | flag.compressed >> 8;
       writeU16(target, start + 2, end - start);
-      body = small;
+      body = compressed;
     }
     target.set(body, end);
     end += body.length;

@@ -145,7 +145,7 @@ export function laneOf(priority: Priority | undefined): number {
 export const compressedFieldBytes = 5;
 
 // The maximum size of all fields but metadata, counting three bytes of UTF-8 per character.
-const worstFieldBytes = 1 + 3 * fieldLimits.route + 4 + 1 + 8 + 2 * (1 + 3 * fieldLimits.key) +
+const maxFieldBytes = 1 + 3 * fieldLimits.route + 4 + 1 + 8 + 2 * (1 + 3 * fieldLimits.key) +
   2 * (1 + 3 * fieldLimits.nodeId + 8) + 1 + 8 + 2 + 25 + 2 + compressedFieldBytes;
 
 /** The output lane that a message is written to. */
@@ -195,7 +195,7 @@ export function writeMessage(
   const large = length >= lane.referencedBytes;
   lane.reserve(
     headerBytes + prefixBytes + (large ? 0 : length) +
-      (fields === undefined ? 0 : worstFieldBytes + (fields.metadata?.length ?? 0)) +
+      (fields === undefined ? 0 : maxFieldBytes + (fields.metadata?.length ?? 0)) +
       (originalSize === 0 ? 0 : compressedFieldBytes),
   );
   const target = lane.buffer;

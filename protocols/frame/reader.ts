@@ -39,9 +39,9 @@ export interface FrameSink {
   enough?(): boolean;
 }
 
-const firstBytes = 1024;
+const initialBytes = 1024;
 // A larger buffer is released after its frame. A buffer that fits one slice is reused.
-const keptBytes = 128 * 1024;
+const maxKeptBytes = 128 * 1024;
 const none = new Uint8Array(0);
 
 /** Parses the input of one link into frames. */
@@ -124,7 +124,7 @@ export class FrameReader {
     const frame = this.#buffer;
     this.nextFrameAt = stop;
     this.#held = 0;
-    if (frame.length > keptBytes) this.#buffer = none;
+    if (frame.length > maxKeptBytes) this.#buffer = none;
     const more = this.#sink.frame(readU16(frame, 4), readU16(frame, 6), frame, headerBytes, need);
     return more ? stop : -1;
   }
@@ -134,7 +134,7 @@ export class FrameReader {
     if (wanted > this.#buffer.length) {
       const bound = headerBytes + this.maxFrameBytes;
       const grown = new Uint8Array(
-        Math.max(wanted, Math.min(bound, Math.max(firstBytes, this.#buffer.length * 2))),
+        Math.max(wanted, Math.min(bound, Math.max(initialBytes, this.#buffer.length * 2))),
       );
       grown.set(this.#buffer.subarray(0, this.#held));
       this.#buffer = grown;
@@ -191,7 +191,7 @@ interface CachedRoute {
 }
 
 const cacheSlots = 32;
-const bare: readonly MessageFields[] = priorities.map((priority) =>
+const priorityOnlyFields: readonly MessageFields[] = priorities.map((priority) =>
   priority === "normal" ? noFields : Object.freeze(new ReceivedFields(priority))
 );
 
@@ -270,13 +270,13 @@ export class PrefixReader {
    */
   fields(bytes: Uint8Array): MessageFields {
     const flags = this.#flags & ~flag.upload;
-    if (flags === 0) return bare[this.priority]!;
+    if (flags === 0) return priorityOnlyFields[this.priority]!;
     const end = this.bodyStart;
     let at = this.#fieldsStart;
     if (flags === flag.route) {
       const length = this.#textLength(bytes, at, end, fieldLimits.route, "route");
       const { alone, text } = this.#route(bytes, at + 1, length);
-      return alone[this.priority] ??= routeAlone(text, this.priority);
+      return alone[this.priority] ??= routeOnlyFields(text, this.priority);
     }
     const fields = new ReceivedFields(priorities[this.priority]!);
     if (flags & flag.route) {
@@ -396,7 +396,7 @@ export class PrefixReader {
   }
 }
 
-function routeAlone(route: string, priority: number): MessageFields {
+function routeOnlyFields(route: string, priority: number): MessageFields {
   const fields = new ReceivedFields(priorities[priority]!);
   fields.route = route;
   return Object.freeze(fields);

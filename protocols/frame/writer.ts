@@ -28,16 +28,16 @@ export const defaultSliceBytes: number = 64 * 1024;
 
 // A slice's buffer has room for the prefix and the headers of its last frame too.
 const slackBytes = 12 * 1024;
-const leastSliceBytes = 1024;
+const minSliceBytes = 1024;
 // The pool size: one buffer for each lane, and one for the write in progress.
-const keptBuffers = laneCount + 1;
+const maxPooledBuffers = laneCount + 1;
 // A chunk that fills this share of a slice is sent by itself: appending more is not worth a copy.
 const fullShare = 0.5;
 const none = new Uint8Array(0);
 // `settle` keeps buffers up to this size, or up to `roomyFactor` times the largest recent
 // output.
-const leastKeptBytes = 4 * 1024;
-const roomyFactor = 4;
+const minKeptBytes = 4 * 1024;
+const oversizeFactor = 4;
 // Control frames are mostly pings, so an idle link needs no more than this.
 const controlBytes = 512;
 
@@ -83,16 +83,16 @@ export class FrameWriter {
   readonly #low: OutputLane;
   // All lanes, in the order in which they are written when everything fits.
   readonly #all: readonly OutputLane[];
-  readonly #turns: Turns;
+  readonly #scheduler: Turns;
   readonly #waiting = (lane: number): boolean => !this.lanes[lane]!.empty;
-  #spares: Uint8Array<ArrayBuffer>[] = [];
+  #pool: Uint8Array<ArrayBuffer>[] = [];
   // The length of the largest buffer returned since the last `settle`.
   #largest = 0;
   // Queued bytes outside the open chunks: lane queues, the epilogue and the held-back tail.
-  #closed = 0;
+  #closedBytes = 0;
   // The tail held back from the last slice. It is the end of a frame, so it must be sent first.
-  #rest: Uint8Array<ArrayBuffer> = none;
-  #restBytes = 0;
+  #tail: Uint8Array<ArrayBuffer> = none;
+  #tailBytes = 0;
   readonly #epilogue: Epilogue[] = [];
   #epilogueBytes = 0;
 
@@ -101,14 +101,14 @@ export class FrameWriter {
    * @param pieceBytes the size that the network sends as one unit.
    */
   constructor(sliceBytes: number = defaultSliceBytes, pieceBytes: number = tcpPieceBytes) {
-    this.sliceBytes = Math.min(maxSliceBytes, Math.max(leastSliceBytes, sliceBytes));
+    this.sliceBytes = Math.min(maxSliceBytes, Math.max(minSliceBytes, sliceBytes));
     this.#pieceBytes = pieceBytes;
     this.#overhangBytes = Math.floor(this.sliceBytes * overhangShare);
-    this.#turns = new Turns(this.sliceBytes);
+    this.#scheduler = new Turns(this.sliceBytes);
     const source = {
-      spare: (wanted: number) => this.#spare(wanted),
+      spare: (wanted: number) => this.#takePooled(wanted),
       closed: (bytes: number) => {
-        this.#closed += bytes;
+        this.#closedBytes += bytes;
       },
     };
     this.#chunkBytes = Math.min(this.sliceBytes, pieceBytes);
@@ -124,25 +124,25 @@ export class FrameWriter {
   /** How many bytes are queued. */
   get bytes(): number {
     // Read several times per message, so the loop over the lanes is unrolled.
-    return this.#closed + this.control.length + this.#critical.length + this.#high.length +
+    return this.#closedBytes + this.control.length + this.#critical.length + this.#high.length +
       this.#normal.length + this.#low.length;
   }
 
   /** True if a critical frame, a control frame or the rest of a partly sent frame is queued. */
   get urgent(): boolean {
-    return this.#restBytes > 0 || !this.#critical.empty || !this.control.empty;
+    return this.#tailBytes > 0 || !this.#critical.empty || !this.control.empty;
   }
 
   /** True if only the tail of the last frame is queued, which can wait to be batched. */
   get lingers(): boolean {
-    return this.#restBytes > 0 && this.bytes === this.#restBytes;
+    return this.#tailBytes > 0 && this.bytes === this.#tailBytes;
   }
 
   /** Queues a frame to be sent after everything now queued in any lane. */
   last(frame: Uint8Array): void {
     this.#epilogue.push({ frame, positions: this.lanes.map((lane) => lane.position) });
     this.#epilogueBytes += frame.length;
-    this.#closed += frame.length;
+    this.#closedBytes += frame.length;
   }
 
   /** The next bytes to write, or undefined. The buffer is the caller's until given back. */
@@ -150,23 +150,23 @@ export class FrameWriter {
     if (this.#epilogue.length > 0) this.#queueEpilogue();
     const bytes = this.bytes - this.#epilogueBytes;
     if (bytes === 0) return undefined;
-    if (bytes <= this.#chunkBytes) return this.#everything(bytes);
-    if (!this.control.empty) return this.#slice(this.control);
-    const turn = this.#turns.next(this.#waiting);
+    if (bytes <= this.#chunkBytes) return this.#takeAll(bytes);
+    if (!this.control.empty) return this.#takeSlice(this.control);
+    const turn = this.#scheduler.next(this.#waiting);
     const lane = this.lanes[turn]!;
     const { taken } = lane;
-    const output = this.#slice(lane);
-    this.#turns.took(turn, lane.taken - taken);
+    const output = this.#takeSlice(lane);
+    this.#scheduler.took(turn, lane.taken - taken);
     return output;
   }
 
   /** Takes a buffer back for reuse. The caller must not touch it afterwards. */
   giveBack(buffer: Uint8Array<ArrayBuffer>): void {
-    const spares = this.#spares;
+    const spares = this.#pool;
     if (buffer.length > this.#largest) this.#largest = buffer.length;
     const whole = new Uint8Array(buffer.buffer);
     if (whole.length > this.sliceBytes + this.#overhangBytes + slackBytes) return;
-    if (spares.length < keptBuffers) {
+    if (spares.length < maxPooledBuffers) {
       spares.push(whole);
       return;
     }
@@ -179,23 +179,23 @@ export class FrameWriter {
 
   /** Releases buffers much larger than those returned since the last call. Call it periodically. */
   settle(): void {
-    const most = Math.max(leastKeptBytes, roomyFactor * this.#largest);
+    const maxBytes = Math.max(minKeptBytes, oversizeFactor * this.#largest);
     this.#largest = 0;
-    if (this.#spares.some(({ length }) => length > most)) {
-      this.#spares = this.#spares.filter(({ length }) => length <= most);
+    if (this.#pool.some(({ length }) => length > maxBytes)) {
+      this.#pool = this.#pool.filter(({ length }) => length <= maxBytes);
     }
-    for (const lane of this.#all) if (lane.buffer.length > most) lane.trim();
+    for (const lane of this.#all) if (lane.buffer.length > maxBytes) lane.trim();
   }
 
   /** Releases memory that an idle link does not need. */
   trim(): void {
-    this.#spares = [];
-    if (this.#restBytes === 0) this.#rest = none;
+    this.#pool = [];
+    if (this.#tailBytes === 0) this.#tail = none;
     for (const lane of this.#all) lane.trim();
   }
 
-  #spare(wanted: number): Uint8Array<ArrayBuffer> | undefined {
-    const spares = this.#spares;
+  #takePooled(wanted: number): Uint8Array<ArrayBuffer> | undefined {
+    const spares = this.#pool;
     // The most recently returned buffer is the most likely to be in the CPU cache.
     for (let at = spares.length - 1; at >= 0; at--) {
       if (spares[at]!.length < wanted) continue;
@@ -204,12 +204,12 @@ export class FrameWriter {
     return undefined;
   }
 
-  #everything(bytes: number): Uint8Array<ArrayBuffer> {
-    this.#turns.reset();
+  #takeAll(bytes: number): Uint8Array<ArrayBuffer> {
+    this.#scheduler.reset();
     const lanes = this.#all;
-    if (this.#closed > this.#epilogueBytes) {
+    if (this.#closedBytes > this.#epilogueBytes) {
       const target = this.#buffer(bytes);
-      let at = this.#putRest(target);
+      let at = this.#writeTail(target);
       for (const lane of lanes) at = this.#copy(lane, target, at, this.sliceBytes - at);
       return target.subarray(0, at);
     }
@@ -230,39 +230,39 @@ export class FrameWriter {
   }
 
   /** Takes one slice from a lane. */
-  #slice(lane: OutputLane): Uint8Array<ArrayBuffer> {
-    if (this.#restBytes === 0) {
+  #takeSlice(lane: OutputLane): Uint8Array<ArrayBuffer> {
+    if (this.#tailBytes === 0) {
       const first = lane.line[0];
       if (first === undefined) return lane.takeOpen();
       if (first instanceof Uint8Array && first.length >= this.sliceBytes * fullShare) {
         lane.line.shift();
-        this.#left(lane, first.length);
+        this.#markTaken(lane, first.length);
         return first;
       }
     }
     const target = this.#buffer(this.sliceBytes);
-    const end = this.#copy(lane, target, this.#putRest(target), this.sliceBytes);
-    return target.subarray(0, end - this.#keepRest(target, end));
+    const end = this.#copy(lane, target, this.#writeTail(target), this.sliceBytes);
+    return target.subarray(0, end - this.#holdTail(target, end));
   }
 
   /** Holds back a short tail beyond the last full piece for the next slice. Returns its length. */
-  #keepRest(target: Uint8Array, end: number): number {
+  #holdTail(target: Uint8Array, end: number): number {
     const over = end % this.#pieceBytes;
     if (over === 0 || over === end || over > this.#overhangBytes) return 0;
-    if (this.#rest.length === 0) this.#rest = new Uint8Array(this.#overhangBytes);
-    this.#rest.set(target.subarray(end - over, end));
-    this.#restBytes = over;
-    this.#closed += over;
+    if (this.#tail.length === 0) this.#tail = new Uint8Array(this.#overhangBytes);
+    this.#tail.set(target.subarray(end - over, end));
+    this.#tailBytes = over;
+    this.#closedBytes += over;
     return over;
   }
 
   /** Writes the held-back tail at the start of `target`. Returns its length. */
-  #putRest(target: Uint8Array): number {
-    const rest = this.#restBytes;
+  #writeTail(target: Uint8Array): number {
+    const rest = this.#tailBytes;
     if (rest === 0) return 0;
-    target.set(this.#rest.subarray(0, rest));
-    this.#restBytes = 0;
-    this.#closed -= rest;
+    target.set(this.#tail.subarray(0, rest));
+    this.#tailBytes = 0;
+    this.#closedBytes -= rest;
     return rest;
   }
 
@@ -276,7 +276,7 @@ export class FrameWriter {
         target.set(entry, at);
         at += entry.length;
         room -= entry.length;
-        this.#left(lane, entry.length);
+        this.#markTaken(lane, entry.length);
         this.giveBack(entry);
       } else {
         if (!entry.fits(room, this.sliceBytes)) return at;
@@ -284,7 +284,7 @@ export class FrameWriter {
         at = entry.cut(target, at, room, this.sliceBytes, this.compressor);
         if (entry.left === 0) line.shift();
         room -= left - entry.left;
-        this.#left(lane, left - entry.left);
+        this.#markTaken(lane, left - entry.left);
       }
     }
     if (line.length > 0 || lane.length > room || lane.length === 0) return at;
@@ -294,15 +294,15 @@ export class FrameWriter {
     return at;
   }
 
-  #left(lane: OutputLane, bytes: number): void {
+  #markTaken(lane: OutputLane, bytes: number): void {
     lane.taken += bytes;
-    this.#closed -= bytes;
+    this.#closedBytes -= bytes;
   }
 
   /** Returns a buffer for a slice of `bytes`, with slack. */
   #buffer(bytes: number): Uint8Array<ArrayBuffer> {
     const wanted = bytes + this.#overhangBytes + slackBytes;
-    return this.#spare(wanted) ?? new Uint8Array(wanted);
+    return this.#takePooled(wanted) ?? new Uint8Array(wanted);
   }
 
   /** Moves epilogue frames into the control lane once everything before them has been taken. */
@@ -313,7 +313,7 @@ export class FrameWriter {
       if (lanes.some((lane, at) => lane.taken < positions[at]!)) return;
       this.#epilogue.shift();
       this.#epilogueBytes -= frame.length;
-      this.#closed -= frame.length;
+      this.#closedBytes -= frame.length;
       const lane = this.control;
       lane.reserve(frame.length);
       lane.buffer.set(frame, lane.length);
@@ -450,11 +450,11 @@ export class OutputLane {
 
   /** Returns a buffer no longer than a chunk may be: one slice, or one frame if that is larger. */
   #buffer(wanted: number): Uint8Array<ArrayBuffer> {
-    const most = Math.max(wanted, this.#sliceBytes);
+    const maxBytes = Math.max(wanted, this.#sliceBytes);
     const spare = this.#source.spare(wanted);
-    if (spare !== undefined) return spare.length <= most ? spare : spare.subarray(0, most);
+    if (spare !== undefined) return spare.length <= maxBytes ? spare : spare.subarray(0, maxBytes);
     const doubled = Math.max(this.#firstBytes, this.buffer.length * 2);
-    return new Uint8Array(Math.max(wanted, Math.min(most, doubled)));
+    return new Uint8Array(Math.max(wanted, Math.min(maxBytes, doubled)));
   }
 
   #close(): void {
@@ -486,7 +486,7 @@ export class Turns {
   readonly #quantum: number;
   readonly #deficit: number[] = [0, 0, 0, 0];
   #lane = 1;
-  #run = 0;
+  #criticalSlices = 0;
 
   /**
    * Creates a scheduler.
@@ -502,17 +502,17 @@ export class Turns {
     this.#deficit.fill(0);
     this.#lane = 1;
     this.#deficit[1] = this.#quantum * laneWeights[1]!;
-    this.#run = 0;
+    this.#criticalSlices = 0;
   }
 
   /** Returns the lane that sends next. At least one lane must be waiting. */
   next(waiting: (lane: number) => boolean): number {
     const others = waiting(1) || waiting(2) || waiting(3);
-    if (waiting(0) && !(others && this.#run >= criticalRun)) {
-      this.#run++;
+    if (waiting(0) && !(others && this.#criticalSlices >= criticalRun)) {
+      this.#criticalSlices++;
       return 0;
     }
-    this.#run = 0;
+    this.#criticalSlices = 0;
     while (true) {
       const lane = this.#lane;
       if (!waiting(lane)) this.#deficit[lane] = Math.min(0, this.#deficit[lane]!);

@@ -76,9 +76,11 @@ export class BodyCompression implements Compressor {
 
   compress(bytes: Uint8Array, type: number): Uint8Array | undefined {
     try {
-      const small = this.#hook.compress(bytes, type);
-      if (small !== undefined) this.savedBytes += Math.max(0, bytes.length - small.length);
-      return small;
+      const compressed = this.#hook.compress(bytes, type);
+      if (compressed !== undefined) {
+        this.savedBytes += Math.max(0, bytes.length - compressed.length);
+      }
+      return compressed;
     } catch {
       // The body is sent uncompressed instead.
       return undefined;

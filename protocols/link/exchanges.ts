@@ -98,8 +98,8 @@ export class ExchangeTable<Owner = undefined> {
   /** Opens an outgoing exchange. The caller enforces the exchange limit, so a free id exists. */
   open(type: number, lane: number, upload: boolean, credit: number): Exchange<Owner> {
     let stream = this.#next;
-    while (this.#byStream.get(stream) !== undefined) stream = this.#after(stream);
-    this.#next = this.#after(stream);
+    while (this.#byStream.get(stream) !== undefined) stream = this.#nextId(stream);
+    this.#next = this.#nextId(stream);
     this.outgoing++;
     return this.#add(stream, type, lane, false, upload, true, credit);
   }
@@ -179,7 +179,7 @@ export class ExchangeTable<Owner = undefined> {
     return this.#byStream.values();
   }
 
-  #after(stream: number): number {
+  #nextId(stream: number): number {
     return stream + 2 > this.#maxId ? (this.#parity === 1 ? 1 : 2) : stream + 2;
   }
 
@@ -214,7 +214,7 @@ export class ExchangeTable<Owner = undefined> {
 const firstCapacity = 16;
 // A larger table is released once it is empty, so that a burst does not hold memory permanently.
 const keptCapacity = 1024;
-const golden = 0x9e3779b1;
+const fibonacciMultiplier = 0x9e3779b1;
 
 /**
  * A hash map keyed by stream id.
@@ -250,10 +250,10 @@ export class StreamMap<T> {
   /** Returns the value of a stream, or undefined. */
   get(stream: number): T | undefined {
     const streams = this.#streams;
-    let place = Math.imul(stream, golden) >>> this.#shift;
-    for (let found; (found = streams[place]!) !== 0;) {
-      if (found === stream) return this.#values[place];
-      place = place + 1 & this.#mask;
+    let slot = Math.imul(stream, fibonacciMultiplier) >>> this.#shift;
+    for (let found; (found = streams[slot]!) !== 0;) {
+      if (found === stream) return this.#values[slot];
+      slot = slot + 1 & this.#mask;
     }
     return undefined;
   }
@@ -262,13 +262,13 @@ export class StreamMap<T> {
   set(stream: number, value: T): void {
     if (this.#size * 2 > this.#mask) this.#grow();
     const streams = this.#streams;
-    let place = Math.imul(stream, golden) >>> this.#shift;
-    for (let found; (found = streams[place]!) !== 0 && found !== stream;) {
-      place = place + 1 & this.#mask;
+    let slot = Math.imul(stream, fibonacciMultiplier) >>> this.#shift;
+    for (let found; (found = streams[slot]!) !== 0 && found !== stream;) {
+      slot = slot + 1 & this.#mask;
     }
-    if (streams[place] === 0) this.#size++;
-    streams[place] = stream;
-    this.#values[place] = value;
+    if (streams[slot] === 0) this.#size++;
+    streams[slot] = stream;
+    this.#values[slot] = value;
   }
 
   /** Removes and returns the value of a stream; undefined if there is none. */
@@ -276,7 +276,7 @@ export class StreamMap<T> {
     const streams = this.#streams;
     const values = this.#values;
     const mask = this.#mask;
-    let hole = Math.imul(stream, golden) >>> this.#shift;
+    let hole = Math.imul(stream, fibonacciMultiplier) >>> this.#shift;
     while (streams[hole] !== stream) {
       if (streams[hole] === 0) return undefined;
       hole = hole + 1 & mask;
@@ -284,7 +284,7 @@ export class StreamMap<T> {
     const taken = values[hole];
     // Shift each following entry into the hole, unless that would put it before its home slot.
     for (let at = hole + 1 & mask; streams[at] !== 0; at = at + 1 & mask) {
-      const home = Math.imul(streams[at]!, golden) >>> this.#shift;
+      const home = Math.imul(streams[at]!, fibonacciMultiplier) >>> this.#shift;
       if ((at - home & mask) < (at - hole & mask)) continue;
       streams[hole] = streams[at]!;
       values[hole] = values[at];
@@ -298,7 +298,7 @@ export class StreamMap<T> {
 
   /** Returns a copy of the values, in no particular order. */
   values(): T[] {
-    return this.#values.filter((_, place) => this.#streams[place] !== 0) as T[];
+    return this.#values.filter((_, slot) => this.#streams[slot] !== 0) as T[];
   }
 
   /** Removes all entries. */
@@ -310,8 +310,8 @@ export class StreamMap<T> {
     const streams = this.#streams;
     const values = this.#values;
     this.#reset(streams.length * 2);
-    for (let place = 0; place < streams.length; place++) {
-      if (streams[place] !== 0) this.set(streams[place]!, values[place] as T);
+    for (let slot = 0; slot < streams.length; slot++) {
+      if (streams[slot] !== 0) this.set(streams[slot]!, values[slot] as T);
     }
   }
 

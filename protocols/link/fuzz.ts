@@ -163,7 +163,7 @@ function recordCorpus(): Corpus {
 
 function feedOne(random: Random, corpus: Corpus, report: FuzzReport): void {
   const up = random.to(3) > 0;
-  const machine = new Subject(random, up ? "up" : "handshake", report);
+  const machine = new FuzzTarget(random, up ? "up" : "handshake", report);
   let stream = pick(random, up ? corpus.traffic : corpus.handshakes);
   // Sometimes append more traffic, so that mutations also reach later states.
   if (up && random.to(2) === 0) stream = joinBytes([stream, pick(random, corpus.traffic)]);
@@ -175,7 +175,7 @@ function feedOne(random: Random, corpus: Corpus, report: FuzzReport): void {
 }
 
 /** The machine under test, with a user that acts at random. */
-class Subject implements LinkHandler {
+class FuzzTarget implements LinkHandler {
   readonly #random: Random;
   readonly #report: FuzzReport;
   readonly #machine: LinkMachine;
@@ -195,7 +195,7 @@ class Subject implements LinkHandler {
       0,
     );
     if (state === "handshake") return;
-    const other = new LinkMachine(options("dialer", compressing), silent, 0);
+    const other = new LinkMachine(options("dialer", compressing), noopHandler, 0);
     this.#machine.handleBytes(other.takeOutput()!, 0);
     other.handleBytes(this.#machine.takeOutput()!, 0);
     this.#machine.handleBytes(other.takeOutput()!, 0);
@@ -297,50 +297,50 @@ class Subject implements LinkHandler {
     }
   }
 
-  #told(stream?: number): void {
+  #onEvent(stream?: number): void {
     if (this.#ended !== undefined) throw new Error("an event after the end");
     if (this.#random.to(3) === 0) this.#act(stream);
   }
 
   up(): void {
-    this.#told();
+    this.#onEvent();
   }
   message(): void {
-    this.#told();
+    this.#onEvent();
   }
   request(stream: number): undefined {
-    this.#told(stream);
+    this.#onEvent(stream);
   }
   response(): void {
-    this.#told();
+    this.#onEvent();
   }
   failure(): void {
-    this.#told();
+    this.#onEvent();
   }
   item(stream: number): void {
-    this.#told(stream);
+    this.#onEvent(stream);
   }
   end(stream: number): void {
-    this.#told(stream);
+    this.#onEvent(stream);
   }
   reset(): void {
-    this.#told();
+    this.#onEvent();
   }
   writable(stream: number): void {
-    this.#told(stream);
+    this.#onEvent(stream);
   }
   accepted(stream: number): void {
-    this.#told(stream);
+    this.#onEvent(stream);
   }
   health(): void {
-    this.#told();
+    this.#onEvent();
   }
   ack(): void {}
   checked(): void {
-    this.#told();
+    this.#onEvent();
   }
   goodbye(): void {
-    this.#told();
+    this.#onEvent();
   }
   lost(): void {
     if (this.#ended !== undefined) throw new Error("an exchange lost after the end");
@@ -352,7 +352,7 @@ class Subject implements LinkHandler {
 }
 
 const ignore = () => undefined;
-const silent: LinkHandler = {
+const noopHandler: LinkHandler = {
   up: ignore,
   message: ignore,
   request: ignore,

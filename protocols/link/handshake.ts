@@ -78,7 +78,7 @@ export class Handshake {
   frameVersion: number = protocolVersion;
   readonly #self: Hello;
   #transcript: Uint8Array | undefined;
-  #heard = false;
+  #helloReceived = false;
 
   /** Prepares our hello. */
   constructor(options: LinkOptions, limits: LinkLimits) {
@@ -149,9 +149,9 @@ export class Handshake {
   handle(version: number, type: number, payload: Uint8Array): HandshakeStep {
     switch (type) {
       case messageTypes["link.hello"]:
-        return this.#judge(payload, version);
+        return this.#handleHello(payload, version);
       case messageTypes["link.accept"]: {
-        const refusal = this.#verify(payload);
+        const refusal = this.#verifyAccept(payload);
         return refusal === undefined ? { kind: "up" } : { kind: "refuse", refusal };
       }
       case messageTypes["link.refuse"]:
@@ -167,13 +167,13 @@ export class Handshake {
     }
   }
 
-  #judge(theirs: Uint8Array, frameVersion: number): HandshakeStep {
+  #handleHello(theirs: Uint8Array, frameVersion: number): HandshakeStep {
     const refuse = (code: Refusal["code"], message: string): HandshakeStep => ({
       kind: "refuse",
       refusal: { code, message },
     });
-    if (this.#heard) return refuse("protocol", "a second hello");
-    this.#heard = true;
+    if (this.#helloReceived) return refuse("protocol", "a second hello");
+    this.#helloReceived = true;
     const decoded = decodeHello(theirs);
     if (!decoded.ok) {
       return frameVersion >> 8 === protocolVersion >> 8
@@ -208,7 +208,7 @@ export class Handshake {
   }
 
   /** Checks the peer's accept. Returns a refusal if its transcript or profile differs from ours. */
-  #verify(payload: Uint8Array): Refusal | undefined {
+  #verifyAccept(payload: Uint8Array): Refusal | undefined {
     const ours = this.#transcript;
     if (ours === undefined) return { code: "protocol", message: "accept came before hello" };
     const { transcript, inForce }: Accept = decodeAccept(payload);

@@ -22,7 +22,7 @@ import type { LinkLimits } from "./types.ts";
 // The time-out grows with the round trip, but not beyond this many times the configured one.
 const maxTimeoutFactor = 10;
 const activeForMs = 1000;
-const remembered = 8;
+const trackedPings = 8;
 /** A link is dormant after this many ping intervals without traffic. */
 const dormantAfterIntervals = 10;
 /** The end that did not send the last ping waits this much longer, so that their pings do not cross. */
@@ -54,12 +54,12 @@ export class Liveness {
   readonly #limits: LinkLimits;
   readonly #hasExchanges: () => boolean;
   // A plain array: for so few entries, a typed array's off-heap buffer would cost more.
-  readonly #sentMs: number[] = new Array<number>(remembered).fill(NaN);
+  readonly #sentMs: number[] = new Array<number>(trackedPings).fill(NaN);
   #varianceMs = 0;
   #waiting = false;
   #waitSinceMs = 0;
   #heardSince = false;
-  #graced = false;
+  #graceUsed = false;
   #nextPingMs: number;
   #lastTrafficMs = -Infinity;
   /** When the link came up, or was last woken. */
@@ -131,7 +131,7 @@ export class Liveness {
    */
   probe(nowMs: number): boolean {
     if (this.#probeId === undefined || this.pingId >= this.#probeId) return false;
-    this.#ask(nowMs);
+    this.#startPing(nowMs);
     return true;
   }
 
@@ -187,12 +187,14 @@ export class Liveness {
    */
   pong(id: number, nowMs: number): number | undefined {
     if (id >= (this.#probeId ?? Infinity) && id <= this.pingId) this.#probeId = undefined;
-    const slot = id % remembered;
+    const slot = id % trackedPings;
     const sentMs = this.#sentMs[slot]!;
-    if (id > this.pingId || id <= this.pingId - remembered || !(sentMs <= nowMs)) return undefined;
+    if (id > this.pingId || id <= this.pingId - trackedPings || !(sentMs <= nowMs)) {
+      return undefined;
+    }
     this.#sentMs[slot] = NaN;
     this.#pongMs = nowMs;
-    if (id === this.pingId) this.#passed(nowMs);
+    if (id === this.pingId) this.#checkPassed(nowMs);
     const tookMs = nowMs - sentMs;
     // The peer was busy, so the sample says nothing about the path.
     if (tookMs > this.#limits.failureThreshold * this.#timeoutMs) return undefined;
@@ -207,9 +209,9 @@ export class Liveness {
   timer(nowMs: number, late: boolean): boolean {
     if (this.#waiting) {
       if (nowMs < this.nextMs) return false;
-      if (this.#heardSince) this.#passed(nowMs);
-      else if (late && !this.#graced) {
-        this.#graced = true;
+      if (this.#heardSince) this.#checkPassed(nowMs);
+      else if (late && !this.#graceUsed) {
+        this.#graceUsed = true;
         this.#waitSinceMs = nowMs;
         return false;
       } else {
@@ -219,7 +221,7 @@ export class Liveness {
       }
     }
     if (nowMs < this.#nextPingMs || this.#postpone(nowMs)) return false;
-    this.#ask(nowMs);
+    this.#startPing(nowMs);
     return true;
   }
 
@@ -242,14 +244,14 @@ export class Liveness {
     return nowMs < this.#nextPingMs;
   }
 
-  #ask(nowMs: number): void {
+  #startPing(nowMs: number): void {
     this.pingId++;
     this.progress.asked(nowMs);
-    this.#sentMs[this.pingId % remembered] = nowMs;
+    this.#sentMs[this.pingId % trackedPings] = nowMs;
     this.#waiting = true;
     this.#waitSinceMs = nowMs;
     this.#heardSince = false;
-    this.#graced = false;
+    this.#graceUsed = false;
   }
 
   /** True if the link has had no recent traffic. */
@@ -264,7 +266,7 @@ export class Liveness {
     return Math.min(Math.max(pingTimeoutMs, measured), maxTimeoutFactor * pingTimeoutMs);
   }
 
-  #passed(nowMs: number): void {
+  #checkPassed(nowMs: number): void {
     this.#waiting = false;
     const { pingIntervalMs, activePingIntervalMs } = this.#limits;
     const interval = this.idle(nowMs) ? pingIntervalMs : activePingIntervalMs;
@@ -284,7 +286,7 @@ export class Liveness {
 }
 
 /** A stall may last this many times as long as the silence that makes a link unhealthy. */
-const patienceFactor = 10;
+const stallFactor = 10;
 
 /**
  * Detects a link that makes no progress in either direction.
@@ -301,20 +303,20 @@ const patienceFactor = 10;
 export class Progress {
   /** Set by the machine when a complete frame arrives. */
   framed = true;
-  readonly #patienceMs: number;
-  #askedMs: number;
+  readonly #stallTimeoutMs: number;
+  #pingedMs: number;
   /** The number of buffers handed out, including the one being written. */
   #writes = 0;
   #writing = false;
   /** The value of `#writes` when `stall` last saw progress. */
   #seenWrites = 0;
   #seenMs: number;
-  #graced = false;
+  #graceUsed = false;
 
   /** Starts tracking when the link comes up. */
   constructor({ pingTimeoutMs, failureThreshold }: LinkLimits, nowMs: number) {
-    this.#patienceMs = patienceFactor * failureThreshold * pingTimeoutMs;
-    this.#askedMs = this.#seenMs = nowMs;
+    this.#stallTimeoutMs = stallFactor * failureThreshold * pingTimeoutMs;
+    this.#pingedMs = this.#seenMs = nowMs;
   }
 
   /** Records that output was handed out for writing. */
@@ -332,7 +334,7 @@ export class Progress {
   asked(nowMs: number): void {
     if (!this.framed) return;
     this.framed = false;
-    this.#askedMs = nowMs;
+    this.#pingedMs = nowMs;
   }
 
   /**
@@ -345,14 +347,14 @@ export class Progress {
       this.#seenWrites = this.#writes;
       this.#seenMs = nowMs;
     }
-    const graced = late && !this.#graced;
-    this.#graced = graced;
+    const graced = late && !this.#graceUsed;
+    this.#graceUsed = graced;
     if (graced) return undefined;
-    if (nowMs - this.#seenMs >= this.#patienceMs) {
+    if (nowMs - this.#seenMs >= this.#stallTimeoutMs) {
       return "the peer is not reading: a write has been blocked for " +
         `${Math.round(nowMs - this.#seenMs)} ms`;
     }
-    if (this.framed || nowMs - this.#askedMs < this.#patienceMs) return undefined;
-    return `the peer has not completed a frame in ${Math.round(nowMs - this.#askedMs)} ms`;
+    if (this.framed || nowMs - this.#pingedMs < this.#stallTimeoutMs) return undefined;
+    return `the peer has not completed a frame in ${Math.round(nowMs - this.#pingedMs)} ms`;
   }
 }

@@ -64,7 +64,7 @@ const firstMessageType = 0x0100;
  * Goodbye codes that retire only the link, not the node. In-flight exchanges may finish without a
  * time limit.
  */
-const linkOnly: ReadonlySet<string> = new Set(["superseded", "recycled", "idle"]);
+const linkOnlyCodes: ReadonlySet<string> = new Set(["superseded", "recycled", "idle"]);
 // The limit on queued pongs, against a peer that pings but does not read.
 const maxQueuedPongs = 16;
 const maxAckBytes = 1024;
@@ -90,9 +90,9 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   /** Undefined once the link is up. */
   #handshake: Handshake | undefined;
   /** The result of the handshake; undefined until the link is up, and kept after it closes. */
-  #agreed: Agreement | undefined;
+  #agreement: Agreement | undefined;
   /** Undefined until the link is up, and kept after it closes. */
-  #live: Liveness | undefined;
+  #liveness: Liveness | undefined;
   /** Both are undefined unless the encryption level is `high`. */
   #signer: BatchSigner | undefined;
   #verifier: BatchVerifier | undefined;
@@ -100,14 +100,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   #renegotiation: Renegotiation | undefined;
   /** The deadline of the handshake, or of draining after a goodbye. */
   #deadlineMs: number;
-  #deadlineGraced = false;
+  #deadlineExtended = false;
   #nowMs: number;
   #reading = false;
   #queuedPongs = 0;
   #ourGoodbye: WireReason | undefined;
   #peerGoodbye: WireReason | undefined;
   /** True if the close reason comes from our goodbye, not from the peer's. */
-  #decides = false;
+  #closedByUs = false;
   // A close that has not been reported yet, because the constructor must not call the handler.
   #pendingEnd: LinkCloseReason | undefined;
 
@@ -158,10 +158,10 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#handshake = new Handshake(options, limits);
     if (options.authentication.kind === "rejected") {
       const message = options.authentication.reason;
-      this.#sayRefuse("unauthenticated", message);
+      this.#sendRefuse("unauthenticated", message);
       this.#pendingEnd = { kind: "refused", code: "unauthenticated", message, by: "us" };
       this.#deadlineMs = nowMs;
-    } else this.#say("link.hello", this.#handshake.ours);
+    } else this.#sendControl("link.hello", this.#handshake.ours);
   }
 
   /** The link's lifecycle state. */
@@ -171,12 +171,12 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   /** The peer's description, once the link has been up. */
   get peer(): NodeDescription | undefined {
-    return this.#agreed?.peer;
+    return this.#agreement?.peer;
   }
 
   /** The negotiated profile, once the link has been up. */
   get profile(): NegotiatedProfile | undefined {
-    return this.#agreed?.profile;
+    return this.#agreement?.profile;
   }
 
   /**
@@ -184,12 +184,12 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
    * knows it once the link is up.
    */
   get slot(): number {
-    return (this.#agreed ?? this.#handshake!).slot;
+    return (this.#agreement ?? this.#handshake!).slot;
   }
 
   /** The smoothed round trip in ms, once measured. */
   get roundTripMs(): number | undefined {
-    return this.#live?.roundTripMs;
+    return this.#liveness?.roundTripMs;
   }
 
   /** The link's health. */
@@ -225,20 +225,20 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
    */
   get nextTimerMs(): number | undefined {
     if (this.#state === "closed") return undefined;
-    if (this.#live === undefined) return this.#deadlineMs;
+    if (this.#liveness === undefined) return this.#deadlineMs;
     return this.#state === "draining"
-      ? Math.min(this.#deadlineMs, this.#live.nextMs)
-      : this.#live.nextMs;
+      ? Math.min(this.#deadlineMs, this.#liveness.nextMs)
+      : this.#liveness.nextMs;
   }
 
   /** True while the link pings only after a silence. Sending may then move `nextTimerMs`. */
   get dormant(): boolean {
-    return this.#live?.dormant ?? false;
+    return this.#liveness?.dormant ?? false;
   }
 
   /** True after a silence, while incoming requests may already have been abandoned by the peer. */
   get stale(): boolean {
-    return this.#live?.stale ?? false;
+    return this.#liveness?.stale ?? false;
   }
 
   /**
@@ -249,8 +249,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   handleBytes(bytes: Uint8Array, nowMs: number): number {
     if (this.#reading) throw new Error("handleBytes was called from a handler of the same link");
     this.#nowMs = nowMs;
-    if (this.#tellPendingEnd() || this.#state === "closed") return bytes.length;
-    const revived = this.#live?.heard(nowMs);
+    if (this.#reportPendingEnd() || this.#state === "closed") return bytes.length;
+    const revived = this.#liveness?.heard(nowMs);
     this.#reading = true;
     let read = bytes.length;
     try {
@@ -268,14 +268,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       this.#lookahead.set(undefined);
       this.streams.chunkRead();
     }
-    if (this.#live?.received) {
-      this.#live.received = false;
-      this.#live.traffic(nowMs);
+    if (this.#liveness?.received) {
+      this.#liveness.received = false;
+      this.#liveness.traffic(nowMs);
     }
     // Reported only after parsing, so that a pong among the bytes is taken into account.
-    if (revived && !this.#isClosed()) this.#tellHealth();
-    if (!this.#isClosed() && this.#live?.probe(nowMs)) {
-      this.#sayPing("link.ping", this.#live.pingId);
+    if (revived && !this.#isClosed()) this.#reportHealth();
+    if (!this.#isClosed() && this.#liveness?.probe(nowMs)) {
+      this.#sendPing("link.ping", this.#liveness.pingId);
     }
     if (this.#state === "up") this.#renegotiation?.tick(nowMs);
     this.#checkOutput();
@@ -284,31 +284,31 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   /** Reports that bytes arrived but will be passed in later, which shows that the peer is alive. */
   handleWaiting(): void {
-    if (this.#live === undefined || this.#state === "closed") return;
-    this.#live.progress.framed = true;
-    if (this.#live.heard()) this.#tellHealth();
+    if (this.#liveness === undefined || this.#state === "closed") return;
+    this.#liveness.progress.framed = true;
+    if (this.#liveness.heard()) this.#reportHealth();
   }
 
   /** Makes a dormant link ping at once, and at the normal interval for a while. */
   wake(nowMs: number): void {
-    this.#live?.wake(nowMs);
+    this.#liveness?.wake(nowMs);
   }
 
   /** Runs due timers. Safe to call at any time. */
   handleTimer(nowMs: number): void {
     const due = this.nextTimerMs;
     this.#nowMs = nowMs;
-    if (this.#tellPendingEnd() || due === undefined || nowMs < due) return;
+    if (this.#reportPendingEnd() || due === undefined || nowMs < due) return;
     const late = nowMs - due > this.#limits.pingTimeoutMs / 4;
-    if (this.#live === undefined) this.#handshakeTimer(late);
+    if (this.#liveness === undefined) this.#handshakeTimer(late);
     else if (this.#state === "draining" && nowMs >= this.#deadlineMs) this.#endDrained();
-    else this.#liveTimer(this.#live, late);
+    else this.#livenessTimer(this.#liveness, late);
   }
 
   /** Reports that the connection has closed; `error` is undefined after a clean end. */
   handleTransportClosed(error: string | undefined, nowMs: number): void {
     this.#nowMs = nowMs;
-    if (this.#tellPendingEnd() || this.#state === "closed") return;
+    if (this.#reportPendingEnd() || this.#state === "closed") return;
     const goodbye = this.#peerGoodbye;
     if (error === undefined && goodbye !== undefined) {
       this.#end("goodbye", goodbye.code, goodbye.message, "peer");
@@ -328,7 +328,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     if (this.#writer.bytes + payload.length > this.#limits.maxOutputBytes) {
       throw new LinkError("overloaded", `the send queue is full (${this.#writer.bytes} bytes)`);
     }
-    this.#say("link.ack", payload);
+    this.#sendControl("link.ack", payload);
   }
 
   /**
@@ -340,21 +340,21 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     code: GoodbyeCode,
     message: string,
     nowMs: number,
-    limited: boolean = this.#legacy !== undefined || !linkOnly.has(code),
+    limited: boolean = this.#legacy !== undefined || !linkOnlyCodes.has(code),
   ): void {
     this.#nowMs = nowMs;
     if (this.#state === "handshake") this.close(code, message);
-    if (this.#state !== "up" && !(limited && this.#drainsFreely())) return;
-    this.#decides = true;
+    if (this.#state !== "up" && !(limited && this.#drainsWithoutDeadline())) return;
+    this.#closedByUs = true;
     this.#drain(code, message, limited);
     this.#endIfDrained();
   }
 
   /** Ends the link at once. What is queued may still be flushed. */
   close(code: GoodbyeCode, message: string): void {
-    if (this.#tellPendingEnd() || this.#state === "closed") return;
-    if (this.#state === "handshake") this.#sayRefuse("shutting_down", message);
-    else if (this.#ourGoodbye === undefined) this.#sayGoodbye(code, message);
+    if (this.#reportPendingEnd() || this.#state === "closed") return;
+    if (this.#state === "handshake") this.#sendRefuse("shutting_down", message);
+    else if (this.#ourGoodbye === undefined) this.#sendGoodbye(code, message);
     this.#end("goodbye", code, message, "us");
   }
 
@@ -372,14 +372,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     }
     this.#counters.bytesSent += output.length;
     this.#queuedPongs = 0;
-    this.#live?.progress.taken();
+    this.#liveness?.progress.taken();
     return output;
   }
 
   /** Returns a written buffer from `takeOutput`, and wakes streams blocked by backpressure. */
   giveBack(buffer: Uint8Array<ArrayBuffer>): void {
     if (this.#signer === undefined) this.#writer.giveBack(buffer);
-    this.#live?.progress.written();
+    this.#liveness?.progress.written();
     this.streams.room();
   }
 
@@ -402,11 +402,11 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   /** Handles one frame. Returns false to stop parsing, such as once the link is closed. */
   #frame(version: number, type: number, bytes: Uint8Array, start: number, end: number): boolean {
-    if (this.#live === undefined) {
+    if (this.#liveness === undefined) {
       this.#handshakeFrame(version, type, bytes.subarray(start, end));
       if (this.#verifier !== undefined) return false;
     } else {
-      this.#live.progress.framed = true;
+      this.#liveness.progress.framed = true;
       if (version >> 8 !== this.#version >> 8) {
         throw new FrameError("peer", `a frame of wire protocol version ${version >> 8}`);
       }
@@ -423,7 +423,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       case "accept": {
         const { frameVersion, signing } = this.#handshake!;
         this.#version = frameVersion;
-        this.#say("link.accept", step.payload);
+        this.#sendControl("link.accept", step.payload);
         this.#signer = signing && new BatchSigner(signing, this.#writer.bytes);
         return;
       }
@@ -439,19 +439,19 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   #up(): void {
     const { hello, profile, options, slot, signing, renegotiable } = this.#handshake!;
     this.#handshake = undefined;
-    this.#agreed = { peer: hello!.node, profile: profile!, slot };
-    this.#live = new Liveness(this.#limits, this.#nowMs, () => this.streams.size > 0);
+    this.#agreement = { peer: hello!.node, profile: profile!, slot };
+    this.#liveness = new Liveness(this.#limits, this.#nowMs, () => this.streams.size > 0);
     this.#reader.maxFrameBytes = this.#limits.maxFrameBytes;
     const make = options.compression?.bind(options);
     const compression = BodyCompression.of(profile!, this.#limits.compressionThresholdBytes, make);
     const validator = MessageValidator.of(profile!.wanted.validation, options.self, hello!.node);
-    this.streams.start(this.#version, hello!.limits, compression, this.#live, validator);
+    this.streams.start(this.#version, hello!.limits, compression, this.#liveness, validator);
     if (signing !== undefined) this.#startVerifying(signing, options);
     if (renegotiable !== undefined) {
       this.#startAdapting(renegotiable.filter(isAlgorithm), compression, options.self);
     }
     this.#state = "up";
-    this.#handler.up(hello!.node, this.#agreed.profile, hello!);
+    this.#handler.up(hello!.node, this.#agreement.profile, hello!);
   }
 
   #startVerifying(signing: SigningContext, { enough }: LinkOptions): void {
@@ -467,7 +467,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     compression: BodyCompression | undefined,
     self: NodeDescription,
   ): void {
-    const { peer, slot, profile: { wanted, inForce } } = this.#agreed!;
+    const { peer, slot, profile: { wanted, inForce } } = this.#agreement!;
     const plan = adaptationPlan(wanted, algorithms);
     if (plan === undefined) return;
     compression?.accept(algorithms);
@@ -481,11 +481,11 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
         cpuMs: compression?.cpuMs ?? 0,
         queuedBytes: this.#writer.bytes,
       }),
-      send: (name, payload) => this.#say(name, payload),
+      send: (name, payload) => this.#sendControl(name, payload),
       apply: (algorithm, adapted) => {
         compression?.use(algorithm, adapted.compression);
         const profile = { wanted, inForce: { ...inForce, compression: algorithm }, adapted };
-        this.#agreed = { peer, slot, profile };
+        this.#agreement = { peer, slot, profile };
         this.#handler.adapted?.(profile);
       },
     }, this.#nowMs);
@@ -501,12 +501,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     switch (type) {
       case messageTypes["link.ping"]:
         needPayload("ping", start + 4, end);
-        if (this.#queuedPongs++ < maxQueuedPongs) this.#sayPing("link.pong", readU32(bytes, start));
-        this.#live!.unheard = end > start + 4 && bytes[start + 4] === 1;
-        return this.#tellHealth();
+        if (this.#queuedPongs++ < maxQueuedPongs) {
+          this.#sendPing("link.pong", readU32(bytes, start));
+        }
+        this.#liveness!.unheard = end > start + 4 && bytes[start + 4] === 1;
+        return this.#reportHealth();
       case messageTypes["link.pong"]: {
         needPayload("pong", start + 4, end);
-        const tookMs = this.#live!.pong(readU32(bytes, start), this.#nowMs);
+        const tookMs = this.#liveness!.pong(readU32(bytes, start), this.#nowMs);
         return tookMs === undefined ? undefined : this.#checkAnswered(tookMs);
       }
       case messageTypes["link.credit"]:
@@ -514,7 +516,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       case messageTypes["link.ack"]:
         return this.#handler.ack(bytes.subarray(start, end));
       case messageTypes["link.fragment"]:
-        this.#live!.receiving();
+        this.#liveness!.receiving();
         return this.streams.handleFragment(bytes, start, end, newer);
       case messageTypes["link.reset"]:
         return this.streams.handleReset(bytes, start, end);
@@ -538,25 +540,25 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   /** Closes the link for a protocol violation by the peer. */
   #violation(code: string, message: string): void {
     if (this.#isClosed()) return;
-    if (this.#live === undefined) return this.#refuse({ code: "protocol", message });
-    this.#sayGoodbye(code, message);
+    if (this.#liveness === undefined) return this.#refuse({ code: "protocol", message });
+    this.#sendGoodbye(code, message);
     this.#end("protocol", code, message, "us");
   }
 
   // Timers.
 
   #handshakeTimer(late: boolean): void {
-    if (late && !this.#deadlineGraced) {
-      this.#deadlineGraced = true;
+    if (late && !this.#deadlineExtended) {
+      this.#deadlineExtended = true;
       this.#deadlineMs = this.#nowMs + this.#limits.pingTimeoutMs;
       return;
     }
     const message = `the handshake timed out after ${this.#limits.handshakeTimeoutMs} ms`;
-    this.#sayRefuse("timeout", message);
+    this.#sendRefuse("timeout", message);
     this.#end("timeout", "timeout", message, "us");
   }
 
-  #liveTimer(live: Liveness, late: boolean): void {
+  #livenessTimer(live: Liveness, late: boolean): void {
     const nowMs = this.#nowMs;
     this.#writer.settle();
     if (live.sent) {
@@ -569,32 +571,33 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     }
     if (this.#state === "up") this.#renegotiation?.tick(nowMs);
     const stall = live.progress.stall(nowMs, late);
-    if (stall !== undefined) return this.#giveUp(stall);
+    if (stall !== undefined) return this.#closeUnhealthy(stall);
     const missed = live.misses;
-    const asks = live.timer(nowMs, late);
+    const shouldPing = live.timer(nowMs, late);
     if (live.misses > missed) {
       this.#counters.missedPings++;
-      this.#tellHealth();
+      this.#reportHealth();
       if (!this.#isClosed()) this.#handler.checked?.(undefined);
     }
     // A handler may have closed the link.
     if (this.#isClosed()) return;
-    if (this.#legacy !== undefined && live.silent) this.#giveUp("the peer does not respond");
-    else if (this.#state === "draining" && live.silent && this.streams.size === 0) {
+    if (this.#legacy !== undefined && live.silent) {
+      this.#closeUnhealthy("the peer does not respond");
+    } else if (this.#state === "draining" && live.silent && this.streams.size === 0) {
       // Only the peer's goodbye is missing.
-      this.#giveUp("the peer did not acknowledge the goodbye");
-    } else if (asks) this.#sayPing("link.ping", live.pingId, live.silent);
+      this.#closeUnhealthy("the peer did not acknowledge the goodbye");
+    } else if (shouldPing) this.#sendPing("link.ping", live.pingId, live.silent);
   }
 
   #checkAnswered(tookMs: number): void {
     this.#renegotiation?.roundTrip(tookMs, this.#nowMs);
     if (this.#legacy === undefined) return this.#handler.checked?.(tookMs);
-    this.#handler.roundTrip!(this.#live!.roundTripMs!);
-    if (!this.#isClosed()) this.#tellHealth();
+    this.#handler.roundTrip!(this.#liveness!.roundTripMs!);
+    if (!this.#isClosed()) this.#reportHealth();
   }
 
-  #tellHealth(): void {
-    const { health, reason } = this.#legacy?.judge(this.#live!) ?? this.#live!;
+  #reportHealth(): void {
+    const { health, reason } = this.#legacy?.judge(this.#liveness!) ?? this.#liveness!;
     if (health === this.#health) return;
     this.#health = health;
     this.#handler.health(health, reason);
@@ -603,20 +606,20 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   // Control frames. They go before any message, except for a goodbye, which follows everything
   // queued in any lane.
 
-  #say(name: MessageTypeName, payload: Uint8Array): void {
+  #sendControl(name: MessageTypeName, payload: Uint8Array): void {
     writeControl(this.#writer.control, this.#version, messageTypes[name], payload);
   }
 
   /** @param unheard tells the peer that nothing has been received from it for a long time. */
-  #sayPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
+  #sendPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
     writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard);
   }
 
-  #sayRefuse(code: string, message: string, generation?: number): void {
-    this.#say("link.refuse", encodeReason(code, message, generation));
+  #sendRefuse(code: string, message: string, generation?: number): void {
+    this.#sendControl("link.refuse", encodeReason(code, message, generation));
   }
 
-  #sayGoodbye(code: string, message: string): void {
+  #sendGoodbye(code: string, message: string): void {
     const reason = encodeReason(code, message);
     this.#writer.last(controlFrame(this.#version, messageTypes["link.goodbye"], reason));
   }
@@ -624,14 +627,14 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   // Closing.
 
   #handleGoodbye(goodbye: WireReason): void {
-    const limited = this.#legacy !== undefined || !linkOnly.has(goodbye.code);
-    const limits = limited && this.#drainsFreely();
+    const limited = this.#legacy !== undefined || !linkOnlyCodes.has(goodbye.code);
+    const limits = limited && this.#drainsWithoutDeadline();
     if (this.#peerGoodbye !== undefined && !limits) return;
     this.#peerGoodbye = goodbye;
     this.streams.closedToPeer = true;
     if (this.#state === "up") this.#drain(goodbye.code, "", limited);
     else if (limits) {
-      this.#decides = false;
+      this.#closedByUs = false;
       this.#limitDrain();
     }
     this.#handler.goodbye(goodbye.code, goodbye.message);
@@ -640,7 +643,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   #drain(code: string, message: string, limited: boolean): void {
     this.#ourGoodbye = { code, message };
-    this.#sayGoodbye(code, message);
+    this.#sendGoodbye(code, message);
     this.#state = "draining";
     this.#deadlineMs = Infinity;
     if (limited) this.#limitDrain();
@@ -650,7 +653,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#deadlineMs = this.#nowMs + this.#limits.drainTimeoutMs;
   }
 
-  #drainsFreely(): boolean {
+  #drainsWithoutDeadline(): boolean {
     return this.#state === "draining" && this.#deadlineMs === Infinity;
   }
 
@@ -662,13 +665,13 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   }
 
   #endDrained(): void {
-    const by = this.#decides ? "us" : "peer";
-    const { code, message } = (this.#decides ? this.#ourGoodbye : this.#peerGoodbye)!;
+    const by = this.#closedByUs ? "us" : "peer";
+    const { code, message } = (this.#closedByUs ? this.#ourGoodbye : this.#peerGoodbye)!;
     this.#end("goodbye", code, message, by);
   }
 
   #refuse({ code, message, generation }: Refusal): void {
-    this.#sayRefuse(code, message, generation);
+    this.#sendRefuse(code, message, generation);
     this.#end(code === "protocol" ? "protocol" : "refused", code, message, "us");
   }
 
@@ -685,16 +688,16 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   }
 
   /** Closes the link because the peer is silent or makes no progress. */
-  #giveUp(stall: string): void {
-    const { misses } = this.#live!;
+  #closeUnhealthy(stall: string): void {
+    const { misses } = this.#liveness!;
     if (misses === 0) return this.#end("unhealthy", "unhealthy", stall, "us");
     const failed = `${misses} consecutive health checks failed`;
     // Worded neutrally: the peer logs this message, and must not mistake it for its own finding.
-    this.#sayGoodbye("unhealthy", `the link was silent: ${failed}`);
+    this.#sendGoodbye("unhealthy", `the link was silent: ${failed}`);
     this.#end("unhealthy", "unhealthy", `nothing was received from the peer: ${failed}`, "us");
   }
 
-  #tellPendingEnd(): boolean {
+  #reportPendingEnd(): boolean {
     const pending = this.#pendingEnd;
     if (pending === undefined) return false;
     this.#pendingEnd = undefined;

@@ -86,10 +86,10 @@ export class Streams<Owner = undefined> {
   readonly #prefix: PrefixReader = new PrefixReader();
   readonly #fragments: FragmentReader;
   /** A FIFO queue of streams that wait for space in the output. */
-  #roomWaiters: number[] = [];
+  #writeWaiters: number[] = [];
   // Negotiated settings.
   #version = 0;
-  #live: Liveness | undefined;
+  #liveness: Liveness | undefined;
   #compression: BodyCompression | undefined;
   #validator: MessageValidator | undefined;
   #maxFrameBytes = 0;
@@ -131,7 +131,7 @@ export class Streams<Owner = undefined> {
     this.#validator = validator;
     const limits = this.#limits;
     this.#version = version;
-    this.#live = live;
+    this.#liveness = live;
     this.#compression = this.#writer.compressor = compression;
     this.#maxFrameBytes = Math.min(limits.maxFrameBytes, peer.maxFrameBytes);
     this.#maxOutgoing = Math.min(limits.maxExchanges, peer.maxExchanges);
@@ -183,7 +183,7 @@ export class Streams<Owner = undefined> {
     this.mustBeUp();
     this.#check(type, body);
     this.#write(kind.message, type, laneFor(fields), 0, false, fields, body);
-    if (!this.#setup.isBackground?.(type, fields)) this.#live!.sending();
+    if (!this.#setup.isBackground?.(type, fields)) this.#liveness!.sending();
   }
 
   /**
@@ -222,8 +222,8 @@ export class Streams<Owner = undefined> {
       table.remove(exchange);
       throw error;
     }
-    if (this.#setup.isBackground?.(type, fields)) this.#live!.expect(nowMs);
-    else this.#live!.traffic(nowMs);
+    if (this.#setup.isBackground?.(type, fields)) this.#liveness!.expect(nowMs);
+    else this.#liveness!.traffic(nowMs);
     return stream;
   }
 
@@ -252,11 +252,11 @@ export class Streams<Owner = undefined> {
     }
     this.#check(exchange.type, body);
     this.#write(kind.item, exchange.type, exchange.lane, stream, false, undefined, body);
-    this.#live!.sending();
+    this.#liveness!.sending();
     if (!exchange.streaming) this.#table.markStreaming(exchange);
     exchange.credit -= itemCost(body.length);
     if (exchange.credit <= 0) exchange.waiting = "credit";
-    else if (this.full) this.#waitForRoom(exchange);
+    else if (this.full) this.#waitForOutput(exchange);
     return exchange.waiting === "none";
   }
 
@@ -320,14 +320,14 @@ export class Streams<Owner = undefined> {
 
   /** @internal Wakes blocked streams while the output has room. */
   room(): void {
-    if (this.#roomWaiters.length === 0 || this.full) return;
-    const streams = this.#roomWaiters;
-    this.#roomWaiters = [];
+    if (this.#writeWaiters.length === 0 || this.full) return;
+    const streams = this.#writeWaiters;
+    this.#writeWaiters = [];
     for (const [i, stream] of streams.entries()) {
       if (this.full) {
         // The woken streams have refilled the output. The others keep their place at the front of
         // the queue.
-        this.#roomWaiters.unshift(...streams.slice(i));
+        this.#writeWaiters.unshift(...streams.slice(i));
         return;
       }
       const exchange = this.#table.get(stream);
@@ -345,7 +345,7 @@ export class Streams<Owner = undefined> {
   /** @internal Reports and drops all in-flight exchanges after the link closed. */
   close(reason: LinkCloseReason): void {
     this.#fragments.clear();
-    this.#roomWaiters.length = 0;
+    this.#writeWaiters.length = 0;
     // Exchange objects are reused once they are free, so copy the fields first.
     const lost = this.#table.all().map(({ stream, lane, queuedAt, owner }) => ({
       stream,
@@ -378,7 +378,7 @@ export class Streams<Owner = undefined> {
     this.#counters.types.received(type);
     const { stream } = prefix;
     if (this.#setup.isBackground === undefined || prefix.kind === kind.item) {
-      this.#live!.received = true;
+      this.#liveness!.received = true;
     }
     switch (prefix.kind) {
       case kind.message:
@@ -400,7 +400,7 @@ export class Streams<Owner = undefined> {
         const exchange = this.#table.get(stream);
         if (exchange === undefined) this.#counters.late++;
         else if (!exchange.receiveOpen) {
-          this.#giveUp(exchange, "protocol", "a second end of the stream");
+          this.#abort(exchange, "protocol", "a second end of the stream");
         } else {
           this.#validator?.checkExchange(exchange, type, prefix);
           exchange.receiveOpen = false;
@@ -436,7 +436,7 @@ export class Streams<Owner = undefined> {
     }
     exchange.credit = Math.min(exchange.credit + granted, maxCredit);
     if (exchange.waiting !== "credit" || exchange.credit <= 0) return;
-    if (this.full) this.#waitForRoom(exchange);
+    if (this.full) this.#waitForOutput(exchange);
     else {
       exchange.waiting = "none";
       this.#handler.writable(exchange.stream, exchange.owner as Owner);
@@ -458,7 +458,7 @@ export class Streams<Owner = undefined> {
   #fields(type: number, bytes: Uint8Array, newer: boolean): MessageFields {
     const fields = this.#prefix.fields(bytes);
     if (this.#validator?.strict) this.#validator.checkOrigin(type, fields, newer);
-    const live = this.#live!;
+    const live = this.#liveness!;
     if (!live.received && !this.#setup.isBackground?.(type, fields)) live.receiving();
     return fields;
   }
@@ -543,14 +543,14 @@ export class Streams<Owner = undefined> {
     }
     this.#validator?.checkExchange(exchange, type, this.#prefix);
     if (!exchange.receiveOpen) {
-      return this.#giveUp(exchange, "protocol", "an unexpected stream item");
+      return this.#abort(exchange, "protocol", "an unexpected stream item");
     }
     if (exchange.unpaid >= this.#limits.streamWindowBytes + exchange.widened) {
-      return this.#giveUp(exchange, "protocol", "a stream item beyond the flow control window");
+      return this.#abort(exchange, "protocol", "a stream item beyond the flow control window");
     }
     if (!exchange.streaming) {
       if (this.crowded) {
-        return this.#giveUp(exchange, "overloaded", this.#tooManyStreams());
+        return this.#abort(exchange, "overloaded", this.#tooManyStreams());
       }
       this.#table.markStreaming(exchange);
     }
@@ -559,7 +559,7 @@ export class Streams<Owner = undefined> {
   }
 
   /** Resets an exchange at both ends. */
-  #giveUp(exchange: Exchange<Owner>, code: ResetCode, message: string): void {
+  #abort(exchange: Exchange<Owner>, code: ResetCode, message: string): void {
     const { stream } = exchange;
     const owner = exchange.owner as Owner;
     writeReset(this.#lanes[exchange.lane]!, this.#version, stream, code, message);
@@ -653,10 +653,10 @@ export class Streams<Owner = undefined> {
       compression !== undefined && body.length >= compression.thresholdBytes &&
       body.length < lane.referencedBytes
     ) {
-      const small = compression.compress(body, type);
-      if (small !== undefined && small.length + compressedFieldBytes < body.length) {
+      const compressed = compression.compress(body, type);
+      if (compressed !== undefined && compressed.length + compressedFieldBytes < body.length) {
         originalSize = body.length;
-        body = small;
+        body = compressed;
       }
     }
     try {
@@ -684,10 +684,10 @@ export class Streams<Owner = undefined> {
     writeCredit(this.#writer.control, this.#version, stream, bytes);
   }
 
-  #waitForRoom(exchange: Exchange<Owner>): void {
+  #waitForOutput(exchange: Exchange<Owner>): void {
     if (exchange.waiting === "room") return;
     exchange.waiting = "room";
-    this.#roomWaiters.push(exchange.stream);
+    this.#writeWaiters.push(exchange.stream);
   }
 
   #tooManyStreams(): string {

@@ -59,7 +59,7 @@ export class MessageValidator {
     if (!newer && messageClassOf(type) === undefined) {
       this.#reject(`message type ${messageTypeName(type)} belongs to no known class`);
     }
-    if (source !== undefined && !names(source, this.#peer)) {
+    if (source !== undefined && !refersTo(source, this.#peer)) {
       this.#reject(`a message from ${this.#peer.id} names another node or incarnation as source`);
     }
     if (target !== undefined && target.id !== this.#self.id) {
@@ -73,6 +73,6 @@ export class MessageValidator {
 }
 
 /** A durable message may be redelivered by a later incarnation than the one that wrote it. */
-function names(ref: NodeRef, node: NodeDescription): boolean {
+function refersTo(ref: NodeRef, node: NodeDescription): boolean {
   return ref.id === node.id && ref.generation <= node.generation;
 }

@@ -36,7 +36,7 @@ interface PendingChange<M> {
 }
 
 /** Joining and recovering result in the same status. */
-const standing = (type: SerfMemberChange) => type === "recovered" ? "joined" : type;
+const statusAfter = (type: SerfMemberChange) => type === "recovered" ? "joined" : type;
 
 /**
  * Batches member events as a Serf agent does, and reports only net changes. Call `take` at
@@ -48,7 +48,7 @@ export class MemberCoalescer<M> {
   readonly #maxMembers: number;
   readonly #pending: Map<string, PendingChange<M>> = new Map();
   /** The last reported status of each member. */
-  readonly #told: Map<string, SerfMemberChange> = new Map();
+  readonly #reported: Map<string, SerfMemberChange> = new Map();
   #quietAtMs = Infinity;
   #latestAtMs = Infinity;
 
@@ -81,7 +81,7 @@ export class MemberCoalescer<M> {
     if (nowMs < this.nextMs) return [];
     const groups = new Map<SerfMemberChange, M[]>();
     for (const [name, { type, member }] of this.#pending) {
-      if (!this.#isNews(name, type)) continue;
+      if (!this.#isChange(name, type)) continue;
       const group = groups.get(type);
       if (group === undefined) groups.set(type, [member]);
       else group.push(member);
@@ -91,13 +91,13 @@ export class MemberCoalescer<M> {
     return [...groups].map(([type, members]) => ({ type, members }));
   }
 
-  #isNews(name: string, type: SerfMemberChange): boolean {
+  #isChange(name: string, type: SerfMemberChange): boolean {
     if (type === "updated") return true;
-    const stands = standing(type);
-    if (this.#told.get(name) === stands) return false;
-    if (type === "reaped") this.#told.delete(name);
-    else if (this.#told.has(name) || this.#told.size < this.#maxMembers) {
-      this.#told.set(name, stands);
+    const status = statusAfter(type);
+    if (this.#reported.get(name) === status) return false;
+    if (type === "reaped") this.#reported.delete(name);
+    else if (this.#reported.has(name) || this.#reported.size < this.#maxMembers) {
+      this.#reported.set(name, status);
     }
     return true;
   }

@@ -391,14 +391,14 @@ export class Context {
 
   /** Takes the broadcasts for one packet. */
   takeBroadcasts(overhead: number, limit: number, members: number): Uint8Array[] {
-    const rumours: Uint8Array[] = [];
+    const broadcasts: Uint8Array[] = [];
     const times = retransmitLimit(this.config.retransmitMult, members);
     let free = limit;
     for (const queue of [this.queues.intents, this.queues.queries, this.queues.events]) {
-      if (free <= overhead || rumours.length >= maxPerPacket) break;
-      free -= queue.take(free, overhead, times, rumours, maxPerPacket - rumours.length);
+      if (free <= overhead || broadcasts.length >= maxPerPacket) break;
+      free -= queue.take(free, overhead, times, broadcasts, maxPerPacket - broadcasts.length);
     }
-    return rumours;
+    return broadcasts;
   }
 
   /**

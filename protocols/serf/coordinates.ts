@@ -140,7 +140,7 @@ export const vivaldiDefaults: VivaldiConfig = Object.freeze({
 });
 
 /** Points closer than this coincide, and shorter round trips are raised to it. In seconds. */
-const tiny = 1e-6;
+const epsilonSeconds = 1e-6;
 
 /** Maintains this node's network coordinate from round-trip samples. */
 export class Vivaldi {
@@ -151,7 +151,7 @@ export class Vivaldi {
   #residualAt = 0;
   /** The last round trips of each member, seconds. */
   readonly #samples: Map<string, number[]> = new Map();
-  #here: Coordinate;
+  #coordinate: Coordinate;
   #resets = 0;
 
   /** `random` gives numbers in [0, 1), for directions between points that coincide. */
@@ -160,12 +160,12 @@ export class Vivaldi {
     this.#random = random;
     this.#residuals = new Float64Array(config.adjustmentWindow);
     this.#origin = this.#start();
-    this.#here = this.#origin;
+    this.#coordinate = this.#origin;
   }
 
   /** This node's coordinate. */
   get coordinate(): Coordinate {
-    return this.#here;
+    return this.#coordinate;
   }
 
   /**
@@ -191,9 +191,9 @@ export class Vivaldi {
     this.#pull(other, rtt);
     this.#adjust(other, rtt);
     this.#gravitate();
-    if (!isValid(this.#here)) {
+    if (!isValid(this.#coordinate)) {
       this.#resets++;
-      this.#here = this.#start();
+      this.#coordinate = this.#start();
       this.#residuals.fill(0);
     }
     return true;
@@ -224,31 +224,31 @@ export class Vivaldi {
   /** The paper's figure 3. */
   #pull(other: Coordinate, sample: number): void {
     const { errorGain, errorMax, moveGain } = this.#config;
-    const here = this.#here;
+    const here = this.#coordinate;
     const estimate = distance(here, other);
-    const rtt = Math.max(sample, tiny);
+    const rtt = Math.max(sample, epsilonSeconds);
     const sampleError = Math.abs(estimate - rtt) / rtt;
-    const weight = here.error / Math.max(here.error + other.error, tiny);
+    const weight = here.error / Math.max(here.error + other.error, epsilonSeconds);
     const gain = errorGain * weight;
     const error = Math.min(sampleError * gain + here.error * (1 - gain), errorMax);
-    this.#here = this.#moved({ ...here, error }, moveGain * weight * (rtt - estimate), other);
+    this.#coordinate = this.#moved({ ...here, error }, moveGain * weight * (rtt - estimate), other);
   }
 
   /** Sets the adjustment to half of the mean residual; the other side adds its own half. */
   #adjust(other: Coordinate, rtt: number): void {
     const residuals = this.#residuals;
     if (residuals.length === 0) return;
-    residuals[this.#residualAt] = rtt - rawDistance(this.#here, other);
+    residuals[this.#residualAt] = rtt - rawDistance(this.#coordinate, other);
     this.#residualAt = (this.#residualAt + 1) % residuals.length;
     let sum = 0;
     for (const residual of residuals) sum += residual;
-    this.#here = { ...this.#here, adjustment: sum / (2 * residuals.length) };
+    this.#coordinate = { ...this.#coordinate, adjustment: sum / (2 * residuals.length) };
   }
 
   #gravitate(): void {
-    const away = distance(this.#origin, this.#here);
+    const away = distance(this.#origin, this.#coordinate);
     const pull = (away / this.#config.gravityRho) ** 2;
-    this.#here = this.#moved(this.#here, -pull, this.#origin);
+    this.#coordinate = this.#moved(this.#coordinate, -pull, this.#origin);
   }
 
   /**
@@ -259,7 +259,7 @@ export class Vivaldi {
     const { direction, apart } = this.#direction(from, other);
     const vec = from.vec.map((value, i) => value + direction[i]! * force);
     let height = from.height;
-    if (apart > tiny) {
+    if (apart > epsilonSeconds) {
       height = Math.max(
         this.#config.heightMin,
         height + (height + other.height) * force / apart,
@@ -278,10 +278,12 @@ export class Vivaldi {
   ): { readonly direction: Float64Array; readonly apart: number } {
     const apart = from.vec.map((value, i) => value - other.vec[i]!);
     const length = Math.hypot(...apart);
-    if (length > tiny) return { direction: apart.map((value) => value / length), apart: length };
+    if (length > epsilonSeconds) {
+      return { direction: apart.map((value) => value / length), apart: length };
+    }
     const random = apart.map(() => this.#random() - 0.5);
     const size = Math.hypot(...random);
-    if (size > tiny) return { direction: random.map((value) => value / size), apart: 0 };
+    if (size > epsilonSeconds) return { direction: random.map((value) => value / size), apart: 0 };
     const axis = new Float64Array(dimensions);
     axis[0] = 1;
     return { direction: axis, apart: 0 };

@@ -24,7 +24,7 @@ import {
 } from "./wire/messages.ts";
 
 /** The components of the machine that the dispatcher uses. */
-export interface DispatcherRooms {
+export interface DispatcherDependencies {
   readonly clock: LamportClock;
   readonly queryClock: LamportClock;
   readonly members: Members;
@@ -50,11 +50,11 @@ export interface DispatcherRooms {
  */
 export class Dispatcher {
   readonly #c: Context;
-  readonly #rooms: DispatcherRooms;
+  readonly #dependencies: DispatcherDependencies;
 
-  constructor(context: Context, rooms: DispatcherRooms) {
+  constructor(context: Context, dependencies: DispatcherDependencies) {
     this.#c = context;
-    this.#rooms = rooms;
+    this.#dependencies = dependencies;
   }
 
   /** Handles a user message. The bytes are valid only during the call. */
@@ -85,7 +85,7 @@ export class Dispatcher {
   }
 
   #dispatch(bytes: Uint8Array): void {
-    const { events, outgoing, incoming } = this.#rooms;
+    const { events, outgoing, incoming } = this.#dependencies;
     const c = this.#c;
     switch (bytes[0]) {
       case serfMessage.leave:
@@ -116,7 +116,7 @@ export class Dispatcher {
 
   /** Applies an intent. Returns true if it is new and should be rebroadcast. */
   #intent(intent: IntentMessage, maxJump: number): boolean {
-    const { clock, members, active, refute } = this.#rooms;
+    const { clock, members, active, refute } = this.#dependencies;
     const { counters, nowMs } = this.#c;
     if (!clock.admits(intent.time, maxJump)) {
       counters.clockJumps++;
@@ -132,7 +132,7 @@ export class Dispatcher {
   }
 
   #apply(state: PushPullMessage, join: boolean): void {
-    const { clock, queryClock, events } = this.#rooms;
+    const { clock, queryClock, events } = this.#dependencies;
     const { config, counters } = this.#c;
     const { time, eventTime, queryTime, statusTimes } = state;
     const jump = config.maxSyncClockJump;
@@ -153,7 +153,7 @@ export class Dispatcher {
       this.#intent({ kind: "join", time: statusTime, node, prune: false }, jump);
     }
     this.#repeatPrunes(statusTimes.keys());
-    if (join && this.#rooms.ignoresPast()) events.ignoreBefore(eventTime);
+    if (join && this.#dependencies.ignoresPast()) events.ignoreBefore(eventTime);
     for (const { time, events: items } of state.events) {
       for (const { name, payload } of items) {
         events.handle({ time, name, payload, coalesce: false }, jump);
@@ -163,7 +163,7 @@ export class Dispatcher {
 
   /** A push/pull carries no prunes, so they are gossiped again if the other side has missed them. */
   #repeatPrunes(names: Iterable<string>): void {
-    const { clock, members } = this.#rooms;
+    const { clock, members } = this.#dependencies;
     const c = this.#c;
     for (const node of names) {
       if (!members.wasPruned(node)) continue;
@@ -183,11 +183,11 @@ function isMalformed(error: unknown): boolean {
 }
 
 /** The components of the machine that the delegate uses. */
-export interface DelegateRooms extends DispatcherRooms {
+export interface DelegateDependencies extends DispatcherDependencies {
   readonly coordinates: Coordinates;
 }
 
-const spokenBy = ({ name, meta, incarnation }: SwimMember) => ({
+const announcementOf = ({ name, meta, incarnation }: SwimMember) => ({
   name,
   tags: decodeTags(meta),
   incarnation,
@@ -196,13 +196,13 @@ const spokenBy = ({ name, meta, incarnation }: SwimMember) => ({
 /** The delegate of one machine. */
 export class Delegate implements SwimDelegate {
   readonly #c: Context;
-  readonly #rooms: DelegateRooms;
+  readonly #dependencies: DelegateDependencies;
   readonly #dispatcher: Dispatcher;
 
-  constructor(context: Context, rooms: DelegateRooms) {
+  constructor(context: Context, dependencies: DelegateDependencies) {
     this.#c = context;
-    this.#rooms = rooms;
-    this.#dispatcher = new Dispatcher(context, rooms);
+    this.#dependencies = dependencies;
+    this.#dispatcher = new Dispatcher(context, dependencies);
   }
 
   /** Handles a user message. */
@@ -218,12 +218,12 @@ export class Delegate implements SwimDelegate {
 
   /** Takes broadcasts to piggyback on a packet. */
   getBroadcasts(overhead: number, limit: number): readonly Uint8Array[] {
-    return this.#c.takeBroadcasts(overhead, limit, Math.max(1, this.#rooms.members.size));
+    return this.#c.takeBroadcasts(overhead, limit, Math.max(1, this.#dependencies.members.size));
   }
 
   /** Returns the local state for a push/pull. */
   localState(_join: boolean): Uint8Array {
-    const { clock, queryClock, members, events } = this.#rooms;
+    const { clock, queryClock, members, events } = this.#dependencies;
     return encodePushPull(this.#c.writer, {
       time: clock.time,
       statusTimes: members.statusTimes(),
@@ -242,15 +242,15 @@ export class Delegate implements SwimDelegate {
 
   /** Returns the payload for acks. */
   ackPayload(): Uint8Array {
-    return this.#rooms.coordinates.payload();
+    return this.#dependencies.coordinates.payload();
   }
 
   /** A probe was answered. */
   pingComplete(member: SwimMember, rttMs: number, payload: Uint8Array, nowMs: number): void {
     this.#c.enter(nowMs);
     this.#c.handler.answered?.(member.name, nowMs);
-    if (this.#rooms.members.get(member.name) === undefined) return;
-    this.#rooms.coordinates.measured(member.name, rttMs, payload);
+    if (this.#dependencies.members.get(member.name) === undefined) return;
+    this.#dependencies.coordinates.measured(member.name, rttMs, payload);
   }
 
   /** Returns the reason to reject a member, if any. */
@@ -269,7 +269,7 @@ export class Delegate implements SwimDelegate {
 
   /** Returns whether a member at another address is newer than the known member of that name. */
   succeeds(other: SwimMember, known: SwimMember): boolean | undefined {
-    return this.#c.handler.succeeds?.(spokenBy(other), spokenBy(known));
+    return this.#c.handler.succeeds?.(announcementOf(other), announcementOf(known));
   }
 
   #admit({ name, address, meta }: SwimMember, merge: boolean): string | undefined {

@@ -7,14 +7,14 @@
  */
 import { sameBytes } from "../bytes.ts";
 import { type Context, SerfError } from "./context.ts";
-import { LamportClock, Recent } from "./lamport.ts";
+import { LamportBuffer, LamportClock } from "./lamport.ts";
 import { encodeUserEvent, type EventsAtTime, type UserEventMessage } from "./wire/messages.ts";
 import { utf8Length } from "../utf8.ts";
 
 /** The maximum number of held event names. Beyond it, all held events are flushed. */
 const maxHeldNames = 256;
 /** The maximum number of held events with the same name and time. */
-const maxHeldOfName = 64;
+const maxHeldPerName = 64;
 
 interface EventContent {
   readonly name: string;
@@ -25,7 +25,7 @@ interface EventContent {
 export class UserEvents {
   readonly clock: LamportClock;
   readonly #c: Context;
-  readonly #recent: Recent<EventContent>;
+  readonly #recent: LamportBuffer<EventContent>;
   readonly #held: Map<string, UserEventMessage[]> = new Map();
   #quietMs = Infinity;
   #latestMs = Infinity;
@@ -35,7 +35,7 @@ export class UserEvents {
     this.#c = context;
     const { eventBuffer, maxRemembered } = context.config;
     this.clock = new LamportClock(lastTime === undefined ? 1 : lastTime + 1);
-    this.#recent = new Recent(eventBuffer, maxRemembered, same, (lastTime ?? -1) + 1);
+    this.#recent = new LamportBuffer(eventBuffer, maxRemembered, sameEvent, (lastTime ?? -1) + 1);
   }
 
   /** When to call `timer`. Infinity if nothing is held back. */
@@ -92,17 +92,17 @@ export class UserEvents {
     const held = [...this.#held.values()];
     this.#held.clear();
     this.#quietMs = this.#latestMs = Infinity;
-    for (const events of held) for (const event of events) this.#tell(event);
+    for (const events of held) for (const event of events) this.#deliver(event);
   }
 
   #accept(event: UserEventMessage): boolean {
     const { name, payload } = event;
-    const fate = this.#recent.add(event.time, { name, payload }, this.clock.time);
-    if (fate === "old") this.#c.counters.old++;
-    if (fate !== "new") return false;
+    const result = this.#recent.add(event.time, { name, payload }, this.clock.time);
+    if (result === "old") this.#c.counters.old++;
+    if (result !== "new") return false;
     this.#c.counters.events++;
     if (event.coalesce && this.#c.config.coalesceQuietMs > 0) this.#hold(event);
-    else this.#tell(event);
+    else this.#deliver(event);
     return true;
   }
 
@@ -112,16 +112,16 @@ export class UserEvents {
     if (held === undefined || held[0]!.time < event.time) {
       if (held === undefined && this.#held.size >= maxHeldNames) this.flush();
       this.#held.set(event.name, [event]);
-    } else if (held[0]!.time === event.time && held.length < maxHeldOfName) held.push(event);
+    } else if (held[0]!.time === event.time && held.length < maxHeldPerName) held.push(event);
     this.#quietMs = nowMs + config.coalesceQuietMs;
     if (this.#latestMs === Infinity) this.#latestMs = nowMs + config.coalesceMaxMs;
   }
 
-  #tell(event: UserEventMessage): void {
+  #deliver(event: UserEventMessage): void {
     this.#c.emit({ type: "user_event", ...event });
   }
 }
 
-function same(a: EventContent, b: EventContent): boolean {
+function sameEvent(a: EventContent, b: EventContent): boolean {
   return a.name === b.name && sameBytes(a.payload, b.payload);
 }

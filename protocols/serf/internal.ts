@@ -142,7 +142,7 @@ export function keyQuery(operation: KeyOperation, key: Uint8Array): SerfQueryReq
 }
 
 /** Returns a listener that aggregates key responses and passes the result to `done`. */
-export function keyTally(done: (reply: SerfKeyReply) => void): SerfQueryListener {
+export function aggregateKeyResponses(done: (reply: SerfKeyReply) => void): SerfQueryListener {
   const failures: Record<string, string> = Object.create(null);
   const keys: Record<string, number> = Object.create(null);
   const primaryKeys: Record<string, number> = Object.create(null);
@@ -188,7 +188,7 @@ export function conflictQuery(name: string): SerfQueryRequest {
 }
 
 /** This many consecutive conflict queries without a response count as a lost vote. */
-export const silentVotes = 3;
+export const maxUnansweredVotes = 3;
 
 /**
  * Returns a listener that counts the votes for `address` against `namesake`, the other node's
@@ -196,7 +196,7 @@ export const silentVotes = 3;
  */
 export function conflictVotes(
   address: string,
-  namesake: string,
+  otherAddress: string,
   done: (event: SerfEvent & { type: "conflict_resolved" }) => void,
 ): SerfQueryListener {
   let votes = 0;
@@ -213,7 +213,7 @@ export function conflictVotes(
       }
     },
     done() {
-      const kept = forUs > votes / 2 || forUs === votes / 2 && address < namesake;
+      const kept = forUs > votes / 2 || forUs === votes / 2 && address < otherAddress;
       const outcome = votes === 0 ? "undecided" : kept ? "kept" : "lost";
       done({ type: "conflict_resolved", outcome, votes, forUs });
     },

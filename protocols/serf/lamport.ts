@@ -65,7 +65,7 @@ interface Slot<T> {
  * past. The number of items is bounded too: the oldest times are evicted, and the minimum rises so
  * that they are not accepted again.
  */
-export class Recent<T> {
+export class LamportBuffer<T> {
   readonly #slots: (Slot<T> | undefined)[];
   readonly #maxItems: number;
   readonly #same: (a: T, b: T) => boolean;
@@ -105,7 +105,7 @@ export class Recent<T> {
       this.#size -= slot?.items.length ?? 0;
       slot = this.#slots[at] = { time, items: [] };
     }
-    while (this.#size >= this.#maxItems) this.#forgetOldest();
+    while (this.#size >= this.#maxItems) this.#evictOldest();
     if (time < this.#minTime) return "old";
     slot.items.push(item);
     this.#size++;
@@ -117,7 +117,7 @@ export class Recent<T> {
     for (const slot of this.#slots) if (slot !== undefined && slot.items.length > 0) yield slot;
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     let oldest = -1;
     for (let i = 0; i < this.#slots.length; i++) {
       const slot = this.#slots[i];

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
-import { LamportClock, maxTime, Recent } from "./lamport.ts";
+import { LamportBuffer, LamportClock, maxTime } from "./lamport.ts";
 
 Deno.test("a clock is ahead of all that it has seen and never goes back", () => {
   fc.assert(fc.property(fc.array(fc.nat(1_000_000)), (times) => {
@@ -41,7 +41,7 @@ Deno.test("at its end a clock stands still instead of losing count", () => {
 const same = (a: number, b: number) => a === b;
 
 Deno.test("an item is new once, and old when it falls out of the ring", () => {
-  const recent = new Recent<number>(4, 100, same);
+  const recent = new LamportBuffer<number>(4, 100, same);
   assert.equal(recent.add(10, 1, 11), "new");
   assert.equal(recent.add(10, 1, 11), "seen");
   assert.equal(recent.add(10, 2, 11), "new");
@@ -53,7 +53,7 @@ Deno.test("an item is new once, and old when it falls out of the ring", () => {
 });
 
 Deno.test("what lies before a minimum is old", () => {
-  const recent = new Recent<number>(8, 100, same, 5);
+  const recent = new LamportBuffer<number>(8, 100, same, 5);
   assert.equal(recent.add(4, 1, 5), "old");
   assert.equal(recent.add(5, 1, 6), "new");
   recent.ignoreBefore(7);
@@ -64,7 +64,7 @@ Deno.test("what lies before a minimum is old", () => {
 Deno.test("whatever comes, no more is held than allowed and nothing is new twice", () => {
   const arrivals = fc.array(fc.tuple(fc.nat(40), fc.nat(5)), { maxLength: 200 });
   fc.assert(fc.property(arrivals, fc.integer({ min: 1, max: 12 }), (items, most) => {
-    const recent = new Recent<number>(8, most, same);
+    const recent = new LamportBuffer<number>(8, most, same);
     const told = new Set<string>();
     let clock = 1;
     for (const [time, item] of items) {

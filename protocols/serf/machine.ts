@@ -34,13 +34,13 @@ import { type Coordinate, Coordinates, distance } from "./coordinates.ts";
 import { Delegate } from "./delegate.ts";
 import { UserEvents } from "./events.ts";
 import {
+  aggregateKeyResponses,
   answerInternal,
   conflictQuery,
   conflictVotes,
   type KeyOperation,
   keyQuery,
-  keyTally,
-  silentVotes,
+  maxUnansweredVotes,
 } from "./internal.ts";
 import { LamportClock } from "./lamport.ts";
 import { Members } from "./members.ts";
@@ -60,14 +60,14 @@ export class SerfMachine {
   readonly #events: UserEvents;
   readonly #outgoing: OutgoingQueries;
   readonly #incoming: IncomingQueries;
-  readonly #departure: Departure;
+  readonly #leave: GracefulLeave;
   readonly #joins: Joins;
   readonly #coordinates: Coordinates;
   #tags: Tags;
   #meta: Uint8Array<ArrayBuffer>;
   #resolving = false;
   /** The number of consecutive conflict queries without a response. */
-  #silent = 0;
+  #unansweredVotes = 0;
   #reapAtMs = Infinity;
   #reconnectAtMs = Infinity;
 
@@ -101,7 +101,7 @@ export class SerfMachine {
       },
       clocks?.query,
     );
-    this.#departure = new Departure(c);
+    this.#leave = new GracefulLeave(c);
     this.#joins = new Joins(c, () => this.#announce());
     this.delegate = new Delegate(c, {
       clock: this.#clock,
@@ -111,7 +111,7 @@ export class SerfMachine {
       outgoing: this.#outgoing,
       incoming: this.#incoming,
       coordinates: this.#coordinates,
-      active: () => this.#departure.here,
+      active: () => this.#leave.here,
       ignoresPast: () => this.#joins.ignoresPast,
       refute: () => this.#announce(),
     });
@@ -129,7 +129,7 @@ export class SerfMachine {
 
   /** The lifecycle state: `active`, then `leaving`, then `left`. */
   get status(): "active" | "leaving" | "left" {
-    return this.#departure.here ? "active" : this.#departure.gone ? "left" : "leaving";
+    return this.#leave.here ? "active" : this.#leave.gone ? "left" : "leaving";
   }
 
   /** The Lamport clocks. Persist them periodically and pass them to this node's next run. */
@@ -170,15 +170,15 @@ export class SerfMachine {
    */
   get nextTimerMs(): number | undefined {
     if (!this.#c.started) return undefined;
-    const below = this.#c.swim.nextTimerMs;
-    if (below === undefined) return undefined; // Stopped.
+    const swimTimerMs = this.#c.swim.nextTimerMs;
+    if (swimTimerMs === undefined) return undefined; // Stopped.
     return Math.min(
-      below,
+      swimTimerMs,
       this.#reapAtMs,
       this.#reconnectAtMs,
       this.#events.nextMs,
       this.#outgoing.nextMs,
-      this.#departure.nextMs,
+      this.#leave.nextMs,
       this.#joins.nextMs,
     );
   }
@@ -242,7 +242,7 @@ export class SerfMachine {
       case "synced":
         return event.join ? this.#joins.synced(event.address, event.error) : undefined;
       case "leave_sent":
-        return this.#departure.swimLeft();
+        return this.#leave.swimLeft();
     }
   }
 
@@ -255,7 +255,7 @@ export class SerfMachine {
     this.#events.timer();
     this.#outgoing.timer();
     this.#joins.timer();
-    this.#departure.timer();
+    this.#leave.timer();
     if (nowMs >= this.#reapAtMs) {
       this.#reapAtMs = nowMs + config.reapIntervalMs;
       this.#members.reap(nowMs);
@@ -276,14 +276,14 @@ export class SerfMachine {
     nowMs: number,
     options: { readonly replay?: boolean; done?(reply: SerfJoinReply): void } = {},
   ): void {
-    this.#command(nowMs);
+    this.#requireActive(nowMs);
     this.#joins.begin(addresses, options.replay ?? false, (reply) => options.done?.(reply));
   }
 
   /** Leaves gracefully; `status` events report progress. Later calls do nothing. */
   leave(nowMs: number): void {
     this.#c.enter(nowMs);
-    if (!this.#departure.here) return;
+    if (!this.#leave.here) return;
     const intent = {
       kind: "leave" as const,
       time: this.#clock.tick(),
@@ -291,7 +291,7 @@ export class SerfMachine {
       prune: false,
     };
     const alone = this.#members.present <= 1;
-    this.#departure.begin(alone ? undefined : encodeIntent(this.#c.writer, intent));
+    this.#leave.begin(alone ? undefined : encodeIntent(this.#c.writer, intent));
     this.#members.handleIntent(intent, false, nowMs);
   }
 
@@ -301,7 +301,7 @@ export class SerfMachine {
    * @throws {SerfError} `leaving`; `bad_name` for this node itself.
    */
   forceLeave(name: string, nowMs: number, prune = false): boolean {
-    this.#command(nowMs);
+    this.#requireActive(nowMs);
     if (name === this.#c.name) {
       throw new SerfError("bad_name", "cannot force this node to leave: call leave()");
     }
@@ -337,7 +337,7 @@ export class SerfMachine {
    * @throws {SerfError} `leaving`; `too_large` above 512 bytes of name and payload.
    */
   event(name: string, payload: Uint8Array, nowMs: number, coalesce = false): void {
-    this.#command(nowMs);
+    this.#requireActive(nowMs);
     this.#events.send(name, payload, coalesce);
   }
 
@@ -346,8 +346,8 @@ export class SerfMachine {
    * @throws {SerfError} `leaving`, `too_large`, `bad_filter`, `too_many_queries`.
    */
   query(request: SerfQueryRequest, listener: SerfQueryListener, nowMs: number): SerfQueryHandle {
-    this.#command(nowMs);
-    return this.#ask(request, listener);
+    this.#requireActive(nowMs);
+    return this.#sendQuery(request, listener);
   }
 
   /**
@@ -362,16 +362,16 @@ export class SerfMachine {
     done: (reply: SerfKeyReply) => void,
   ): SerfQueryHandle {
     const request = keyQuery(operation, key ?? new Uint8Array(0));
-    return this.query(request, keyTally(done), nowMs);
+    return this.query(request, aggregateKeyResponses(done), nowMs);
   }
 
-  #command(nowMs: number): void {
+  #requireActive(nowMs: number): void {
     this.#c.enter(nowMs);
-    if (this.#departure.here) return;
+    if (this.#leave.here) return;
     throw new SerfError("leaving", "this node is leaving or has left: create a new one");
   }
 
-  #ask(request: SerfQueryRequest, listener: SerfQueryListener): SerfQueryHandle {
+  #sendQuery(request: SerfQueryRequest, listener: SerfQueryListener): SerfQueryHandle {
     const { message, handle } = this.#outgoing.ask(request, listener);
     this.#incoming.handle(message);
     return handle;
@@ -390,7 +390,7 @@ export class SerfMachine {
   }
 
   #reconnect(): void {
-    const address = this.#departure.here ? this.#members.reconnect(this.#c.random) : undefined;
+    const address = this.#leave.here ? this.#members.reconnect(this.#c.random) : undefined;
     if (address === undefined) return;
     this.#c.counters.reconnects++;
     this.#c.swim.join([address], this.#c.nowMs);
@@ -398,7 +398,7 @@ export class SerfMachine {
 
   #handleConflict(member: SwimMember, other: SwimMember): void {
     const c = this.#c;
-    if (member.name !== c.name || !this.#departure.here || this.#resolving) return;
+    if (member.name !== c.name || !this.#leave.here || this.#resolving) return;
     c.emit({ type: "conflict", address: other.address });
     if (!c.config.resolveConflicts) return;
     const lost = { type: "conflict_resolved", outcome: "lost", votes: 0, forUs: 0 } as const;
@@ -407,11 +407,13 @@ export class SerfMachine {
     this.#resolving = true;
     const votes = conflictVotes(c.swim.self.address, other.address, (event) => {
       this.#resolving = false;
-      this.#silent = event.votes === 0 && this.#members.present > 1 ? this.#silent + 1 : 0;
-      c.emit(this.#silent < silentVotes ? event : lost);
+      this.#unansweredVotes = event.votes === 0 && this.#members.present > 1
+        ? this.#unansweredVotes + 1
+        : 0;
+      c.emit(this.#unansweredVotes < maxUnansweredVotes ? event : lost);
     });
     try {
-      this.#ask(conflictQuery(c.name), votes);
+      this.#sendQuery(conflictQuery(c.name), votes);
     } catch {
       this.#resolving = false; // Too many queries; the next conflict event retries.
     }
@@ -467,7 +469,7 @@ export class Joins {
       contacted: 0,
     };
     if (join.waiting.size === 0) return this.#end(join);
-    if (this.#joins.length >= maxJoins) this.#give(this.#joins[0]!, "too many concurrent joins");
+    if (this.#joins.length >= maxJoins) this.#fail(this.#joins[0]!, "too many concurrent joins");
     this.#joins.push(join);
     this.#c.swim.join([...join.waiting], this.#c.nowMs);
   }
@@ -485,11 +487,11 @@ export class Joins {
   /** Ends joins that have timed out. */
   timer(): void {
     for (const join of [...this.#joins]) {
-      if (join.untilMs <= this.#c.nowMs) this.#give(join, "timed out");
+      if (join.untilMs <= this.#c.nowMs) this.#fail(join, "timed out");
     }
   }
 
-  #give(join: Join, reason: string): void {
+  #fail(join: Join, reason: string): void {
     for (const address of join.waiting) join.errors[address] = reason;
     this.#end(join);
   }
@@ -506,7 +508,7 @@ export class Joins {
  * for a failure; leave at the SWIM level; then keep responding until both messages have spread. A
  * step ends when its broadcast is complete or times out.
  */
-export class Departure {
+export class GracefulLeave {
   readonly #c: Context;
   #step: "here" | "intent" | "swim" | "linger" | "gone" = "here";
   /** 0 if there are no other members to inform. */

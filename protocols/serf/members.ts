@@ -55,29 +55,29 @@ export type IntentResult = "old" | "news" | "refute";
 export class Members {
   readonly #self: string;
   readonly #config: SerfConfig;
-  readonly #tell: (type: SerfMemberChange, member: SerfMember) => void;
+  readonly #emit: (type: SerfMemberChange, member: SerfMember) => void;
   readonly #entries: Map<string, Entry> = new Map();
   /** Failed and left members, in the order in which they went. */
   readonly #gone: Map<string, Entry> = new Map();
   readonly #intents: Map<string, Intent> = new Map();
   /** The addresses of failed members that have been reaped, by name. */
-  readonly #lost: Map<string, string> = new Map();
+  readonly #reapedAddresses: Map<string, string> = new Map();
   /** Names that were pruned and have not returned, the oldest first. */
   readonly #pruned: Set<string> = new Set();
   #failed = 0;
 
   /**
    * @param self this node's name.
-   * @param tell called for each member change.
+   * @param emit called for each member change.
    */
   constructor(
     self: string,
     config: SerfConfig,
-    tell: (type: SerfMemberChange, member: SerfMember) => void,
+    emit: (type: SerfMemberChange, member: SerfMember) => void,
   ) {
     this.#self = self;
     this.#config = config;
-    this.#tell = tell;
+    this.#emit = emit;
   }
 
   /** Members in any state, this node included. */
@@ -108,12 +108,12 @@ export class Members {
   /** Returns a member by name. */
   get(name: string): SerfMember | undefined {
     const entry = this.#entries.get(name);
-    return entry === undefined ? undefined : view(entry);
+    return entry === undefined ? undefined : snapshotOf(entry);
   }
 
   /** Yields all members, in the order in which they joined. */
   *all(): IterableIterator<SerfMember> {
-    for (const entry of this.#entries.values()) yield view(entry);
+    for (const entry of this.#entries.values()) yield snapshotOf(entry);
   }
 
   /** The time of the newest intent about each member. */
@@ -147,7 +147,7 @@ export class Members {
     if (known === undefined) {
       const intent = this.#intents.get(name);
       this.#intents.delete(name);
-      this.#lost.delete(name);
+      this.#reapedAddresses.delete(name);
       this.#pruned.delete(name);
       const entry: Entry = {
         swim: member,
@@ -161,34 +161,34 @@ export class Members {
         tags: undefined,
       };
       this.#entries.set(name, entry);
-      this.#bound();
-      return this.#tell("joined", view(entry));
+      this.#evictIfFull();
+      return this.#emit("joined", snapshotOf(entry));
     }
-    const described = describe(known, member);
+    const changed = updateEntry(known, member);
     if (known.status !== "failed" && known.status !== "left") {
-      if (described) this.#tell("updated", view(known));
+      if (changed) this.#emit("updated", snapshotOf(known));
       return;
     }
     const recovered = known.status === "failed";
-    this.#return(known);
+    this.#removeFromGone(known);
     known.status = "alive";
     known.suspect = member.state === "suspect";
     known.prune = false;
     known.sinceMs = nowMs;
     known.view = undefined;
-    this.#tell(recovered ? "recovered" : "joined", view(known));
+    this.#emit(recovered ? "recovered" : "joined", snapshotOf(known));
   }
 
   /** Handles the start or end of a SWIM suspicion. */
   handleSuspicion(member: SwimMember, suspect: boolean, nowMs: number): void {
     const entry = this.#entries.get(member.name);
     if (entry === undefined || this.#gone.has(member.name)) return;
-    if (describe(entry, member)) this.#tell("updated", view(entry));
+    if (updateEntry(entry, member)) this.#emit("updated", snapshotOf(entry));
     if (entry.suspect === suspect) return;
     entry.suspect = suspect;
     entry.sinceMs = nowMs;
     entry.view = undefined;
-    this.#tell(suspect ? "suspected" : "recovered", view(entry));
+    this.#emit(suspect ? "suspected" : "recovered", snapshotOf(entry));
   }
 
   /**
@@ -198,20 +198,20 @@ export class Members {
     const entry = this.#entries.get(member.name);
     if (entry === undefined) return;
     if (entry.status === "left") return;
-    describe(entry, member);
+    updateEntry(entry, member);
     const goesLeft = left || entry.status === "leaving";
     if (entry.status === "failed") {
-      if (goesLeft) this.#turnLeft(entry, nowMs);
+      if (goesLeft) this.#markLeft(entry, nowMs);
       return;
     }
     entry.suspect = false;
     this.#gone.set(member.name, entry);
     this.#failed++;
-    if (goesLeft) return this.#turnLeft(entry, nowMs);
+    if (goesLeft) return this.#markLeft(entry, nowMs);
     entry.status = "failed";
     entry.sinceMs = nowMs;
     entry.view = undefined;
-    this.#tell("failed", view(entry));
+    this.#emit("failed", snapshotOf(entry));
   }
 
   /** Handles a join or leave intent. `active` is false if this node is itself leaving. */
@@ -220,7 +220,7 @@ export class Members {
     const leave = intent.kind === "leave";
     const entry = this.#entries.get(node);
     if (entry === undefined) {
-      const result = this.#keep(node, time, leave, nowMs);
+      const result = this.#bufferIntent(node, time, leave, nowMs);
       if (result === "news" && leave && intent.prune) this.#notePruned(node);
       return result;
     }
@@ -244,7 +244,7 @@ export class Members {
     }
     entry.prune ||= intent.prune;
     if (entry.status === "alive") entry.status = "leaving";
-    else if (entry.status === "failed") this.#turnLeft(entry, nowMs);
+    else if (entry.status === "failed") this.#markLeft(entry, nowMs);
     return "news";
   }
 
@@ -266,17 +266,17 @@ export class Members {
    * tries each address about once.
    */
   reconnect(random: () => number): string | undefined {
-    const candidates = this.#failed > 0 ? this.#failed : this.#lost.size;
+    const candidates = this.#failed > 0 ? this.#failed : this.#reapedAddresses.size;
     if (candidates === 0 || random() > candidates / Math.max(1, this.present)) return undefined;
     let at = Math.floor(random() * candidates);
-    if (this.#failed === 0) return [...this.#lost.values()][at];
+    if (this.#failed === 0) return [...this.#reapedAddresses.values()][at];
     for (const entry of this.#gone.values()) {
       if (entry.status === "failed" && at-- === 0) return entry.swim.address;
     }
     return undefined;
   }
 
-  #keep(node: string, time: number, leave: boolean, nowMs: number): IntentResult {
+  #bufferIntent(node: string, time: number, leave: boolean, nowMs: number): IntentResult {
     const known = this.#intents.get(node);
     if (known !== undefined && !outranks(time, leave, known.time, known.leave)) return "old";
     this.#intents.delete(node); // Keeps the map ordered by age.
@@ -290,7 +290,7 @@ export class Members {
     return "news";
   }
 
-  #turnLeft(entry: Entry, nowMs: number): void {
+  #markLeft(entry: Entry, nowMs: number): void {
     this.#failed--;
     entry.status = "left";
     entry.sinceMs = nowMs;
@@ -298,29 +298,29 @@ export class Members {
     // Moves the member to the end of the order.
     this.#gone.delete(entry.swim.name);
     this.#gone.set(entry.swim.name, entry);
-    this.#tell("left", view(entry));
+    this.#emit("left", snapshotOf(entry));
     if (entry.prune) this.#erase(entry);
   }
 
-  #return(entry: Entry): void {
+  #removeFromGone(entry: Entry): void {
     if (this.#gone.delete(entry.swim.name) && entry.status === "failed") this.#failed--;
   }
 
   #erase(entry: Entry): void {
     const { name, address } = entry.swim;
-    this.#return(entry);
+    this.#removeFromGone(entry);
     this.#entries.delete(name);
     if (entry.prune) this.#notePruned(name);
     if (entry.status === "failed" && this.#config.maxLostAddresses > 0) {
-      this.#lost.set(name, address);
-      if (this.#lost.size > this.#config.maxLostAddresses) {
-        for (const oldest of this.#lost.keys()) {
-          this.#lost.delete(oldest);
+      this.#reapedAddresses.set(name, address);
+      if (this.#reapedAddresses.size > this.#config.maxLostAddresses) {
+        for (const oldest of this.#reapedAddresses.keys()) {
+          this.#reapedAddresses.delete(oldest);
           break;
         }
       }
     }
-    this.#tell("reaped", view(entry));
+    this.#emit("reaped", snapshotOf(entry));
   }
 
   #notePruned(name: string): void {
@@ -329,7 +329,7 @@ export class Members {
   }
 
   /** Evicts the member that has been gone longest, if there are too many members. */
-  #bound(): void {
+  #evictIfFull(): void {
     if (this.#entries.size <= this.#config.maxMembers) return;
     for (const oldest of this.#gone.values()) return this.#erase(oldest);
   }
@@ -343,7 +343,7 @@ function outranks(time: number, leave: boolean, known: number, knownLeave: boole
 /**
  * Updates an entry from SWIM's member. Returns true if its metadata, address or versions changed.
  */
-function describe(entry: Entry, member: SwimMember): boolean {
+function updateEntry(entry: Entry, member: SwimMember): boolean {
   const before = entry.swim;
   const metaChanged = !sameBytes(before.meta, member.meta);
   entry.swim = member;
@@ -353,7 +353,7 @@ function describe(entry: Entry, member: SwimMember): boolean {
     before.versions.some((version, i) => version !== member.versions[i]);
 }
 
-function view(entry: Entry): SerfMember {
+function snapshotOf(entry: Entry): SerfMember {
   if (entry.view !== undefined) return entry.view;
   const { name, address, ip, port, meta, incarnation, versions } = entry.swim;
   entry.tags ??= Object.freeze(decodeTags(meta));

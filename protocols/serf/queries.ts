@@ -10,7 +10,7 @@ import {
   type SerfQueryListener,
   type SerfQueryRequest,
 } from "./context.ts";
-import { type LamportClock, Recent } from "./lamport.ts";
+import { LamportBuffer, type LamportClock } from "./lamport.ts";
 import type { Members } from "./members.ts";
 import { Regexp, RegexpError } from "./regexp.ts";
 import {
@@ -57,7 +57,7 @@ export class IncomingQueries {
   readonly #c: Context;
   readonly #members: Members;
   readonly #clock: LamportClock;
-  readonly #recent: Recent<number>;
+  readonly #recent: LamportBuffer<number>;
   readonly #sink: QuerySink;
 
   /** @param lastTime the Lamport time of the last query that a previous run saw. */
@@ -73,7 +73,12 @@ export class IncomingQueries {
     this.#clock = clock;
     this.#sink = sink;
     const { queryBuffer, maxRemembered } = context.config;
-    this.#recent = new Recent(queryBuffer, maxRemembered, (a, b) => a === b, (lastTime ?? -1) + 1);
+    this.#recent = new LamportBuffer(
+      queryBuffer,
+      maxRemembered,
+      (a, b) => a === b,
+      (lastTime ?? -1) + 1,
+    );
   }
 
   /**
@@ -86,19 +91,19 @@ export class IncomingQueries {
       return false;
     }
     this.#clock.witness(query.time);
-    const fate = this.#recent.add(query.time, query.id, this.#clock.time);
-    if (fate === "old") c.counters.old++;
-    if (fate !== "new") return false;
+    const result = this.#recent.add(query.time, query.id, this.#clock.time);
+    if (result === "old") c.counters.old++;
+    if (result !== "new") return false;
     c.counters.queries++;
-    const passOn = (query.flags & queryFlag.noBroadcast) === 0;
-    if (!this.#asked(query.filters)) return passOn;
+    const rebroadcast = (query.flags & queryFlag.noBroadcast) === 0;
+    if (!this.#matchesFilters(query.filters)) return rebroadcast;
     if ((query.flags & queryFlag.ack) !== 0) {
       this.#send(query, { flags: queryFlag.ack, payload: new Uint8Array(0) });
     }
-    const asked = this.#describe(query);
-    if (query.name.startsWith(internalPrefix)) this.#sink.internal(asked);
-    else c.emit({ type: "query", query: asked });
-    return passOn;
+    const incoming = this.#toSerfQuery(query);
+    if (query.name.startsWith(internalPrefix)) this.#sink.internal(incoming);
+    else c.emit({ type: "query", query: incoming });
+    return rebroadcast;
   }
 
   /** Relays another member's response. */
@@ -110,7 +115,7 @@ export class IncomingQueries {
     if (this.#c.afford()) swim.sendBestEffort(to, relay.message, nowMs);
   }
 
-  #describe(query: QueryMessage): SerfQuery {
+  #toSerfQuery(query: QueryMessage): SerfQuery {
     const deadlineMs = this.#c.nowMs + query.timeoutMs;
     let answered = false;
     return {
@@ -178,7 +183,7 @@ export class IncomingQueries {
   }
 
   /** True if this node matches all filters. */
-  #asked(filters: readonly Uint8Array[]): boolean {
+  #matchesFilters(filters: readonly Uint8Array[]): boolean {
     const c = this.#c;
     const tags = this.#members.get(c.name)?.tags ?? {};
     let steps = 0;
@@ -216,7 +221,7 @@ const maxTimeoutMs = 3_600_000;
 /** The number of replies that a query accepts beyond one per expected member. */
 const spareReplies = 64;
 
-interface Open {
+interface OpenQuery {
   readonly message: QueryMessage;
   readonly listener: SerfQueryListener;
   readonly deadlineMs: number;
@@ -234,7 +239,7 @@ export class OutgoingQueries {
   readonly #members: Members;
   readonly #clock: LamportClock;
   /** Keyed by Lamport time, which is unique among this node's queries. */
-  readonly #open: Map<number, Open> = new Map();
+  readonly #open: Map<number, OpenQuery> = new Map();
 
   constructor(context: Context, members: Members, clock: LamportClock) {
     this.#c = context;
@@ -306,7 +311,7 @@ export class OutgoingQueries {
     }
     this.#clock.tick();
     const deadlineMs = c.nowMs + timeoutMs;
-    const open: Open = {
+    const open: OpenQuery = {
       message,
       listener,
       deadlineMs,
@@ -351,7 +356,7 @@ export class OutgoingQueries {
     }
   }
 
-  #end(open: Open): void {
+  #end(open: OpenQuery): void {
     this.#open.delete(open.message.time);
     open.listener.done?.({
       expected: open.expected.size,

@@ -42,14 +42,14 @@ export interface Card {
   readonly incarnation: number;
 }
 
-interface StoredCard extends Card {
+interface StoredRecord extends Card {
   refs: number;
   /** The cached push/pull encoding of the member in the alive state. */
   state: Uint8Array | undefined;
   /** The next record with the same name. */
-  next: StoredCard | undefined;
+  next: StoredRecord | undefined;
   /** The next record with the same address. */
-  neighbour: StoredCard | undefined;
+  neighbour: StoredRecord | undefined;
 }
 
 interface Name {
@@ -61,7 +61,7 @@ interface Name {
   /** The next name in the same bucket. */
   chain: Name | undefined;
   /** The newest record with this name. */
-  cards: StoredCard | undefined;
+  cards: StoredRecord | undefined;
   /** The most recent encoded suspect and dead messages about this name. */
   readonly said: EncodedVerdict[];
 }
@@ -82,14 +82,14 @@ const maxVerdicts = 16;
 /** Interns member names and records for one or more membership views. */
 export class CardStore {
   /** @internal Scratch state shared by the machines on this store. */
-  readonly bench: Workbench = new Workbench();
+  readonly bench: ScratchBuffers = new ScratchBuffers();
   /** @internal Lets the views on this store recognize echoed messages. */
   readonly echoSlots: EchoSlots = new EchoSlots();
   readonly #names: (Name | undefined)[] = [];
   readonly #freeNames: number[] = [];
-  readonly #cards: (StoredCard | undefined)[] = [];
-  readonly #freeCards: number[] = [];
-  readonly #addresses: Map<string, StoredCard> = new Map();
+  readonly #records: (StoredRecord | undefined)[] = [];
+  readonly #freeRecords: number[] = [];
+  readonly #addresses: Map<string, StoredRecord> = new Map();
   #buckets: (Name | undefined)[] = new Array<Name | undefined>(64).fill(undefined);
   #nameCount = 0;
 
@@ -105,7 +105,7 @@ export class CardStore {
 
   /** The number of interned records. */
   get cards(): number {
-    return this.#cards.length - this.#freeCards.length;
+    return this.#records.length - this.#freeRecords.length;
   }
 
   /** Returns the id of the name in a range of `bytes`, or -1. */
@@ -160,8 +160,8 @@ export class CardStore {
   }
 
   /** Returns a record by id. */
-  card(cardId: number): Card {
-    return this.#cards[cardId]!;
+  card(recordId: number): Card {
+    return this.#records[recordId]!;
   }
 
   /**
@@ -180,18 +180,18 @@ export class CardStore {
     incarnation: number,
   ): Card {
     const name = this.#name(bytes, start, end);
-    for (let card = name.cards; card !== undefined; card = card.next) {
+    for (let record = name.cards; record !== undefined; record = record.next) {
       if (
-        card.incarnation === incarnation && card.port === port && sameBytes(card.ip, ip) &&
-        sameBytes(card.meta, meta) && sameVersions(card.versions, versions)
+        record.incarnation === incarnation && record.port === port && sameBytes(record.ip, ip) &&
+        sameBytes(record.meta, meta) && sameVersions(record.versions, versions)
       ) {
-        card.refs++;
-        return card;
+        record.refs++;
+        return record;
       }
     }
-    const id = this.#freeCards.pop() ?? this.#cards.length;
+    const id = this.#freeRecords.pop() ?? this.#records.length;
     const ownIp = ip.slice();
-    const card: StoredCard = {
+    const record: StoredRecord = {
       id,
       nameId: name.id,
       name: name.text,
@@ -206,62 +206,63 @@ export class CardStore {
       next: name.cards,
       neighbour: undefined,
     };
-    card.neighbour = this.#addresses.get(card.address);
+    record.neighbour = this.#addresses.get(record.address);
     name.refs++;
-    name.cards = card;
-    this.#cards[id] = card;
-    this.#addresses.set(card.address, card);
-    return card;
+    name.cards = record;
+    this.#records[id] = record;
+    this.#addresses.set(record.address, record);
+    return record;
   }
 
   /** Returns a record encoded as the push/pull state of an alive member. Do not modify it. */
   state({ id, nameId }: Card): Uint8Array {
-    const card = this.#cards[id]!;
-    if (card.state === undefined) {
+    const record = this.#records[id]!;
+    if (record.state === undefined) {
       const { rumour } = this.bench;
-      writeState(rumour.reset(), card, this.nameBytes(nameId), card.incarnation, 0);
-      card.state = this.bench.keep(rumour.view());
+      writeState(rumour.reset(), record, this.nameBytes(nameId), record.incarnation, 0);
+      record.state = this.bench.keep(rumour.view());
     }
-    return card.state;
+    return record.state;
   }
 
   /** Returns the first record at an address for which `check` returns true. */
-  atAddress(address: string, check: (card: Card) => boolean): Card | undefined {
-    let card = this.#addresses.get(address);
-    while (card !== undefined && !check(card)) card = card.neighbour;
-    return card;
+  atAddress(address: string, check: (record: Card) => boolean): Card | undefined {
+    let record = this.#addresses.get(address);
+    while (record !== undefined && !check(record)) record = record.neighbour;
+    return record;
   }
 
   /** Increments a record's reference count. */
-  retain(cardId: number): void {
-    this.#cards[cardId]!.refs++;
+  retain(recordId: number): void {
+    this.#records[recordId]!.refs++;
   }
 
   /** Decrements a record's reference count. The last release frees the record and its name. */
-  release(cardId: number): void {
-    const card = this.#cards[cardId]!;
-    if (--card.refs > 0) return;
-    this.#cards[cardId] = undefined;
-    this.#freeCards.push(cardId);
-    const name = this.#names[card.nameId]!;
-    if (name.cards === card) name.cards = card.next;
+  release(recordId: number): void {
+    const record = this.#records[recordId]!;
+    if (--record.refs > 0) return;
+    this.#records[recordId] = undefined;
+    this.#freeRecords.push(recordId);
+    const name = this.#names[record.nameId]!;
+    if (name.cards === record) name.cards = record.next;
     else {
       let before = name.cards!;
-      while (before.next !== card) before = before.next!;
-      before.next = card.next;
+      while (before.next !== record) before = before.next!;
+      before.next = record.next;
     }
-    this.#dropAddress(card);
+    this.#dropAddress(record);
     if (--name.refs === 0) this.#dropName(name);
   }
 
-  #dropAddress(card: StoredCard): void {
-    const first = this.#addresses.get(card.address)!;
-    if (first !== card) {
+  #dropAddress(record: StoredRecord): void {
+    const first = this.#addresses.get(record.address)!;
+    if (first !== record) {
       let before = first;
-      while (before.neighbour !== card) before = before.neighbour!;
-      before.neighbour = card.neighbour;
-    } else if (card.neighbour !== undefined) this.#addresses.set(card.address, card.neighbour);
-    else this.#addresses.delete(card.address);
+      while (before.neighbour !== record) before = before.neighbour!;
+      before.neighbour = record.neighbour;
+    } else if (record.neighbour !== undefined) {
+      this.#addresses.set(record.address, record.neighbour);
+    } else this.#addresses.delete(record.address);
   }
 
   #name(bytes: Uint8Array, start: number, end: number): Name {
@@ -395,7 +396,7 @@ export class EchoSlots {
     this.#names[slot] = id;
     this.#refs[slot] = 1;
     this.#accusers[slot] = [];
-    this.#room(id);
+    this.#ensureCapacity(id);
     this.#byName[id] = slot + 1;
     return slot;
   }
@@ -423,7 +424,7 @@ export class EchoSlots {
     return found >= 0 || accusers.length === maxAccusers ? found : accusers.push(id) - 1;
   }
 
-  #room(id: number): void {
+  #ensureCapacity(id: number): void {
     if (id < this.#byName.length) return;
     const grown = new Uint16Array(Math.max(id + 1, Math.ceil(this.#byName.length * 1.5)));
     grown.set(this.#byName);
@@ -432,7 +433,7 @@ export class EchoSlots {
 }
 
 /** The size of the slabs that hold queued broadcasts. No broadcast is longer than a packet. */
-const pieceBytes = 1 << 14;
+const slabBytes = 1 << 14;
 
 /**
  * Scratch buffers for encoding and decoding packets. They hold no state between calls.
@@ -440,7 +441,7 @@ const pieceBytes = 1 << 14;
  * They belong to a {@linkcode CardStore}, so ten thousand machines on one store share one set that
  * stays in the CPU cache. Therefore no machine may be called while another on the same store runs.
  */
-export class Workbench {
+export class ScratchBuffers {
   /** The message to be sent. */
   readonly message: MsgpackWriter = new MsgpackWriter(1024);
   /** A second message for the same packet. */
@@ -458,21 +459,21 @@ export class Workbench {
   readonly verdict: VerdictFields = new VerdictFields();
   readonly ping: PingFields = new PingFields();
   readonly ack: AckFields = new AckFields();
-  #piece: Uint8Array<ArrayBuffer> = new Uint8Array();
+  #slab: Uint8Array<ArrayBuffer> = new Uint8Array();
   #used = 0;
 
   /** Copies bytes into a shared slab, which is cheaper than one array each when there are many. */
   keep(bytes: Uint8Array): Uint8Array {
     const { length } = bytes;
-    if (length > pieceBytes / 4) return bytes.slice();
-    if (this.#used + length > this.#piece.length) {
-      this.#piece = new Uint8Array(pieceBytes);
+    if (length > slabBytes / 4) return bytes.slice();
+    if (this.#used + length > this.#slab.length) {
+      this.#slab = new Uint8Array(slabBytes);
       this.#used = 0;
     }
-    const piece = this.#piece;
+    const slab = this.#slab;
     const start = this.#used;
-    for (let i = 0; i < length; i++) piece[start + i] = bytes[i]!;
+    for (let i = 0; i < length; i++) slab[start + i] = bytes[i]!;
     this.#used += length;
-    return piece.subarray(start, this.#used);
+    return slab.subarray(start, this.#used);
   }
 }

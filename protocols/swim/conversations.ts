@@ -13,16 +13,16 @@
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress, isIp } from "./address.ts";
 import type { Context, SwimStream } from "./context.ts";
-import type { Judge } from "./rumours.ts";
+import type { StateUpdater } from "./rumours.ts";
 import { stateNames, stateOf, type SwimMember } from "./table.ts";
 import { compress, sealStream } from "./wire/envelope.ts";
 import {
   AliveFields,
-  difference,
+  areCompatible,
+  describeMismatch,
   messageType,
   type PingSource,
   readVersions,
-  understand,
   type Versions,
   writeAck,
   writePing,
@@ -52,7 +52,7 @@ export type Purpose =
   | { readonly kind: "user"; readonly message: Uint8Array };
 
 /** Visits the member states of a push/pull. */
-type Each = (
+type StateIterator = (
   message: StreamMessage & { type: "push_pull" },
   visit: (fields: AliveFields, bytes: Uint8Array) => void,
 ) => void;
@@ -61,17 +61,17 @@ type Each = (
 const maxHeldStates = 4;
 
 /** The streams of one machine. */
-export class Conversations {
+export class StreamExchanges {
   readonly #c: Context;
-  readonly #judge: Judge;
+  readonly #updater: StateUpdater;
   /** Must be called after a stream has changed the machine's state. */
   readonly #settle: () => void;
   #inbound = 0;
   #held = 0;
 
-  constructor(context: Context, judge: Judge, settle: () => void) {
+  constructor(context: Context, updater: StateUpdater, settle: () => void) {
     this.#c = context;
-    this.#judge = judge;
+    this.#updater = updater;
     this.#settle = settle;
   }
 
@@ -128,7 +128,7 @@ export class Conversations {
 
   /** Records that traffic was received on a stream. */
   heard(): void {
-    this.#judge.heard();
+    this.#updater.heard();
   }
 
   /** Reschedules the machine's timer. Called at the end of every entry point. */
@@ -144,11 +144,11 @@ export class Conversations {
     writer.byte(messageType.pushPull).map(3).key("Join").bool(join);
     writer.key("Nodes").uint(table.size).key("UserStateLen").uint(userState.length);
     table.each((id) => {
-      const card = table.card(id);
-      if (table.isAlive(card)) return void writer.put(store.state(card));
+      const record = table.card(id);
+      if (table.isAlive(record)) return void writer.put(store.state(record));
       writeState(
         writer,
-        card,
+        record,
         store.nameBytes(id),
         table.incarnation(id),
         table.state(id) - stateOf.alive,
@@ -166,7 +166,7 @@ export class Conversations {
       return refusal;
     }
     const wasAlone = table.size === 1;
-    this.#eachNews(message, (fields, bytes) => this.#judge.hearState(fields, bytes));
+    this.#eachNewState(message, (fields, bytes) => this.#updater.hearState(fields, bytes));
     // The others know each other. Telling them would cost each newcomer O(n log n) broadcasts.
     if (wasAlone && table.size > maxRepeatedMembers) {
       table.each((id) => id === selfId || queue.remove(id));
@@ -187,13 +187,13 @@ export class Conversations {
     let refusal: string | undefined;
     const members: SwimMember[] = [];
     const asked = message.join && delegate.notifyMerge !== undefined;
-    if (message.uniform && !asked && this.#understandsFirst(message)) return undefined;
-    const each = asked ? this.#eachState : this.#eachNews;
+    if (message.uniform && !asked && this.#isFirstCompatible(message)) return undefined;
+    const each = asked ? this.#eachState : this.#eachNewState;
     each(message, (fields, bytes) => {
       const versions = readVersions(own, bytes, fields.versions);
-      if (fields.state === 0 && !understand(own, versions)) {
+      if (fields.state === 0 && !areCompatible(own, versions)) {
         refusal ??= `${nameIn(fields, bytes)} uses incompatible protocol versions: ` +
-          `${difference(own, versions)}`;
+          `${describeMismatch(own, versions)}`;
       }
       if (asked) {
         const member = memberOf(fields, bytes, versions);
@@ -207,22 +207,22 @@ export class Conversations {
    * Checks the versions of the first new member only, for a state in which all members announce the
    * same.
    */
-  #understandsFirst(message: StreamMessage & { type: "push_pull" }): boolean {
+  #isFirstCompatible(message: StreamMessage & { type: "push_pull" }): boolean {
     const { versions: own } = this.#c;
     let understood = true;
-    this.#eachNews({ ...message, news: message.news.slice(0, 1) }, (fields, bytes) => {
-      understood = understand(own, readVersions(own, bytes, fields.versions));
+    this.#eachNewState({ ...message, news: message.news.slice(0, 1) }, (fields, bytes) => {
+      understood = areCompatible(own, readVersions(own, bytes, fields.versions));
     });
     return understood;
   }
 
-  readonly #eachState: Each = ({ bytes, start, end, count }, visit) => {
+  readonly #eachState: StateIterator = ({ bytes, start, end, count }, visit) => {
     const fields = new AliveFields();
     const reader = new MsgpackReader().reset(bytes, start, end);
     for (let i = 0; i < count; i++) visit(fields.read(reader), bytes);
   };
 
-  readonly #eachNews: Each = ({ bytes, end, news }, visit) => {
+  readonly #eachNewState: StateIterator = ({ bytes, end, news }, visit) => {
     const fields = new AliveFields();
     const reader = new MsgpackReader();
     for (const at of news) visit(fields.read(reader.reset(bytes, at, end)), bytes);
@@ -235,7 +235,7 @@ class Stream implements SwimStream {
   readonly deadlineMs: number;
   done = false;
   readonly #c: Context;
-  readonly #conversations: Conversations;
+  readonly #exchanges: StreamExchanges;
   readonly #purpose: Purpose | undefined;
   readonly #reader: StreamReader;
   #output: Uint8Array | undefined;
@@ -244,14 +244,14 @@ class Stream implements SwimStream {
 
   constructor(
     context: Context,
-    conversations: Conversations,
+    exchanges: StreamExchanges,
     to: string,
     purpose: Purpose | undefined,
     deadlineMs: number,
   ) {
     const { keyring, config } = context;
     this.#c = context;
-    this.#conversations = conversations;
+    this.#exchanges = exchanges;
     this.to = to;
     this.#purpose = purpose;
     this.deadlineMs = deadlineMs;
@@ -270,11 +270,11 @@ class Stream implements SwimStream {
   handleConnected(nowMs: number): void {
     const purpose = this.#purpose;
     if (this.done || purpose === undefined) return;
-    this.#conversations.enter(nowMs);
+    this.#exchanges.enter(nowMs);
     const writer = new MsgpackWriter();
     switch (purpose.kind) {
       case "push_pull":
-        this.#send(this.#conversations.localState(purpose.join));
+        this.#send(this.#exchanges.localState(purpose.join));
         break;
       case "ping":
         writePing(writer, purpose.sequence, purpose.name, purpose.source);
@@ -285,24 +285,24 @@ class Stream implements SwimStream {
         this.#send(writer.put(purpose.message).view());
         this.#finish(undefined);
     }
-    this.#conversations.settle();
+    this.#exchanges.settle();
   }
 
   handleBytes(bytes: Uint8Array, nowMs: number): void {
     if (this.done) return;
-    this.#conversations.enter(nowMs);
+    this.#exchanges.enter(nowMs);
     if (this.#purpose === undefined) {
-      if (!this.#conversations.hold(this.#held, bytes.length)) {
+      if (!this.#exchanges.hold(this.#held, bytes.length)) {
         return this.#finish("too many concurrent exchanges");
       }
       this.#held += bytes.length;
     }
-    this.#conversations.heard();
+    this.#exchanges.heard();
     try {
       const message = this.#reader.push(bytes);
       if (message !== undefined) {
-        if (this.#purpose === undefined) this.#serve(message);
-        else this.#hear(message, this.#purpose);
+        if (this.#purpose === undefined) this.#handleRequest(message);
+        else this.#handleResponse(message, this.#purpose);
       }
     } catch (error) {
       if (!(error instanceof WireError)) throw error;
@@ -315,14 +315,14 @@ class Stream implements SwimStream {
       }
       this.#finish(error.message);
     }
-    this.#conversations.settle();
+    this.#exchanges.settle();
   }
 
   handleClosed(error: string | undefined, nowMs: number): void {
     if (this.done) return;
-    this.#conversations.enter(nowMs);
+    this.#exchanges.enter(nowMs);
     this.#finish(error ?? "the connection ended early");
-    this.#conversations.settle();
+    this.#exchanges.settle();
   }
 
   takeOutput(): Uint8Array | undefined {
@@ -332,14 +332,14 @@ class Stream implements SwimStream {
   }
 
   /** Handles the request of an inbound stream. */
-  #serve(message: StreamMessage): void {
+  #handleRequest(message: StreamMessage): void {
     const { delegate, nowMs, store, selfId, status } = this.#c;
     if (status === "stopped") return this.#finish("stopped");
     switch (message.type) {
       case "push_pull": {
         // Send the state from before the merge: the other side already knows its own.
-        this.#send(this.#conversations.localState(message.join));
-        const reason = this.#conversations.merge(message);
+        this.#send(this.#exchanges.localState(message.join));
+        const reason = this.#exchanges.merge(message);
         if (reason !== undefined) this.#c.emit({ type: "refused", address: this.to, reason });
         break;
       }
@@ -364,10 +364,10 @@ class Stream implements SwimStream {
   }
 
   /** Handles the response to an outbound stream. */
-  #hear(message: StreamMessage, purpose: Purpose): void {
+  #handleResponse(message: StreamMessage, purpose: Purpose): void {
     if (message.type === "error") return this.#finish(`the peer reported: ${message.message}`);
     if (purpose.kind === "push_pull" && message.type === "push_pull") {
-      return this.#finish(this.#conversations.merge(message));
+      return this.#finish(this.#exchanges.merge(message));
     }
     if (purpose.kind === "ping" && message.type === "ack") {
       if (message.sequence === purpose.sequence) purpose.answered();
@@ -388,7 +388,7 @@ class Stream implements SwimStream {
     if (this.done) return;
     this.done = true;
     const purpose = this.#purpose;
-    if (purpose === undefined) return this.#conversations.freed(this.#held);
+    if (purpose === undefined) return this.#exchanges.freed(this.#held);
     const address = this.to;
     const failed = error === undefined ? {} : { error };
     if (purpose.kind === "push_pull") {
@@ -446,11 +446,11 @@ export class KnownStates implements KnownMembers {
     const { table, store } = this.#c;
     const id = table.after(this.#next);
     if (id < 0) return 0;
-    const card = table.card(id);
-    const state = store.state(card);
+    const record = table.card(id);
+    const state = store.state(record);
     if (at + state.length > bytes.length) return 0;
     for (let i = 0; i < state.length; i++) if (bytes[at + i] !== state[i]) return 0;
-    if (!table.isAlive(card)) return 0;
+    if (!table.isAlive(record)) return 0;
     this.#next = id + 1;
     return state.length;
   }

@@ -5,10 +5,10 @@
  * handled. Messages can be nested, so each packet has a limit on depth and on decompressed size.
  * The replies per packet are limited too, because the source address may be spoofed to a victim's.
  */
-import type { Workbench } from "./cards.ts";
+import type { ScratchBuffers } from "./cards.ts";
 import type { Context } from "./context.ts";
-import type { Favours, Prober } from "./probing.ts";
-import type { Judge } from "./rumours.ts";
+import type { PingResponder, Prober } from "./probing.ts";
+import type { StateUpdater } from "./rumours.ts";
 import { checkCrc, crcOverhead, decompress, eachOfCompound, open } from "./wire/envelope.ts";
 import { type AckFields, messageType } from "./wire/messages.ts";
 import { WireError } from "./wire/msgpack.ts";
@@ -21,20 +21,20 @@ const maxAnswers = 4;
 /** Reads the packets of one machine. */
 export class Dispatcher {
   readonly #c: Context;
-  readonly #judge: Judge;
+  readonly #updater: StateUpdater;
   readonly #prober: Prober;
-  readonly #favours: Favours;
-  readonly #bench: Workbench;
-  readonly #garbage = new Garbage();
+  readonly #responder: PingResponder;
+  readonly #scratch: ScratchBuffers;
+  readonly #throttle = new DecryptThrottle();
   #unpacked = 0;
   #answers = 0;
 
-  constructor(context: Context, judge: Judge, prober: Prober, favours: Favours) {
+  constructor(context: Context, updater: StateUpdater, prober: Prober, responder: PingResponder) {
     this.#c = context;
-    this.#judge = judge;
+    this.#updater = updater;
     this.#prober = prober;
-    this.#favours = favours;
-    this.#bench = context.store.bench;
+    this.#responder = responder;
+    this.#scratch = context.store.bench;
   }
 
   /** Handles a packet. Never throws. */
@@ -44,17 +44,17 @@ export class Dispatcher {
     counters.bytesReceived += packet.length;
     let bytes = packet;
     if (keyring !== undefined) {
-      const skipped = !config.acceptPlaintext && this.#garbage.skips(from);
+      const skipped = !config.acceptPlaintext && this.#throttle.skips(from);
       const plain = skipped ? undefined : open(keyring, packet);
-      if (plain !== undefined) this.#garbage.read(from);
+      if (plain !== undefined) this.#throttle.read(from);
       else if (!config.acceptPlaintext) {
         counters.undecryptable++;
-        if (!skipped) this.#garbage.came(from);
+        if (!skipped) this.#throttle.came(from);
         return;
       }
       bytes = plain ?? packet;
     }
-    this.#judge.heard();
+    this.#updater.heard();
     this.#unpacked = this.#answers = 0;
     this.#try(bytes, 0, bytes.length, from, 0);
   }
@@ -73,7 +73,7 @@ export class Dispatcher {
 
   #message(bytes: Uint8Array, start: number, end: number, from: string, depth: number): void {
     if (start >= end || depth > maxDepth) throw new WireError("no message, or nested too deeply");
-    const bench = this.#bench;
+    const bench = this.#scratch;
     const reader = bench.reader.reset(bytes, start + 1, end);
     switch (bytes[start]) {
       case messageType.compound:
@@ -87,10 +87,10 @@ export class Dispatcher {
       }
       case messageType.ping:
         if (!this.#mayAnswer()) return;
-        return this.#favours.ping(bench.ping.read(reader), bytes, from);
+        return this.#responder.ping(bench.ping.read(reader), bytes, from);
       case messageType.indirectPing:
         if (!this.#mayAnswer()) return;
-        return this.#favours.indirectPing(bench.ping.read(reader), bytes, from);
+        return this.#responder.indirectPing(bench.ping.read(reader), bytes, from);
       case messageType.ack:
         return this.#acked(bench.ack.read(reader), bytes, from);
       case messageType.nack:
@@ -100,13 +100,13 @@ export class Dispatcher {
         return;
       case messageType.suspect:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#judge.hearSuspect(bench.verdict.read(reader), bytes);
+        return this.#updater.hearSuspect(bench.verdict.read(reader), bytes);
       case messageType.alive:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#judge.hearAlive(bench.alive.read(reader), bytes);
+        return this.#updater.hearAlive(bench.alive.read(reader), bytes);
       case messageType.dead:
         this.#c.counters.gossipMessagesReceived++;
-        return this.#judge.hearDead(bench.verdict.read(reader), bytes);
+        return this.#updater.hearDead(bench.verdict.read(reader), bytes);
       case messageType.user:
         this.#c.counters.gossipMessagesReceived++;
         return this.#c.delegate.notifyMsg?.(bytes.subarray(start + 1, end), this.#c.nowMs);
@@ -123,16 +123,16 @@ export class Dispatcher {
   #acked(fields: AckFields, bytes: Uint8Array, from: string): void {
     const { start, end } = fields.payload;
     if (this.#prober.ack(fields.sequence, from, bytes.subarray(start, end))) return;
-    this.#favours.ack(fields, bytes, from);
+    this.#responder.ack(fields, bytes, from);
   }
 }
 
 /** The number of undecryptable packets after which an address is throttled. */
-const patience = 16;
+const failureLimit = 16;
 /** The same limit for an address that has also sent a valid packet. */
-const earned = 1000;
+const trustedFailureLimit = 1000;
 /** One in this many packets from a throttled address is tried. */
-const oneIn = 16;
+const sampleInterval = 16;
 /** The maximum number of tracked addresses; the oldest is evicted. */
 const maxAddresses = 1024;
 
@@ -146,33 +146,35 @@ const maxAddresses = 1024;
  * an attacker who spoofs a member's address. Packets dropped until then look like packet loss,
  * which probing tolerates.
  */
-export class Garbage {
+export class DecryptThrottle {
   /** The count of undecryptable packets by address. A valid packet makes it negative. */
-  readonly #from = new Map<string, number>();
+  readonly #failures = new Map<string, number>();
 
   /** Returns true if a packet from this address should be dropped without decrypting it. */
   skips(address: string): boolean {
-    if (this.#from.size === 0) return false;
-    const count = this.#from.get(address);
-    if (count === undefined || count < patience) return false;
-    this.#from.set(address, count + 1);
-    return count % oneIn !== 0;
+    if (this.#failures.size === 0) return false;
+    const count = this.#failures.get(address);
+    if (count === undefined || count < failureLimit) return false;
+    this.#failures.set(address, count + 1);
+    return count % sampleInterval !== 0;
   }
 
   /** Records an undecryptable packet. */
   came(address: string): void {
-    const count = this.#from.get(address);
-    if (count === undefined && this.#from.size >= maxAddresses) {
-      for (const first of this.#from.keys()) {
-        this.#from.delete(first);
+    const count = this.#failures.get(address);
+    if (count === undefined && this.#failures.size >= maxAddresses) {
+      for (const first of this.#failures.keys()) {
+        this.#failures.delete(first);
         break;
       }
     }
-    if (count === undefined || count < patience) this.#from.set(address, (count ?? 0) + 1);
+    if (count === undefined || count < failureLimit) this.#failures.set(address, (count ?? 0) + 1);
   }
 
   /** Records a valid packet. */
   read(address: string): void {
-    if (this.#from.size > 0 && this.#from.has(address)) this.#from.set(address, patience - earned);
+    if (this.#failures.size > 0 && this.#failures.has(address)) {
+      this.#failures.set(address, failureLimit - trustedFailureLimit);
+    }
   }
 }

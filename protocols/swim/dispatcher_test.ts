@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
-import { Garbage } from "./dispatcher.ts";
+import { DecryptThrottle } from "./dispatcher.ts";
 
 /** How many of so many packets from an address were tried, all of them garbage. */
-function tried(garbage: Garbage, address: string, packets: number): number {
+function tried(garbage: DecryptThrottle, address: string, packets: number): number {
   let count = 0;
   for (let i = 0; i < packets; i++) {
     if (garbage.skips(address)) continue;
@@ -13,14 +13,14 @@ function tried(garbage: Garbage, address: string, packets: number): number {
 }
 
 Deno.test("of an address that sends garbage few packets are tried, of all others every one", () => {
-  const garbage = new Garbage();
+  const garbage = new DecryptThrottle();
   const count = tried(garbage, "10.0.0.9:1", 70_000);
   assert.ok(count < 70_000 / 15, `${count} were tried`);
   assert.equal(garbage.skips("10.0.0.1:7946"), false);
 });
 
 Deno.test("a member whose address somebody forges is heard again soon, and then for long", () => {
-  const garbage = new Garbage();
+  const garbage = new DecryptThrottle();
   const member = "10.0.0.1:7946";
   tried(garbage, member, 1000);
   let lost = 0;
@@ -31,7 +31,7 @@ Deno.test("a member whose address somebody forges is heard again soon, and then 
 });
 
 Deno.test("no more than 1024 addresses are remembered", () => {
-  const garbage = new Garbage();
+  const garbage = new DecryptThrottle();
   tried(garbage, "first", 100);
   for (let i = 0; i < 1024; i++) tried(garbage, `forged ${i}`, 1);
   assert.equal(tried(garbage, "first", 16), 16);

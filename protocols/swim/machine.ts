@@ -26,9 +26,9 @@ import {
 } from "./context.ts";
 import { Gossip, PacketSender } from "./gossip.ts";
 import { Dispatcher } from "./dispatcher.ts";
-import { Judge, OwnWord, Rumours } from "./rumours.ts";
-import { Favours, Prober } from "./probing.ts";
-import { Conversations } from "./conversations.ts";
+import { Broadcasts, Refuter, StateUpdater } from "./rumours.ts";
+import { PingResponder, Prober } from "./probing.ts";
+import { StreamExchanges } from "./conversations.ts";
 import { stateOf, type SwimMember } from "./table.ts";
 import { maxMetaBytes, messageType } from "./wire/messages.ts";
 
@@ -37,15 +37,15 @@ export class SwimMachine {
   /** The machine's counters. */
   readonly counters: Readonly<SwimCounters>;
   readonly #c: Context;
-  readonly #judge: Judge;
-  readonly #own: OwnWord;
+  readonly #updater: StateUpdater;
+  readonly #refuter: Refuter;
   readonly #sender: PacketSender;
   readonly #prober: Prober;
-  readonly #favours: Favours;
+  readonly #responder: PingResponder;
   readonly #gossip: Gossip;
   readonly #dispatcher: Dispatcher;
-  readonly #conversations: Conversations;
-  #promisedMs: number;
+  readonly #exchanges: StreamExchanges;
+  #scheduledMs: number;
   #lagUntilMs = -Infinity;
   #leaveSent = false;
 
@@ -63,19 +63,19 @@ export class SwimMachine {
     c.nowMs = c.heardMs = c.probedMs = nowMs;
     this.#c = c;
     this.counters = c.counters;
-    const rumours = new Rumours(c.store, c.queue);
-    this.#own = new OwnWord(c, rumours);
-    this.#judge = new Judge(c, rumours, this.#own);
+    const broadcasts = new Broadcasts(c.store, c.queue);
+    this.#refuter = new Refuter(c, broadcasts);
+    this.#updater = new StateUpdater(c, broadcasts, this.#refuter);
     this.#sender = new PacketSender(c);
-    this.#conversations = new Conversations(c, this.#judge, () => this.#settle());
+    this.#exchanges = new StreamExchanges(c, this.#updater, () => this.#reschedule());
     this.#prober = new Prober(
       c,
-      this.#judge,
-      this.#own,
+      this.#updater,
+      this.#refuter,
       this.#sender,
       (address, sequence, name, deadlineMs, answered) => {
         const { source } = this.#prober;
-        this.#conversations.open(
+        this.#exchanges.open(
           address,
           { kind: "ping", sequence, name, source, answered },
           deadlineMs,
@@ -83,16 +83,16 @@ export class SwimMachine {
       },
       nowMs,
     );
-    this.#favours = new Favours(c, this.#sender, this.#prober);
+    this.#responder = new PingResponder(c, this.#sender, this.#prober);
     this.#gossip = new Gossip(
       c,
       this.#sender,
-      (address) => this.#conversations.open(address, { kind: "push_pull", join: false }),
+      (address) => this.#exchanges.open(address, { kind: "push_pull", join: false }),
       nowMs,
     );
-    this.#dispatcher = new Dispatcher(c, this.#judge, this.#prober, this.#favours);
-    this.#promisedMs = Infinity;
-    this.#settle();
+    this.#dispatcher = new Dispatcher(c, this.#updater, this.#prober, this.#responder);
+    this.#scheduledMs = Infinity;
+    this.#reschedule();
   }
 
   /** This node. */
@@ -140,7 +140,7 @@ export class SwimMachine {
 
   /** When to call `handleTimer` next; undefined once stopped. Read it after each call. */
   get nextTimerMs(): number | undefined {
-    return this.#promisedMs === Infinity ? undefined : this.#promisedMs;
+    return this.#scheduledMs === Infinity ? undefined : this.#scheduledMs;
   }
 
   /** Returns all known members, unordered, including this node and dead or left members. */
@@ -158,7 +158,7 @@ export class SwimMachine {
 
   /** Returns the alive or suspect member at a gossip address. */
   memberAt(address: string): SwimMember | undefined {
-    const id = this.#favours.memberAt(address);
+    const id = this.#responder.memberAt(address);
     return id < 0 ? undefined : this.#c.table.snapshot(id);
   }
 
@@ -166,20 +166,20 @@ export class SwimMachine {
   handlePacket(bytes: Uint8Array, from: string, nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     this.#dispatcher.receive(bytes, from);
-    this.#settle();
+    this.#reschedule();
   }
 
   /** Runs due timers. Safe to call at any time. */
   handleTimer(nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     const c = this.#c;
-    const lateMs = Math.min(nowMs - this.#promisedMs, c.config.probeIntervalMs);
+    const lateMs = Math.min(nowMs - this.#scheduledMs, c.config.probeIntervalMs);
     if (lateMs >= 0) c.lagMs += (lateMs - c.lagMs) / 4;
-    this.#favours.timer();
+    this.#responder.timer();
     this.#prober.timer();
-    this.#judge.expire();
+    this.#updater.expire();
     this.#gossip.timer();
-    this.#settle();
+    this.#reschedule();
   }
 
   /**
@@ -187,7 +187,7 @@ export class SwimMachine {
    */
   accept(from: string, nowMs: number): SwimStream | undefined {
     this.#enter(nowMs);
-    return this.#conversations.accept(from);
+    return this.#exchanges.accept(from);
   }
 
   /**
@@ -196,16 +196,16 @@ export class SwimMachine {
   join(addresses: readonly string[], nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     for (const address of addresses) {
-      this.#conversations.open(address, { kind: "push_pull", join: true });
+      this.#exchanges.open(address, { kind: "push_pull", join: true });
     }
-    this.#settle();
+    this.#reschedule();
   }
 
   /** Starts an anti-entropy push/pull with one address. */
   sync(address: string, nowMs: number): void {
     if (!this.#enter(nowMs)) return;
-    this.#conversations.open(address, { kind: "push_pull", join: false });
-    this.#settle();
+    this.#exchanges.open(address, { kind: "push_pull", join: false });
+    this.#reschedule();
   }
 
   /**
@@ -215,8 +215,8 @@ export class SwimMachine {
   leave(nowMs: number): void {
     if (!this.#enter(nowMs) || this.#c.status !== "active") return;
     this.#c.status = "leaving";
-    this.#own.leave(() => this.#leaveSent = true);
-    this.#settle();
+    this.#refuter.leave(() => this.#leaveSent = true);
+    this.#reschedule();
   }
 
   /** Stops all timers and responses. The member list stays readable. */
@@ -224,8 +224,8 @@ export class SwimMachine {
     this.#c.status = "stopped";
     this.#c.queue.clear();
     this.#c.suspicions.clear();
-    this.#favours.clear();
-    this.#promisedMs = Infinity;
+    this.#responder.clear();
+    this.#scheduledMs = Infinity;
   }
 
   /**
@@ -237,8 +237,8 @@ export class SwimMachine {
       throw new RangeError(`metadata has at most ${maxMetaBytes} bytes, not ${meta.length}`);
     }
     if (!this.#enter(nowMs) || this.#c.status !== "active") return;
-    this.#own.updateMeta(meta);
-    this.#settle();
+    this.#refuter.updateMeta(meta);
+    this.#reschedule();
   }
 
   /**
@@ -250,8 +250,8 @@ export class SwimMachine {
       throw new RangeError("an IP address and a port are expected");
     }
     if (!this.#enter(nowMs) || this.#c.status !== "active") return;
-    this.#own.move(ip, port);
-    this.#settle();
+    this.#refuter.move(ip, port);
+    this.#reschedule();
   }
 
   /**
@@ -261,8 +261,8 @@ export class SwimMachine {
   ping(name: string, nowMs: number): boolean {
     if (!this.#enter(nowMs)) return false;
     const id = this.#find(name);
-    const asked = this.#isLive(id) && id !== this.#c.selfId && this.#favours.pingFor(id);
-    this.#settle();
+    const asked = this.#isLive(id) && id !== this.#c.selfId && this.#responder.pingFor(id);
+    this.#reschedule();
     return asked;
   }
 
@@ -274,8 +274,8 @@ export class SwimMachine {
     const { table, selfId, store } = this.#c;
     const id = this.#find(name);
     if (table.state(id) !== stateOf.alive || id === selfId) return false;
-    this.#judge.suspect(id, table.incarnation(id), selfId, store.nameBytes(selfId));
-    this.#settle();
+    this.#updater.suspect(id, table.incarnation(id), selfId, store.nameBytes(selfId));
+    this.#reschedule();
     return true;
   }
 
@@ -289,7 +289,7 @@ export class SwimMachine {
     const id = this.#find(name);
     if (table.state(id) !== stateOf.alive || id === selfId) return false;
     this.#prober.hasten(id);
-    this.#settle();
+    this.#reschedule();
     return true;
   }
 
@@ -297,14 +297,14 @@ export class SwimMachine {
   catchUp(nowMs: number): void {
     if (!this.#enter(nowMs)) return;
     this.#c.missedNews = true;
-    this.#settle();
+    this.#reschedule();
   }
 
   /** Removes a member that is dead or has left from this node's view. Returns false for any other. */
   forget(name: string): boolean {
     const id = this.#find(name);
     if (id < 0 || id === this.#c.selfId || this.#isLive(id)) return false;
-    this.#judge.forget(id);
+    this.#updater.forget(id);
     return true;
   }
 
@@ -313,7 +313,7 @@ export class SwimMachine {
     if (!this.#enter(nowMs) || 1 + message.length > this.#sender.room) return false;
     this.#sender.message.reset().byte(messageType.user).put(message);
     this.#sender.sendBare(to);
-    this.#settle();
+    this.#reschedule();
     return true;
   }
 
@@ -323,14 +323,14 @@ export class SwimMachine {
    */
   sendReliable(to: string, message: Uint8Array, nowMs: number): boolean {
     if (!this.#enter(nowMs) || message.length > this.#c.config.maxStreamBytes / 2) return false;
-    this.#conversations.open(to, { kind: "user", message: message.slice() });
-    this.#settle();
+    this.#exchanges.open(to, { kind: "user", message: message.slice() });
+    this.#reschedule();
     return true;
   }
 
   /** Signals that the delegate has broadcasts, which keeps the gossip timer running. */
   wake(nowMs: number): void {
-    if (this.#enter(nowMs)) this.#settle();
+    if (this.#enter(nowMs)) this.#reschedule();
   }
 
   /** Reports event loop lag. It affects the local health score at most once per period. */
@@ -341,7 +341,7 @@ export class SwimMachine {
       this.#lagUntilMs = nowMs + config.probeIntervalMs;
       this.#c.adjustHealth(ms >= config.probeTimeoutMs ? 2 : 1);
     }
-    this.#settle();
+    this.#reschedule();
   }
 
   /**
@@ -364,7 +364,7 @@ export class SwimMachine {
     }
     for (const machine of machines) {
       if (machine !== first) machine.#c.table.copy(table);
-      machine.#settle();
+      machine.#reschedule();
     }
   }
 
@@ -385,7 +385,7 @@ export class SwimMachine {
     const c = this.#c;
     if (c.status === "stopped") return false;
     c.nowMs = Math.max(c.nowMs, nowMs);
-    const lateMs = c.nowMs - this.#promisedMs;
+    const lateMs = c.nowMs - this.#scheduledMs;
     if (lateMs > c.config.pauseMs) this.#paused(lateMs);
     return true;
   }
@@ -397,14 +397,14 @@ export class SwimMachine {
     c.heardMs += ms;
     c.probedMs += ms;
     this.#prober.paused(ms);
-    this.#favours.paused(ms);
+    this.#responder.paused(ms);
     this.#gossip.paused(ms);
     c.adjustHealth(1);
     c.emit({ type: "paused", ms });
   }
 
   /** Computes the next timer. Called at the end of every entry point. */
-  #settle(): void {
+  #reschedule(): void {
     const c = this.#c;
     if (this.#leaveSent && c.status === "leaving") {
       // Reported here, because the broadcast completes while a packet is being assembled.
@@ -415,13 +415,13 @@ export class SwimMachine {
     this.#gossip.arm();
     const nextMs = Math.min(
       this.#prober.nextMs,
-      this.#favours.nextMs,
+      this.#responder.nextMs,
       this.#gossip.nextMs,
-      this.#judge.nextMs,
+      this.#updater.nextMs,
     );
     // A confirmation may move a suspicion's deadline into the past, which must not look like a
     // pause.
-    this.#promisedMs = Math.max(nextMs, c.nowMs);
+    this.#scheduledMs = Math.max(nextMs, c.nowMs);
   }
 }
 

@@ -9,11 +9,11 @@
  * Removal shifts later entries back, so there are no tombstones.
  */
 
-const smallest = 16;
+const minSlots = 16;
 /**
  * The multiplier for Fibonacci hashing: 2^32 over the golden ratio (Knuth, volume 3, section 6.4).
  */
-const scatter = 0x9e3779b1;
+const fibonacciMultiplier = 0x9e3779b1;
 
 /**
  * Rows of numbers, each starting with a member id. The caller owns them, and may move or widen
@@ -27,7 +27,7 @@ export interface Rows {
 }
 
 /** Maps member ids to row numbers. */
-export class PlaceIndex {
+export class RowIndex {
   /** Row numbers plus one, so that 0 marks a free slot. */
   #entries: Uint16Array | Uint32Array = noEntries;
   #shift = 32;
@@ -39,25 +39,25 @@ export class PlaceIndex {
     const entries = this.#entries;
     const { numbers, each } = rows;
     const mask = entries.length - 1;
-    for (let at = Math.imul(id, scatter) >>> this.#shift;; at = at + 1 & mask) {
-      const place = entries[at]! - 1;
-      if (place < 0 || numbers[place * each] === id) return place;
+    for (let at = Math.imul(id, fibonacciMultiplier) >>> this.#shift;; at = at + 1 & mask) {
+      const row = entries[at]! - 1;
+      if (row < 0 || numbers[row * each] === id) return row;
     }
   }
 
   /** Indexes a row. It must already be written, and its member must have no other row. */
-  add(rows: Rows, place: number): void {
+  add(rows: Rows, row: number): void {
     // Keep the table at most half full, so that probe sequences stay short.
     if (2 * (this.#size + 1) > this.#entries.length) this.#grow(rows);
     this.#size++;
-    this.#put(rows, place);
+    this.#put(rows, row);
   }
 
   /** Removes a row from the index. The row must still hold its member's id. */
-  remove(rows: Rows, place: number): void {
+  remove(rows: Rows, row: number): void {
     const entries = this.#entries;
     const mask = entries.length - 1;
-    let gap = this.#at(rows, place);
+    let gap = this.#slotOf(rows, row);
     this.#size--;
     for (let at = gap + 1 & mask; entries[at] !== 0; at = at + 1 & mask) {
       // Shift an entry into the gap, unless that would put it before its home slot.
@@ -71,7 +71,7 @@ export class PlaceIndex {
 
   /** Updates the index before a row moves. */
   move(rows: Rows, from: number, to: number): void {
-    this.#entries[this.#at(rows, from)] = to + 1;
+    this.#entries[this.#slotOf(rows, from)] = to + 1;
   }
 
   /** Removes all entries and releases their memory. */
@@ -82,29 +82,29 @@ export class PlaceIndex {
   }
 
   /** Returns the slot that holds a row's entry. */
-  #at(rows: Rows, place: number): number {
+  #slotOf(rows: Rows, row: number): number {
     const entries = this.#entries;
     const mask = entries.length - 1;
-    let at = this.#home(rows, place);
-    while (entries[at] !== place + 1) at = at + 1 & mask;
+    let at = this.#home(rows, row);
+    while (entries[at] !== row + 1) at = at + 1 & mask;
     return at;
   }
 
-  #home({ numbers, each }: Rows, place: number): number {
-    return Math.imul(numbers[place * each]!, scatter) >>> this.#shift;
+  #home({ numbers, each }: Rows, row: number): number {
+    return Math.imul(numbers[row * each]!, fibonacciMultiplier) >>> this.#shift;
   }
 
-  #put(rows: Rows, place: number): void {
+  #put(rows: Rows, row: number): void {
     const entries = this.#entries;
     const mask = entries.length - 1;
-    let at = this.#home(rows, place);
+    let at = this.#home(rows, row);
     while (entries[at] !== 0) at = at + 1 & mask;
-    entries[at] = place + 1;
+    entries[at] = row + 1;
   }
 
   #grow(rows: Rows): void {
     const old = this.#entries;
-    const length = Math.max(smallest, 2 * old.length);
+    const length = Math.max(minSlots, 2 * old.length);
     this.#entries = length < 1 << 16 ? new Uint16Array(length) : new Uint32Array(length);
     this.#shift = Math.clz32(length) + 1;
     for (const entry of old) if (entry !== 0) this.#put(rows, entry - 1);

@@ -2,14 +2,14 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { EchoSlots } from "./cards.ts";
 import { Exceptions, stateOf } from "./table.ts";
-import { PlaceIndex } from "./place_index.ts";
+import { RowIndex } from "./place_index.ts";
 import { Suspicions } from "./suspicions.ts";
 
 Deno.test("an index finds each row by its member, however rows come, move and go", () => {
   const step = fc.tuple(fc.boolean(), fc.nat(60));
   fc.assert(fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
     const rows = { numbers: new Int32Array(61 * 2), each: 2 };
-    const index = new PlaceIndex();
+    const index = new RowIndex();
     const ids: number[] = [];
     for (const [add, id] of steps) {
       const place = ids.indexOf(id);

@@ -22,7 +22,7 @@ import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
 import type { Context } from "./context.ts";
 import type { PacketSender } from "./gossip.ts";
-import type { Judge, OwnWord } from "./rumours.ts";
+import type { Refuter, StateUpdater } from "./rumours.ts";
 import { stateOf } from "./table.ts";
 import {
   type AckFields,
@@ -84,8 +84,8 @@ const maxEarly = 64;
 /** Runs this node's own probes. */
 export class Prober {
   readonly #c: Context;
-  readonly #judge: Judge;
-  readonly #own: OwnWord;
+  readonly #updater: StateUpdater;
+  readonly #refuter: Refuter;
   readonly #sender: PacketSender;
   readonly #streamPing: StreamPing;
   readonly #picked: number[] = [];
@@ -102,15 +102,15 @@ export class Prober {
    */
   constructor(
     context: Context,
-    judge: Judge,
-    own: OwnWord,
+    updater: StateUpdater,
+    refuter: Refuter,
     sender: PacketSender,
     streamPing: StreamPing,
     nowMs: number,
   ) {
     this.#c = context;
-    this.#judge = judge;
-    this.#own = own;
+    this.#updater = updater;
+    this.#refuter = refuter;
     this.#sender = sender;
     this.#streamPing = streamPing;
     this.#nextProbeMs = nowMs + context.random() * context.config.probeIntervalMs;
@@ -120,7 +120,7 @@ export class Prober {
   get nextMs(): number {
     const probe = this.#probe;
     if (probe === undefined) return this.#nextProbeMs;
-    return probe.helpers === undefined ? probe.timeoutMs : this.#verdictMs(probe);
+    return probe.helpers === undefined ? probe.timeoutMs : this.#failureMs(probe);
   }
 
   /** Advances the current probe, or starts the next, if due. Safe to call at any time. */
@@ -128,8 +128,8 @@ export class Prober {
     const { nowMs } = this.#c;
     const probe = this.#probe;
     if (probe !== undefined) {
-      if (probe.helpers === undefined && nowMs >= probe.timeoutMs) this.#askOthers(probe);
-      if (nowMs >= this.#verdictMs(probe)) this.#conclude(probe);
+      if (probe.helpers === undefined && nowMs >= probe.timeoutMs) this.#probeIndirectly(probe);
+      if (nowMs >= this.#failureMs(probe)) this.#conclude(probe);
     }
     if (this.#probe === undefined && nowMs >= this.#nextProbeMs) this.#begin();
   }
@@ -170,7 +170,7 @@ export class Prober {
    * Returns when the probe fails. Local health gives the target more time in case this node is the
    * slow one. Timely nacks from most helpers rule that out.
    */
-  #verdictMs(probe: Probe): number {
+  #failureMs(probe: Probe): number {
     const most = probe.helpers !== undefined && 2 * probe.nacks > probe.helpers.length;
     return most ? probe.periodMs : probe.deadlineMs;
   }
@@ -214,18 +214,18 @@ export class Prober {
     const isRepeat = again !== undefined && table.state(again) !== stateOf.unknown && wanted(again);
     const id = isRepeat
       ? again
-      : this.#nextEarly(wanted) ?? table.next(wanted, () => this.#judge.reap());
+      : this.#nextEarly(wanted) ?? table.next(wanted, () => this.#updater.reap());
     if (id < 0) return;
-    const card = table.card(id);
+    const record = table.card(id);
     const sequence = this.newSequence();
     const { roundTrips, falseAlarms } = this.#c;
     const extraMs = falseAlarms.extraPeriods(nowMs) * probeIntervalMs;
-    const remote = roundTrips.remoteDatacenter(card.meta);
+    const remote = roundTrips.remoteDatacenter(record.meta);
     const timeoutMs = roundTrips.ackTimeoutMs(remote, config.probeTimeoutMs + extraMs / 2);
     const periodMs = Math.max(probeIntervalMs + extraMs, roundTrips.probeMs(remote, timeoutMs));
     this.#probe = {
       id,
-      address: card.address,
+      address: record.address,
       sequence,
       remote,
       isRepeat,
@@ -253,7 +253,7 @@ export class Prober {
       accusation = store.bench.second.view();
     }
     writePing(this.#sender.message.reset(), sequence, store.nameBytes(id), this.source);
-    this.#sender.send(card.address, card.versions[1], accusation);
+    this.#sender.send(record.address, record.versions[1], accusation);
   }
 
   #nextEarly(wanted: (id: number) => boolean): number | undefined {
@@ -269,7 +269,7 @@ export class Prober {
     return undefined;
   }
 
-  #askOthers(probe: Probe): void {
+  #probeIndirectly(probe: Probe): void {
     const { config, table, store, selfId } = this.#c;
     probe.helpers = [];
     probe.silent = new Set();
@@ -310,7 +310,7 @@ export class Prober {
     if (probe.streamAnswered) return this.#c.adjustHealth(-1);
     counters.failedPingCount++;
     this.#c.adjustHealth(probe.nacksExpected ? probe.silent.size : 1);
-    this.#judge.suspect(
+    this.#updater.suspect(
       probe.id,
       table.incarnation(probe.id),
       selfId,
@@ -320,7 +320,7 @@ export class Prober {
 
   /** The source fields of this node's pings, which say where to send the ack. */
   get source(): { ip: Uint8Array; port: number; name: Uint8Array } {
-    const { ip, port, nameId } = this.#own.card;
+    const { ip, port, nameId } = this.#refuter.card;
     return { ip, port, name: this.#c.store.nameBytes(nameId) };
   }
 
@@ -333,7 +333,7 @@ export class Prober {
 const noneSilent: Set<string> = new Set();
 
 /** A ping that waits for its ack. */
-interface Wait {
+interface PendingPing {
   readonly id: number;
   readonly address: string;
   readonly sentMs: number;
@@ -355,7 +355,7 @@ const maxPayloadBytes = 512;
  * it is by default.
  */
 const nackShare = 0.8;
-const maxWaits = 4096;
+const maxPendingPings = 4096;
 
 /**
  * Answers pings, probes members on behalf of others (SWIM's ping-req), and sends single pings for
@@ -369,11 +369,11 @@ const maxWaits = 4096;
  * - A non-member gets a bare ack, which is smaller than its ping.
  * - Everything but acks to members is rate limited.
  */
-export class Favours {
+export class PingResponder {
   readonly #c: Context;
   readonly #sender: PacketSender;
   readonly #prober: Prober;
-  readonly #waits: Map<number, Wait> = new Map();
+  readonly #pending: Map<number, PendingPing> = new Map();
   /** A lower bound on the earliest deadline. */
   #nextMs = Infinity;
   readonly #limiter: RateLimiter;
@@ -394,12 +394,12 @@ export class Favours {
   /** Returns the id of the alive or suspect member at an address, or -1. */
   memberAt(address: string): number {
     const { store, table } = this.#c;
-    const card = store.atAddress(address, (card) => {
-      const state = table.state(card.nameId);
+    const record = store.atAddress(address, (record) => {
+      const state = table.state(record.nameId);
       return (state === stateOf.alive || state === stateOf.suspect) &&
-        table.card(card.nameId).address === address;
+        table.card(record.nameId).address === address;
     });
-    return card?.nameId ?? -1;
+    return record?.nameId ?? -1;
   }
 
   /** Answers a ping. */
@@ -412,7 +412,7 @@ export class Favours {
     this.#c.probedMs = this.#c.nowMs;
     const to = this.#requester(from, bytes, sourceIp.start, sourceIp.end, sourcePort);
     if (to === undefined) {
-      if (!this.#afford()) return;
+      if (!this.#takeToken()) return;
       writeAck(this.#sender.message.reset(), sequence);
       return this.#sender.sendBare(from);
     }
@@ -445,7 +445,7 @@ export class Favours {
       requester === undefined || status !== "active" || id === this.#c.selfId ||
       (state !== stateOf.alive && state !== stateOf.suspect)
     ) return void counters.strangers++;
-    if (!this.#afford() || this.#waits.size >= maxWaits) return;
+    if (!this.#takeToken() || this.#pending.size >= maxPendingPings) return;
     const to = table.card(requester);
     counters.relays++;
     const waitMs = this.#ackTimeoutMs(id) * (fields.nack ? nackShare : 1);
@@ -459,7 +459,7 @@ export class Favours {
 
   /** Pings a member once, for the `ping` command. Returns false if too many pings are pending. */
   pingFor(id: number): boolean {
-    if (this.#waits.size >= maxWaits) return false;
+    if (this.#pending.size >= maxPendingPings) return false;
     this.#pingAndWait(id, undefined, this.#c.nowMs + this.#ackTimeoutMs(id));
     return true;
   }
@@ -473,21 +473,21 @@ export class Favours {
   /** Handles an ack that does not answer the periodic probe. */
   ack({ sequence, payload }: AckFields, bytes: Uint8Array, from: string): void {
     const c = this.#c;
-    const wait = this.#waits.get(sequence);
-    if (wait === undefined || (c.config.checkAckSource && from !== wait.address)) {
+    const pending = this.#pending.get(sequence);
+    if (pending === undefined || (c.config.checkAckSource && from !== pending.address)) {
       return void c.counters.unmatchedAcks++;
     }
-    this.#waits.delete(sequence);
+    this.#pending.delete(sequence);
     // A stale deadline would later look like a pause.
-    if (this.#waits.size === 0) this.#nextMs = Infinity;
-    if (wait.favour !== undefined) {
-      writeAck(this.#sender.message.reset(), wait.favour.sequence);
-      return this.#sender.send(wait.favour.to, wait.favour.pmax);
+    if (this.#pending.size === 0) this.#nextMs = Infinity;
+    if (pending.favour !== undefined) {
+      writeAck(this.#sender.message.reset(), pending.favour.sequence);
+      return this.#sender.send(pending.favour.to, pending.favour.pmax);
     }
     c.counters.ackCount++;
-    if (c.table.state(wait.id) === stateOf.unknown) return;
-    const rttMs = c.nowMs - wait.sentMs;
-    const member = c.table.snapshot(wait.id);
+    if (c.table.state(pending.id) === stateOf.unknown) return;
+    const rttMs = c.nowMs - pending.sentMs;
+    const member = c.table.snapshot(pending.id);
     c.delegate.pingComplete?.(
       member,
       rttMs,
@@ -502,24 +502,24 @@ export class Favours {
     const c = this.#c;
     if (c.nowMs < this.#nextMs) return;
     this.#nextMs = Infinity;
-    for (const [sequence, wait] of this.#waits) {
-      if (wait.deadlineMs > c.nowMs) {
-        this.#nextMs = Math.min(this.#nextMs, wait.deadlineMs);
+    for (const [sequence, pending] of this.#pending) {
+      if (pending.deadlineMs > c.nowMs) {
+        this.#nextMs = Math.min(this.#nextMs, pending.deadlineMs);
         continue;
       }
-      const { favour } = wait;
+      const { favour } = pending;
       if (favour?.nack) {
         // A late ack is still forwarded.
         favour.nack = false;
-        wait.deadlineMs += c.config.probeTimeoutMs * (1 - nackShare);
-        this.#nextMs = Math.min(this.#nextMs, wait.deadlineMs);
+        pending.deadlineMs += c.config.probeTimeoutMs * (1 - nackShare);
+        this.#nextMs = Math.min(this.#nextMs, pending.deadlineMs);
         writeNack(this.#sender.message.reset(), favour.sequence);
         this.#sender.send(favour.to, favour.pmax);
         continue;
       }
-      this.#waits.delete(sequence);
-      if (favour === undefined && c.table.state(wait.id) !== stateOf.unknown) {
-        c.emit({ type: "pinged", name: c.table.card(wait.id).name });
+      this.#pending.delete(sequence);
+      if (favour === undefined && c.table.state(pending.id) !== stateOf.unknown) {
+        c.emit({ type: "pinged", name: c.table.card(pending.id).name });
       }
     }
   }
@@ -529,25 +529,25 @@ export class Favours {
    * this node's own pings are extended.
    */
   paused(ms: number): void {
-    for (const [sequence, wait] of this.#waits) {
-      if (wait.favour === undefined) wait.deadlineMs += ms;
-      else this.#waits.delete(sequence);
+    for (const [sequence, pending] of this.#pending) {
+      if (pending.favour === undefined) pending.deadlineMs += ms;
+      else this.#pending.delete(sequence);
     }
-    this.#nextMs = this.#waits.size === 0 ? Infinity : this.#nextMs + ms;
+    this.#nextMs = this.#pending.size === 0 ? Infinity : this.#nextMs + ms;
   }
 
   /** Drops all pending pings. */
   clear(): void {
-    this.#waits.clear();
+    this.#pending.clear();
     this.#nextMs = Infinity;
   }
 
-  #pingAndWait(id: number, favour: Wait["favour"], deadlineMs: number): void {
+  #pingAndWait(id: number, favour: PendingPing["favour"], deadlineMs: number): void {
     const { table, store, nowMs } = this.#c;
     let sequence = this.#prober.newSequence();
-    while (this.#waits.has(sequence)) sequence = this.#prober.newSequence();
+    while (this.#pending.has(sequence)) sequence = this.#prober.newSequence();
     const { address, versions } = table.card(id);
-    this.#waits.set(sequence, { id, address, sentMs: nowMs, deadlineMs, favour });
+    this.#pending.set(sequence, { id, address, sentMs: nowMs, deadlineMs, favour });
     this.#nextMs = Math.min(this.#nextMs, deadlineMs);
     writePing(
       this.#sender.message.reset(),
@@ -576,7 +576,7 @@ export class Favours {
     return id < 0 ? undefined : id;
   }
 
-  #afford(): boolean {
+  #takeToken(): boolean {
     if (this.#limiter.take("anybody", this.#c.nowMs) === 0) return true;
     this.#c.counters.limited++;
     return false;

@@ -4,7 +4,7 @@
  * A message takes effect only if it outranks the known state (`outranks` in table.ts), and is then
  * rebroadcast. So each message is new to each member about once, and echoes die out. An accusation
  * that was already refuted causes the refutation to be broadcast again. Messages about this node go
- * to {@linkcode OwnWord}. Packets, push/pulls and this node's own probes all change state through
+ * to {@linkcode Refuter}. Packets, push/pulls and this node's own probes all change state through
  * this file.
  */
 import { sameBytes, spanIs } from "../bytes.ts";
@@ -24,11 +24,11 @@ import {
 import type { TransmitQueue } from "./transmit_queue.ts";
 import {
   type AliveFields,
+  areCompatible,
   maxMetaBytes,
   messageType,
   readVersions,
   type Span,
-  understand,
   type VerdictFields,
   type Versions,
   writeAlive,
@@ -36,15 +36,15 @@ import {
 } from "./wire/messages.ts";
 
 /** Applies state changes to the member list of one machine. */
-export class Judge {
+export class StateUpdater {
   readonly #c: Context;
-  readonly #rumours: Rumours;
-  readonly #own: OwnWord;
+  readonly #broadcasts: Broadcasts;
+  readonly #refuter: Refuter;
 
-  constructor(context: Context, rumours: Rumours, own: OwnWord) {
+  constructor(context: Context, broadcasts: Broadcasts, own: Refuter) {
     this.#c = context;
-    this.#rumours = rumours;
-    this.#own = own;
+    this.#broadcasts = broadcasts;
+    this.#refuter = own;
   }
 
   /** Handles an alive message. */
@@ -54,33 +54,33 @@ export class Judge {
     const { node, ip, meta, incarnation } = fields;
     const ipBytes = ip.end - ip.start;
     if (node.length === 0 || (ipBytes !== 4 && ipBytes !== 16)) return void counters.malformed++;
-    const port = fields.port === 0 ? this.#own.card.port : fields.port;
+    const port = fields.port === 0 ? this.#refuter.card.port : fields.port;
     const id = store.find(bytes, node.start, node.end);
     const known = table.state(id);
     let refresh = false;
     if (known !== stateOf.unknown) {
-      const card = table.card(id);
+      const record = table.card(id);
       const knownIncarnation = table.incarnation(id);
-      const moved = port !== card.port || !spanIs(bytes, ip.start, ip.end, card.ip);
-      if (moved && !this.#moves(id, known, fields, bytes, port)) return;
+      const moved = port !== record.port || !spanIs(bytes, ip.start, ip.end, record.ip);
+      if (moved && !this.#acceptsMove(id, known, fields, bytes, port)) return;
       if (id === c.selfId) {
         const versions = readVersions(c.versions, bytes, fields.versions);
-        return this.#own.heard(
+        return this.#refuter.heard(
           incarnation,
-          spanIs(bytes, meta.start, meta.end, card.meta),
+          spanIs(bytes, meta.start, meta.end, record.meta),
           versions,
         );
       }
       if (!moved && incarnation <= knownIncarnation) {
         // A suspicion at this incarnation arrived before this alive message, so the contents are
         // still new.
-        refresh = incarnation === knownIncarnation && card.incarnation < incarnation;
+        refresh = incarnation === knownIncarnation && record.incarnation < incarnation;
         if (!refresh) return;
       }
-      if (this.#jumps(incarnation, knownIncarnation)) return;
+      if (this.#jumpsTooFar(incarnation, knownIncarnation)) return;
     } else if (table.size >= c.config.maxMembers) return void counters.refused++;
-    const card = this.#hold(fields, bytes, port);
-    if (card !== undefined) this.#welcome(card, known, refresh);
+    const record = this.#internRecord(fields, bytes, port);
+    if (record !== undefined) this.#applyAlive(record, known, refresh);
   }
 
   /** Handles a suspect message. */
@@ -92,7 +92,7 @@ export class Judge {
     const source = store.find(bytes, from.start, from.end);
     if (table.echoesAccuser(id, incarnation, source)) return;
     if (table.state(id) === stateOf.unknown) return;
-    if (incarnation < table.incarnation(id)) return this.#outdated(id);
+    if (incarnation < table.incarnation(id)) return this.#repeatRefutation(id);
     const name = source < 0 ? bytes.subarray(from.start, from.end) : store.nameBytes(source);
     this.suspect(id, incarnation, source, name);
   }
@@ -104,14 +104,14 @@ export class Judge {
     if (table.echoesDeath(id, incarnation) && !sameSpan(bytes, node, from)) return;
     const known = table.state(id);
     if (known === stateOf.unknown) return;
-    if (incarnation < table.incarnation(id)) return this.#outdated(id);
+    if (incarnation < table.incarnation(id)) return this.#repeatRefutation(id);
     if (known >= stateOf.dead && incarnation === table.incarnation(id)) {
       // Only the member's own leave message outranks dead.
       if (known === stateOf.left || !sameSpan(bytes, node, from)) return;
     }
     const source = store.find(bytes, from.start, from.end);
     const name = source < 0 ? bytes.subarray(from.start, from.end) : store.nameBytes(source);
-    this.#bury(id, incarnation, source === id ? stateOf.left : stateOf.dead, name);
+    this.#applyDead(id, incarnation, source === id ? stateOf.left : stateOf.dead, name);
   }
 
   /** Handles one member's state from a push/pull. */
@@ -123,7 +123,7 @@ export class Judge {
     if (table.state(id) === stateOf.unknown) return;
     if (id !== selfId) this.#catchUp(id, fields, bytes);
     if (fields.state === 3) {
-      return this.#bury(id, fields.incarnation, stateOf.left, store.nameBytes(id));
+      return this.#applyDead(id, fields.incarnation, stateOf.left, store.nameBytes(id));
     }
     // Dead counts as suspect, because the other side may be wrong.
     this.suspect(id, fields.incarnation, selfId, store.nameBytes(selfId));
@@ -133,10 +133,10 @@ export class Judge {
    * Handles an outdated accusation by rebroadcasting the refutation, of which the accuser may have
    * missed every copy. Under packet loss, this prevents most false declarations of death.
    */
-  #outdated(id: number): void {
+  #repeatRefutation(id: number): void {
     const { table, queue, selfId } = this.#c;
-    if (id === selfId) return this.#own.repeat();
-    if (table.state(id) === stateOf.alive && !queue.has(id)) this.#rumours.alive(table.card(id));
+    if (id === selfId) return this.#refuter.repeat();
+    if (table.state(id) === stateOf.alive && !queue.has(id)) this.#broadcasts.alive(table.card(id));
   }
 
   /** Starts or confirms a suspicion. `source` is -1 if the accuser is unknown. */
@@ -147,14 +147,15 @@ export class Judge {
     if (known === stateOf.unknown) return;
     const knownIncarnation = table.incarnation(id);
     if (incarnation < knownIncarnation) return;
-    if (id === c.selfId) return this.#own.refute(incarnation);
-    if (this.#jumps(incarnation, knownIncarnation)) return;
+    if (id === c.selfId) return this.#refuter.refute(incarnation);
+    if (this.#jumpsTooFar(incarnation, knownIncarnation)) return;
     if (known === stateOf.suspect && incarnation === knownIncarnation && suspicions.has(id)) {
       // Usually an echo, for which the accuser need not be looked up.
       if (
-        suspicions.wants(id, source) && this.#trusts(source, id) && suspicions.confirm(id, source)
+        suspicions.wants(id, source) && this.#mayConfirm(source, id) &&
+        suspicions.confirm(id, source)
       ) {
-        this.#rumours.suspect(id, incarnation, sourceName);
+        this.#broadcasts.suspect(id, incarnation, sourceName);
         table.countAccuser(id, source);
         if (suspicions.confirmed(id)) table.settle(id);
       }
@@ -163,11 +164,11 @@ export class Judge {
     if (!outranks(incarnation, stateOf.suspect, knownIncarnation, known)) return;
     table.judge(id, incarnation, stateOf.suspect, c.nowMs);
     c.counters.suspectCount++;
-    this.#rumours.suspect(id, incarnation, sourceName);
-    this.#beginSuspicion(id, this.#trusts(source, id) ? source : -1);
+    this.#broadcasts.suspect(id, incarnation, sourceName);
+    this.#beginSuspicion(id, this.#mayConfirm(source, id) ? source : -1);
     if (known >= stateOf.dead) return this.#joined(id);
     if (!c.listening || known !== stateOf.alive) return;
-    c.emit({ type: "suspected", member: table.snapshot(id), by: readable(sourceName) });
+    c.emit({ type: "suspected", member: table.snapshot(id), by: displayName(sourceName) });
   }
 
   /**
@@ -179,7 +180,7 @@ export class Judge {
   get nextMs(): number {
     const { suspicions, config, table, heardMs } = this.#c;
     const { nextMs } = suspicions;
-    if (nextMs === Infinity || !this.#deaf(nextMs)) return nextMs;
+    if (nextMs === Infinity || !this.#isIsolated(nextMs)) return nextMs;
     return Math.max(nextMs, heardMs + suspicionMaxMs(config, table.size));
   }
 
@@ -189,7 +190,7 @@ export class Judge {
    */
   heard(): void {
     const { suspicions, heardMs, nowMs } = this.#c;
-    if (this.#deaf(nowMs)) {
+    if (this.#isIsolated(nowMs)) {
       suspicions.discount(heardMs, nowMs);
       this.#c.missedNews = true;
     }
@@ -203,7 +204,7 @@ export class Judge {
     suspicions.expire(nowMs, (id) => {
       // A leaving node no longer receives refutations, so it declares no member dead.
       if (status !== "active" || table.state(id) !== stateOf.suspect) return;
-      this.#bury(id, table.incarnation(id), stateOf.dead, store.nameBytes(selfId));
+      this.#applyDead(id, table.incarnation(id), stateOf.dead, store.nameBytes(selfId));
     });
   }
 
@@ -227,18 +228,18 @@ export class Judge {
   /**
    * Interns the record in a message. Returns undefined, and counts that, if the member is rejected.
    */
-  #hold(fields: AliveFields, bytes: Uint8Array, port: number): Card | undefined {
+  #internRecord(fields: AliveFields, bytes: Uint8Array, port: number): Card | undefined {
     const { store, counters, versions: own, delegate } = this.#c;
     const { node, ip, meta, incarnation } = fields;
     const versions = readVersions(own, bytes, fields.versions);
-    if (meta.length > maxMetaBytes || !understand(own, versions)) {
+    if (meta.length > maxMetaBytes || !areCompatible(own, versions)) {
       return void counters.refused++;
     }
-    let card: Card;
+    let record: Card;
     try {
       const ipBytes = bytes.subarray(ip.start, ip.end);
       const metaBytes = bytes.subarray(meta.start, meta.end);
-      card = store.hold(
+      record = store.hold(
         bytes,
         node.start,
         node.end,
@@ -252,22 +253,22 @@ export class Judge {
       if (!(error instanceof TypeError)) throw error;
       return void counters.malformed++; // The name is not UTF-8.
     }
-    if (delegate.notifyAlive?.(aliveMember(card)) === undefined) return card;
-    store.release(card.id);
+    if (delegate.notifyAlive?.(aliveMember(record)) === undefined) return record;
+    store.release(record.id);
     return void counters.refused++;
   }
 
-  #welcome(card: Card, known: number, refresh: boolean): void {
+  #applyAlive(record: Card, known: number, refresh: boolean): void {
     const c = this.#c;
     const { table } = c;
-    const id = card.nameId;
-    if (known === stateOf.unknown) table.add(card);
-    const changed = known !== stateOf.unknown && this.#describe(card);
+    const id = record.nameId;
+    if (known === stateOf.unknown) table.add(record);
+    const changed = known !== stateOf.unknown && this.#updateRecord(record);
     if (!refresh) {
       if (known === stateOf.suspect) c.falseAlarms.refuted(id, c.nowMs);
       c.suspicions.end(id);
-      if (known !== stateOf.unknown) table.judge(id, card.incarnation, stateOf.alive, c.nowMs);
-      this.#rumours.alive(card);
+      if (known !== stateOf.unknown) table.judge(id, record.incarnation, stateOf.alive, c.nowMs);
+      this.#broadcasts.alive(record);
       if (known === stateOf.unknown || known >= stateOf.dead) return this.#joined(id);
     }
     if (!c.listening) return;
@@ -285,10 +286,10 @@ export class Judge {
   }
 
   /** Stores a newer record. Returns true if its contents differ. */
-  #describe(card: Card): boolean {
+  #updateRecord(record: Card): boolean {
     const { table } = this.#c;
-    const changed = !sameContents(table.card(card.nameId), card);
-    table.describe(card);
+    const changed = !sameContents(table.card(record.nameId), record);
+    table.describe(record);
     return changed;
   }
 
@@ -298,22 +299,22 @@ export class Judge {
     if (c.listening) c.emit({ type: "joined", member: c.table.snapshot(id) });
   }
 
-  #bury(id: number, incarnation: number, state: number, from: Uint8Array): void {
+  #applyDead(id: number, incarnation: number, state: number, from: Uint8Array): void {
     const c = this.#c;
     const { table } = c;
     const known = table.state(id);
     const knownIncarnation = table.incarnation(id);
-    if (id === c.selfId) return this.#own.refute(incarnation);
+    if (id === c.selfId) return this.#refuter.refute(incarnation);
     if (!outranks(incarnation, state, knownIncarnation, known)) return;
-    if (this.#jumps(incarnation, knownIncarnation)) return;
+    if (this.#jumpsTooFar(incarnation, knownIncarnation)) return;
     c.suspicions.end(id);
     table.judge(id, incarnation, state, c.nowMs);
-    this.#rumours.dead(id, incarnation, from);
+    this.#broadcasts.dead(id, incarnation, from);
     if (known <= stateOf.suspect) c.counters.topologyChanges++;
     if (!c.listening) return;
     const member = table.snapshot(id);
     if (state === stateOf.left) c.emit({ type: "left", member });
-    else c.emit({ type: "failed", member, by: readable(from) });
+    else c.emit({ type: "failed", member, by: displayName(from) });
   }
 
   #beginSuspicion(id: number, source: number): void {
@@ -333,7 +334,7 @@ export class Judge {
    * True if this node will count as partitioned at `atMs`, unless it receives something before
    * then.
    */
-  #deaf(atMs: number): boolean {
+  #isIsolated(atMs: number): boolean {
     const { config, table, heardMs } = this.#c;
     const { deafPeriods, probeIntervalMs } = config;
     return deafPeriods > 0 && atMs - heardMs > deafPeriods * probeIntervalMs &&
@@ -341,7 +342,7 @@ export class Judge {
   }
 
   /** True if `source` may confirm a suspicion: it is a member, and not the suspect itself. */
-  #trusts(source: number, about: number): boolean {
+  #mayConfirm(source: number, about: number): boolean {
     return source !== about && this.#c.table.state(source) !== stateOf.unknown;
   }
 
@@ -358,17 +359,17 @@ export class Judge {
    */
   #catchUp(id: number, fields: AliveFields, bytes: Uint8Array): void {
     const { table } = this.#c;
-    const card = table.card(id);
+    const record = table.card(id);
     const { incarnation, port, ip } = fields;
     if (
-      incarnation <= card.incarnation || port !== card.port ||
-      !spanIs(bytes, ip.start, ip.end, card.ip)
+      incarnation <= record.incarnation || port !== record.port ||
+      !spanIs(bytes, ip.start, ip.end, record.ip)
     ) {
       return;
     }
     if (incarnation - table.incarnation(id) > maxIncarnationJump) return;
-    const newer = this.#hold(fields, bytes, port);
-    if (newer !== undefined && this.#describe(newer)) this.#updated(id);
+    const newer = this.#internRecord(fields, bytes, port);
+    if (newer !== undefined && this.#updateRecord(newer)) this.#updated(id);
   }
 
   /**
@@ -378,7 +379,7 @@ export class Judge {
    * If the delegate cannot tell, it is accepted once the member has left, is dead and announces a
    * higher incarnation, or has been dead for `deadNodeReclaimMs`. Anything else is a conflict.
    */
-  #moves(
+  #acceptsMove(
     id: number,
     known: number,
     fields: AliveFields,
@@ -387,13 +388,13 @@ export class Judge {
   ): boolean {
     const { config, table, nowMs, selfId, delegate, listening, status, counters } = this.#c;
     const member = table.snapshot(id);
-    const other = this.#elsewhere(member.name, fields, bytes, port);
+    const other = this.#memberAtNewAddress(member.name, fields, bytes, port);
     const later = delegate.succeeds?.(other, member);
     if (later === false) {
       // This node's own message from before it moved or restarted, possibly with a higher
       // incarnation.
-      if (id === selfId) this.#own.refute(other.incarnation);
-      else this.#outdated(id);
+      if (id === selfId) this.#refuter.refute(other.incarnation);
+      else this.#repeatRefutation(id);
       return false;
     }
     if (id !== selfId) {
@@ -407,7 +408,12 @@ export class Judge {
     return false;
   }
 
-  #elsewhere(name: string, fields: AliveFields, bytes: Uint8Array, port: number): SwimMember {
+  #memberAtNewAddress(
+    name: string,
+    fields: AliveFields,
+    bytes: Uint8Array,
+    port: number,
+  ): SwimMember {
     const ip = bytes.slice(fields.ip.start, fields.ip.end);
     const meta = bytes.slice(fields.meta.start, fields.meta.end);
     const versions = readVersions(this.#c.versions, bytes, fields.versions);
@@ -416,7 +422,7 @@ export class Judge {
     return { name, address, ip, port, meta, state: "alive", incarnation, versions };
   }
 
-  #jumps(incarnation: number, known: number): boolean {
+  #jumpsTooFar(incarnation: number, known: number): boolean {
     if (incarnation - known <= maxIncarnationJump) return false;
     this.#c.counters.incarnationJumps++;
     return true;
@@ -436,12 +442,12 @@ function sameContents(a: Card, b: Card): boolean {
     sameVersions(a.versions, b.versions);
 }
 
-function aliveMember(card: Card): SwimMember {
-  const { name, address, ip, port, meta, incarnation, versions } = card;
+function aliveMember(record: Card): SwimMember {
+  const { name, address, ip, port, meta, incarnation, versions } = record;
   return { name, address, ip, port, meta, incarnation, versions, state: stateNames[1]! };
 }
 
-function readable(name: Uint8Array): string {
+function displayName(name: Uint8Array): string {
   try {
     return decodeUtf8(name);
   } catch {
@@ -456,7 +462,7 @@ function readable(name: Uint8Array): string {
  * instead of copied from the incoming packet, so that only the fields that were understood are
  * passed on.
  */
-export class Rumours {
+export class Broadcasts {
   readonly #store: CardStore;
   readonly #queue: TransmitQueue;
 
@@ -466,18 +472,18 @@ export class Rumours {
   }
 
   /** Broadcasts that a member is alive. */
-  alive(card: Card): void {
+  alive(record: Card): void {
     const { bench } = this.#store;
     writeAlive(
       bench.rumour.reset(),
-      card.incarnation,
-      this.#store.nameBytes(card.nameId),
-      card.ip,
-      card.port,
-      card.meta,
-      card.versions,
+      record.incarnation,
+      this.#store.nameBytes(record.nameId),
+      record.ip,
+      record.port,
+      record.meta,
+      record.versions,
     );
-    this.#queue.add(bench.keep(bench.rumour.view()), card.nameId);
+    this.#queue.add(bench.keep(bench.rumour.view()), record.nameId);
   }
 
   /** Broadcasts that a member is suspect. */
@@ -516,15 +522,15 @@ export class Rumours {
  * that the accuser missed the alive message, which is then repeated. A leave is a dead message that
  * this node sends about itself.
  */
-export class OwnWord {
+export class Refuter {
   readonly #c: Context;
-  readonly #rumours: Rumours;
+  readonly #broadcasts: Broadcasts;
 
   /** Announces this node. */
-  constructor(context: Context, rumours: Rumours) {
+  constructor(context: Context, broadcasts: Broadcasts) {
     this.#c = context;
-    this.#rumours = rumours;
-    rumours.alive(this.card);
+    this.#broadcasts = broadcasts;
+    broadcasts.alive(this.card);
   }
 
   /** This node's own record. */
@@ -553,7 +559,7 @@ export class OwnWord {
       return;
     }
     c.counters.refutations++;
-    this.#speak(accused + 1, this.card.meta);
+    this.#announce(accused + 1, this.card.meta);
     c.adjustHealth(1);
     c.emit({ type: "incarnation", incarnation: accused + 1, refuting: true });
   }
@@ -564,14 +570,14 @@ export class OwnWord {
    */
   repeat(): void {
     const { status, queue, selfId } = this.#c;
-    if (status === "active" && !queue.has(selfId)) this.#rumours.alive(this.card);
+    if (status === "active" && !queue.has(selfId)) this.#broadcasts.alive(this.card);
   }
 
   /** Announces new metadata. */
   updateMeta(meta: Uint8Array): void {
     const c = this.#c;
     if (this.card.incarnation >= maxIncarnation) return void c.counters.incarnationJumps++;
-    this.#speak(this.card.incarnation + 1, meta);
+    this.#announce(this.card.incarnation + 1, meta);
     c.emit({ type: "incarnation", incarnation: this.card.incarnation, refuting: false });
     if (c.listening) c.emit({ type: "updated", member: c.table.snapshot(c.selfId) });
   }
@@ -580,7 +586,7 @@ export class OwnWord {
   move(ip: Uint8Array, port: number): void {
     const c = this.#c;
     if (this.card.incarnation >= maxIncarnation) return void c.counters.incarnationJumps++;
-    this.#speak(this.card.incarnation + 1, this.card.meta, ip, port);
+    this.#announce(this.card.incarnation + 1, this.card.meta, ip, port);
     c.emit({ type: "incarnation", incarnation: this.card.incarnation, refuting: false });
     if (c.listening) c.emit({ type: "updated", member: c.table.snapshot(c.selfId) });
   }
@@ -593,18 +599,18 @@ export class OwnWord {
     const { table, selfId, store, queue, nowMs } = this.#c;
     const incarnation = table.incarnation(selfId);
     table.judge(selfId, incarnation, stateOf.left, nowMs);
-    this.#rumours.dead(selfId, incarnation, store.nameBytes(selfId), sent);
+    this.#broadcasts.dead(selfId, incarnation, store.nameBytes(selfId), sent);
     // With no other members, the broadcast would never complete.
     if (table.live === 0) queue.remove(selfId);
   }
 
-  #speak(incarnation: number, meta: Uint8Array, ip = this.card.ip, port = this.card.port): void {
+  #announce(incarnation: number, meta: Uint8Array, ip = this.card.ip, port = this.card.port): void {
     const { table, store, selfId, nowMs } = this.#c;
     const { versions } = this.card;
     const name = store.nameBytes(selfId);
-    const card = store.hold(name, 0, name.length, ip, port, meta, versions, incarnation);
-    table.describe(card);
+    const record = store.hold(name, 0, name.length, ip, port, meta, versions, incarnation);
+    table.describe(record);
     table.judge(selfId, incarnation, stateOf.alive, nowMs);
-    this.#rumours.alive(card);
+    this.#broadcasts.alive(record);
   }
 }

@@ -9,14 +9,14 @@
  * Suspicions are stored densely in two typed arrays, because a hundred in each of ten thousand
  * views make a million.
  */
-import { PlaceIndex } from "./place_index.ts";
+import { RowIndex } from "./place_index.ts";
 import { suspicionMs } from "./config.ts";
 
 /**
  * The columns of `#times`: the start (shifted by pauses), the deadline, and the minimum and maximum
  * duration.
  */
-const [start, deadline, shortest, longest, timesEach] = [0, 1, 2, 3, 4] as const;
+const [start, deadline, shortest, longest, timeColumns] = [0, 1, 2, 3, 4] as const;
 /**
  * The columns of `#rows`: the suspect's id, the confirmations wanted, the number of accusers, and
  * then the accusers, including the first.
@@ -25,7 +25,7 @@ const [about, wants, known, firstSource] = [0, 1, 2, 3] as const;
 
 /** The active suspicions of one machine. */
 export class Suspicions {
-  readonly #index: PlaceIndex = new PlaceIndex();
+  readonly #index: RowIndex = new RowIndex();
   #times: Float64Array = new Float64Array();
   /** One row per suspicion, wide enough for the most accusers that any suspicion has wanted. */
   readonly #rows = { numbers: new Int32Array(), each: firstSource + 1 };
@@ -57,22 +57,22 @@ export class Suspicions {
     nowMs: number,
   ): void {
     this.end(id);
-    const place = this.#size;
-    this.#room(place + 1, firstSource + wanted + 1);
+    const row = this.#size;
+    this.#ensureCapacity(row + 1, firstSource + wanted + 1);
     this.#size++;
-    const time = place * timesEach;
+    const time = row * timeColumns;
     const deadlineMs = nowMs + suspicionMs(0, wanted, minMs, maxMs);
     this.#times[time + start] = nowMs;
     this.#times[time + deadline] = deadlineMs;
     this.#times[time + shortest] = minMs;
     this.#times[time + longest] = maxMs;
     const { numbers, each } = this.#rows;
-    const number = place * each;
+    const number = row * each;
     numbers[number + about] = id;
     numbers[number + wants] = wanted;
     numbers[number + known] = 1;
     numbers[number + firstSource] = source;
-    this.#index.add(this.#rows, place);
+    this.#index.add(this.#rows, row);
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
   }
 
@@ -80,10 +80,10 @@ export class Suspicions {
    * True if `source` would count as a confirmation: more are wanted, and it has not confirmed yet.
    */
   wants(id: number, source: number): boolean {
-    const place = this.#find(id);
-    if (place < 0) return false;
+    const row = this.#find(id);
+    if (row < 0) return false;
     const { numbers, each } = this.#rows;
-    const number = place * each;
+    const number = row * each;
     const count = numbers[number + known]!;
     if (count > numbers[number + wants]!) return false;
     for (let i = 0; i < count; i++) {
@@ -95,15 +95,15 @@ export class Suspicions {
   /** Records a confirmation. Returns true if it counted, and so should be rebroadcast. */
   confirm(id: number, source: number): boolean {
     if (!this.wants(id, source)) return false;
-    const place = this.#find(id);
+    const row = this.#find(id);
     const { numbers, each } = this.#rows;
-    const number = place * each;
+    const number = row * each;
     const wanted = numbers[number + wants]!;
     const count = numbers[number + known]!;
     numbers[number + firstSource + count] = source;
     numbers[number + known] = count + 1;
     const times = this.#times;
-    const time = place * timesEach;
+    const time = row * timeColumns;
     const lastsMs = suspicionMs(count, wanted, times[time + shortest]!, times[time + longest]!);
     const deadlineMs = times[time + start]! + lastsMs;
     times[time + deadline] = deadlineMs;
@@ -113,25 +113,25 @@ export class Suspicions {
 
   /** True if a suspicion has all the confirmations that it wants. */
   confirmed(id: number): boolean {
-    const place = this.#find(id);
-    if (place < 0) return false;
+    const row = this.#find(id);
+    if (row < 0) return false;
     const { numbers, each } = this.#rows;
-    return numbers[place * each + known]! > numbers[place * each + wants]!;
+    return numbers[row * each + known]! > numbers[row * each + wants]!;
   }
 
   /** Removes a member's suspicion, if any. */
   end(id: number): void {
-    const place = this.#find(id);
-    if (place < 0) return;
+    const row = this.#find(id);
+    if (row < 0) return;
     if (this.#size === 1) return this.clear();
-    this.#index.remove(this.#rows, place);
+    this.#index.remove(this.#rows, row);
     const last = --this.#size;
-    if (place === last) return;
+    if (row === last) return;
     // Move the last row into the gap.
-    this.#index.move(this.#rows, last, place);
+    this.#index.move(this.#rows, last, row);
     const { numbers, each } = this.#rows;
-    numbers.copyWithin(place * each, last * each, (last + 1) * each);
-    this.#times.copyWithin(place * timesEach, last * timesEach, (last + 1) * timesEach);
+    numbers.copyWithin(row * each, last * each, (last + 1) * each);
+    this.#times.copyWithin(row * timeColumns, last * timeColumns, (last + 1) * timeColumns);
   }
 
   /** Removes the suspicions that have timed out, and calls `expired` for each. */
@@ -139,9 +139,9 @@ export class Suspicions {
     if (nowMs < this.#earliestMs) return;
     const due: number[] = [];
     this.#earliestMs = Infinity;
-    for (let place = 0; place < this.#size; place++) {
-      const deadlineMs = this.#times[place * timesEach + deadline]!;
-      if (deadlineMs <= nowMs) due.push(this.#rows.numbers[place * this.#rows.each + about]!);
+    for (let row = 0; row < this.#size; row++) {
+      const deadlineMs = this.#times[row * timeColumns + deadline]!;
+      if (deadlineMs <= nowMs) due.push(this.#rows.numbers[row * this.#rows.each + about]!);
       else this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     }
     for (const id of due) this.end(id);
@@ -150,9 +150,9 @@ export class Suspicions {
 
   /** Extends all suspicions by a pause of this process. */
   postpone(ms: number): void {
-    for (let place = 0; place < this.#size; place++) {
-      this.#times[place * timesEach + start]! += ms;
-      this.#times[place * timesEach + deadline]! += ms;
+    for (let row = 0; row < this.#size; row++) {
+      this.#times[row * timeColumns + start]! += ms;
+      this.#times[row * timeColumns + deadline]! += ms;
     }
     this.#earliestMs += ms;
   }
@@ -161,11 +161,11 @@ export class Suspicions {
    * Extends each suspicion by the part of it during which nothing was received, from `sinceMs` on.
    */
   discount(sinceMs: number, nowMs: number): void {
-    for (let place = 0; place < this.#size; place++) {
-      const time = place * timesEach;
-      const deafMs = nowMs - Math.max(sinceMs, this.#times[time + start]!);
-      this.#times[time + start]! += deafMs;
-      this.#times[time + deadline]! += deafMs;
+    for (let row = 0; row < this.#size; row++) {
+      const time = row * timeColumns;
+      const isolatedMs = nowMs - Math.max(sinceMs, this.#times[time + start]!);
+      this.#times[time + start]! += isolatedMs;
+      this.#times[time + deadline]! += isolatedMs;
     }
     // `expire` recomputes the earliest deadline when the old one is due.
   }
@@ -183,21 +183,21 @@ export class Suspicions {
     return this.#index.find(this.#rows, id);
   }
 
-  #room(count: number, each: number): void {
+  #ensureCapacity(count: number, each: number): void {
     const rows = this.#rows;
-    const capacity = this.#times.length / timesEach;
+    const capacity = this.#times.length / timeColumns;
     const wider = Math.max(each, rows.each);
     if (count <= capacity && wider === rows.each) return;
     const grown = count <= capacity ? capacity : Math.max(8, Math.ceil(count * 1.5));
     const numbers = new Int32Array(grown * wider);
-    for (let place = 0; place < this.#size; place++) {
-      const from = place * rows.each;
-      for (let i = 0; i < rows.each; i++) numbers[place * wider + i] = rows.numbers[from + i]!;
+    for (let row = 0; row < this.#size; row++) {
+      const from = row * rows.each;
+      for (let i = 0; i < rows.each; i++) numbers[row * wider + i] = rows.numbers[from + i]!;
     }
     rows.numbers = numbers;
     rows.each = wider;
     if (count <= capacity) return;
-    const times = new Float64Array(grown * timesEach);
+    const times = new Float64Array(grown * timeColumns);
     times.set(this.#times);
     this.#times = times;
   }

@@ -13,7 +13,7 @@
  * joins during a round has a random position in it.
  */
 import type { Card, CardStore, EchoSlots } from "./cards.ts";
-import { PlaceIndex } from "./place_index.ts";
+import { RowIndex } from "./place_index.ts";
 import type { Versions } from "./wire/messages.ts";
 
 /** A member's state in the local view. `dead` means it failed; `left` means it left gracefully. */
@@ -83,7 +83,7 @@ export function outranks(
   return incarnation === knownIncarnation ? state > knownState : incarnation > knownIncarnation;
 }
 
-const triesAtRandom = 32;
+const maxRandomTries = 32;
 
 /** The members known to one machine, by name id. */
 export class MemberTable {
@@ -120,15 +120,15 @@ export class MemberTable {
   /** The state of a member; 0 if it is unknown, also for -1. */
   state(id: number): number {
     if (id < 0) return stateOf.unknown;
-    const place = this.#exceptions.find(id);
-    if (place >= 0) return this.#exceptions.state(place);
+    const row = this.#exceptions.find(id);
+    if (row >= 0) return this.#exceptions.state(row);
     return id < this.#limit && this.#entries[id] !== 0 ? stateOf.alive : stateOf.unknown;
   }
 
   /** The incarnation of the last verdict. */
   incarnation(id: number): number {
-    const place = this.#exceptions.find(id);
-    return place >= 0 ? this.#exceptions.incarnation(place) : this.card(id).incarnation;
+    const row = this.#exceptions.find(id);
+    return row >= 0 ? this.#exceptions.incarnation(row) : this.card(id).incarnation;
   }
 
   /** Returns the member's latest record. */
@@ -137,14 +137,15 @@ export class MemberTable {
   }
 
   /** True if a member is alive at the incarnation of this record, and the record is current. */
-  isAlive(card: Card): boolean {
-    return this.#entries[card.nameId] === card.id + 1 && this.#exceptions.find(card.nameId) < 0;
+  isAlive(record: Card): boolean {
+    return this.#entries[record.nameId] === record.id + 1 &&
+      this.#exceptions.find(record.nameId) < 0;
   }
 
   /** Returns when a member became suspect, dead or left. */
   sinceMs(id: number): number | undefined {
-    const place = this.#exceptions.find(id);
-    return place < 0 ? undefined : this.#exceptions.sinceMs(place);
+    const row = this.#exceptions.find(id);
+    return row < 0 ? undefined : this.#exceptions.sinceMs(row);
   }
 
   /**
@@ -173,22 +174,22 @@ export class MemberTable {
    * clears the mark.
    */
   settle(id: number): void {
-    const place = this.#exceptions.find(id);
-    if (place >= 0) this.#exceptions.settle(place);
+    const row = this.#exceptions.find(id);
+    if (row >= 0) this.#exceptions.settle(row);
   }
 
   /** Marks further suspicions by one accuser as echoes. */
   countAccuser(id: number, accuser: number): void {
-    const place = this.#exceptions.find(id);
-    if (place >= 0) this.#exceptions.count(place, accuser);
+    const row = this.#exceptions.find(id);
+    if (row >= 0) this.#exceptions.count(row, accuser);
   }
 
   /** Adds an alive member. The table takes over the record's reference. */
-  add(card: Card): void {
-    const id = card.nameId;
-    this.#room(id);
+  add(record: Card): void {
+    const id = record.nameId;
+    this.#ensureCapacity(id);
     if (id >= this.#limit) this.#limit = id + 1;
-    this.#entries[id] = card.id + 1;
+    this.#entries[id] = record.id + 1;
     this.size++;
     this.live++;
   }
@@ -197,20 +198,20 @@ export class MemberTable {
    * Replaces a member's record, and keeps its verdict. The table takes over the new record's
    * reference and releases the old one's.
    */
-  describe(card: Card): void {
-    const id = card.nameId;
+  describe(record: Card): void {
+    const id = record.nameId;
     const exceptions = this.#exceptions;
     const old = this.card(id);
-    const place = exceptions.find(id);
-    if (place < 0) {
-      if (old.incarnation !== card.incarnation) {
+    const row = exceptions.find(id);
+    if (row < 0) {
+      if (old.incarnation !== record.incarnation) {
         exceptions.set(id, stateOf.alive, old.incarnation, 0);
       }
     } else if (
-      exceptions.state(place) === stateOf.alive &&
-      exceptions.incarnation(place) === card.incarnation
+      exceptions.state(row) === stateOf.alive &&
+      exceptions.incarnation(row) === record.incarnation
     ) exceptions.delete(id);
-    this.#entries[id] = card.id + 1;
+    this.#entries[id] = record.id + 1;
     this.store.release(old.id);
   }
 
@@ -226,11 +227,11 @@ export class MemberTable {
   /** Removes a member. */
   remove(id: number): void {
     if (this.state(id) <= stateOf.suspect) this.live--;
-    const { id: cardId } = this.card(id);
+    const { id: recordId } = this.card(id);
     this.#entries[id] = 0;
     this.#exceptions.delete(id);
     this.size--;
-    this.store.release(cardId);
+    this.store.release(recordId);
   }
 
   /** Removes all members. */
@@ -241,7 +242,7 @@ export class MemberTable {
   /** Replaces the contents with those of another table on the same store. */
   copy(other: MemberTable): void {
     this.clear();
-    this.#room(other.#limit - 1);
+    this.#ensureCapacity(other.#limit - 1);
     this.#entries.set(other.#entries.subarray(0, other.#limit));
     this.#limit = other.#limit;
     this.size = other.size;
@@ -259,10 +260,10 @@ export class MemberTable {
   goneFor(ms: number, nowMs: number): number[] {
     const gone: number[] = [];
     const exceptions = this.#exceptions;
-    for (let place = 0; place < exceptions.size; place++) {
-      const sinceMs = exceptions.sinceMs(place);
-      if (exceptions.state(place) < stateOf.dead || sinceMs === undefined) continue;
-      if (nowMs - sinceMs > ms) gone.push(exceptions.id(place));
+    for (let row = 0; row < exceptions.size; row++) {
+      const sinceMs = exceptions.sinceMs(row);
+      if (exceptions.state(row) < stateOf.dead || sinceMs === undefined) continue;
+      if (nowMs - sinceMs > ms) gone.push(exceptions.id(row));
     }
     return gone;
   }
@@ -303,7 +304,7 @@ export class MemberTable {
       return true;
     };
     while (found < count && found < this.size) {
-      let tries = triesAtRandom;
+      let tries = maxRandomTries;
       while (tries > 0 && !take(Math.floor(this.#random() * this.#limit))) tries--;
       if (tries > 0) continue;
       // Few members qualify, so scan all of them from a random start.
@@ -359,7 +360,7 @@ export class MemberTable {
     return x ^ x >>> shift;
   }
 
-  #room(id: number): void {
+  #ensureCapacity(id: number): void {
     const capacity = this.#entries.length;
     if (id < capacity) return;
     const grown = new Uint32Array(Math.max(16, id + 1, Math.ceil(capacity * 1.5)));
@@ -384,7 +385,7 @@ const [accusers, suspicions, deaths] = [0b11_1111, 0b100_0000, 0b1000_0000] as c
  * change.
  */
 export class Exceptions {
-  readonly #index: PlaceIndex = new PlaceIndex();
+  readonly #index: RowIndex = new RowIndex();
   readonly #rows: { numbers: Int32Array; readonly each: 4 } = { numbers: noRows, each: 4 };
   /** Indexed by row: when the member entered its state. */
   #since: Float64Array = noTimes;
@@ -409,23 +410,23 @@ export class Exceptions {
   }
 
   /** Returns the member id of a row. */
-  id(place: number): number {
-    return this.#rows.numbers[place * 4 + about]!;
+  id(row: number): number {
+    return this.#rows.numbers[row * 4 + about]!;
   }
 
   /** Returns the state of a row. */
-  state(place: number): number {
-    return this.#rows.numbers[place * 4 + verdict]!;
+  state(row: number): number {
+    return this.#rows.numbers[row * 4 + verdict]!;
   }
 
   /** Returns the incarnation of a row. */
-  incarnation(place: number): number {
-    return this.#rows.numbers[place * 4 + incarnation]! >>> 0;
+  incarnation(row: number): number {
+    return this.#rows.numbers[row * 4 + incarnation]! >>> 0;
   }
 
   /** Returns when the member entered its state; undefined if it is alive. */
-  sinceMs(place: number): number | undefined {
-    return this.state(place) === stateOf.alive ? undefined : this.#since[place]!;
+  sinceMs(row: number): number | undefined {
+    return this.state(row) === stateOf.alive ? undefined : this.#since[row]!;
   }
 
   /** Returns the echo marks of a member at an incarnation. */
@@ -456,57 +457,57 @@ export class Exceptions {
   }
 
   /** Marks all suspicions at a row's incarnation as echoes. The next verdict clears the mark. */
-  settle(place: number): void {
-    const slot = this.#slot(place);
+  settle(row: number): void {
+    const slot = this.#slot(row);
     if (slot >= 0) this.#echoes[slot]! |= suspicions;
   }
 
   /** Marks suspicions by one accuser as echoes. */
-  count(place: number, accuser: number): void {
-    const slot = this.#slot(place);
+  count(row: number, accuser: number): void {
+    const slot = this.#slot(row);
     const which = slot < 0 ? -1 : this.#slots.addAccuser(slot, accuser);
     if (which >= 0) this.#echoes[slot]! |= 1 << which;
   }
 
   /** Stores a verdict. The time is kept if the state is unchanged. */
   set(id: number, state: number, atIncarnation: number, nowMs: number): void {
-    let place = this.find(id);
-    if (place < 0) {
-      place = this.#size++;
-      this.#room(this.#size);
-      this.#rows.numbers[place * 4 + about] = id;
-      this.#rows.numbers[place * 4 + slotted] = 0;
-      this.#index.add(this.#rows, place);
-      this.#since[place] = nowMs;
+    let row = this.find(id);
+    if (row < 0) {
+      row = this.#size++;
+      this.#ensureCapacity(this.#size);
+      this.#rows.numbers[row * 4 + about] = id;
+      this.#rows.numbers[row * 4 + slotted] = 0;
+      this.#index.add(this.#rows, row);
+      this.#since[row] = nowMs;
     } else {
-      if (this.state(place) !== state) this.#since[place] = nowMs;
-      this.#unmark(place);
+      if (this.state(row) !== state) this.#since[row] = nowMs;
+      this.#unmark(row);
     }
-    this.#rows.numbers[place * 4 + verdict] = state;
-    this.#rows.numbers[place * 4 + incarnation] = atIncarnation;
+    this.#rows.numbers[row * 4 + verdict] = state;
+    this.#rows.numbers[row * 4 + incarnation] = atIncarnation;
     if (state < stateOf.dead) return;
-    const slot = this.#slot(place);
+    const slot = this.#slot(row);
     if (slot >= 0) this.#echoes[slot]! |= suspicions | deaths;
   }
 
   /** Removes a member's row, if any. */
   delete(id: number): void {
-    const place = this.find(id);
-    if (place < 0) return;
+    const row = this.find(id);
+    if (row < 0) return;
     if (this.#size === 1) return this.clear();
-    this.#unmark(place);
-    this.#index.remove(this.#rows, place);
+    this.#unmark(row);
+    this.#index.remove(this.#rows, row);
     const last = --this.#size;
-    if (place === last) return;
+    if (row === last) return;
     // Move the last row into the gap.
-    this.#index.move(this.#rows, last, place);
-    this.#rows.numbers.copyWithin(place * 4, last * 4, (last + 1) * 4);
-    this.#since[place] = this.#since[last]!;
+    this.#index.move(this.#rows, last, row);
+    this.#rows.numbers.copyWithin(row * 4, last * 4, (last + 1) * 4);
+    this.#since[row] = this.#since[last]!;
   }
 
   /** Removes all rows and releases their memory. */
   clear(): void {
-    for (let place = 0; place < this.#size; place++) this.#unmark(place);
+    for (let row = 0; row < this.#size; row++) this.#unmark(row);
     this.#echoes = noEchoes;
     this.#index.clear();
     this.#size = 0;
@@ -517,21 +518,21 @@ export class Exceptions {
   /** Replaces the contents with those of `other`. */
   copy(other: Exceptions): void {
     this.clear();
-    for (let place = 0; place < other.size; place++) {
-      const [id, state] = [other.id(place), other.state(place)];
-      this.set(id, state, other.incarnation(place), other.#since[place]!);
-      const slot = other.#rows.numbers[place * 4 + slotted]! - 1;
-      if (slot >= 0 && this.#slot(place) === slot) this.#echoes[slot] = other.#echoes[slot]!;
+    for (let row = 0; row < other.size; row++) {
+      const [id, state] = [other.id(row), other.state(row)];
+      this.set(id, state, other.incarnation(row), other.#since[row]!);
+      const slot = other.#rows.numbers[row * 4 + slotted]! - 1;
+      if (slot >= 0 && this.#slot(row) === slot) this.#echoes[slot] = other.#echoes[slot]!;
     }
   }
 
   /** Returns the echo slot of a row, acquiring it if needed; -1 if none is available. */
-  #slot(place: number): number {
-    const known = this.#rows.numbers[place * 4 + slotted]! - 1;
+  #slot(row: number): number {
+    const known = this.#rows.numbers[row * 4 + slotted]! - 1;
     if (known >= 0) return known;
-    const slot = this.#slots.hold(this.id(place), this.incarnation(place));
+    const slot = this.#slots.hold(this.id(row), this.incarnation(row));
     if (slot < 0) return slot;
-    this.#rows.numbers[place * 4 + slotted] = slot + 1;
+    this.#rows.numbers[row * 4 + slotted] = slot + 1;
     if (slot >= this.#echoes.length) {
       const grown = new Uint8Array(Math.ceil((slot + 1) / 64) * 64);
       grown.set(this.#echoes);
@@ -540,15 +541,15 @@ export class Exceptions {
     return slot;
   }
 
-  #unmark(place: number): void {
-    const slot = this.#rows.numbers[place * 4 + slotted]! - 1;
+  #unmark(row: number): void {
+    const slot = this.#rows.numbers[row * 4 + slotted]! - 1;
     if (slot < 0) return;
-    this.#rows.numbers[place * 4 + slotted] = 0;
+    this.#rows.numbers[row * 4 + slotted] = 0;
     this.#echoes[slot] = 0;
     this.#slots.release(slot);
   }
 
-  #room(count: number): void {
+  #ensureCapacity(count: number): void {
     if (count <= this.#since.length) return;
     const capacity = Math.max(4, Math.ceil(count * 1.5));
     const numbers = new Int32Array(capacity * 4);

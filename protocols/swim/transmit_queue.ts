@@ -10,13 +10,13 @@
  * first. So ten thousand views with a hundred broadcasts each do not burden the garbage collector.
  */
 
-import { PlaceIndex } from "./place_index.ts";
+import { RowIndex } from "./place_index.ts";
 
 /**
  * The columns of a row: the key if it is a number, the next older and next newer row in its bucket,
  * and the transmit count.
  */
-const [keyed, older, newer, sent, linksEach] = [0, 1, 2, 3, 4] as const;
+const [keyed, older, newer, sent, columns] = [0, 1, 2, 3, 4] as const;
 const none = -1;
 
 /** `take` stops after skipping this many broadcasts that do not fit. */
@@ -30,14 +30,14 @@ export class TransmitQueue {
   /** The string keys by row. */
   readonly #texts: Map<number, string> = new Map();
   readonly #done: Map<number, () => void> = new Map();
-  readonly #rows = { numbers: new Int32Array(), each: linksEach };
+  readonly #rows = { numbers: new Int32Array(), each: columns };
   /** The head of the free list, which is linked through the `older` column. */
   #free: number = none;
   /** The newest row of each bucket. */
   readonly #newest: number[] = [];
-  readonly #index: PlaceIndex = new PlaceIndex();
+  readonly #index: RowIndex = new RowIndex();
   /** The rows by string key. String keys are rare. */
-  readonly #placesByText: Map<string, number> = new Map();
+  readonly #rowsByText: Map<string, number> = new Map();
   // Used within one call only, and empty between calls.
   readonly #taken: number[] = [];
   #size = 0;
@@ -54,7 +54,7 @@ export class TransmitQueue {
 
   /** True if a broadcast with this key is queued. */
   has(key: number | string): boolean {
-    return this.#placeOf(key) >= 0;
+    return this.#rowOf(key) >= 0;
   }
 
   /**
@@ -64,25 +64,25 @@ export class TransmitQueue {
   add(bytes: Uint8Array, key?: number | string, done?: () => void): void {
     if (key !== undefined) this.remove(key);
     if (this.#size >= this.#maxEntries) this.#evict();
-    const place = this.#take();
-    this.#bytes[place] = bytes;
-    if (done !== undefined) this.#done.set(place, done);
-    this.#rows.numbers[place * linksEach + keyed] = typeof key === "number" ? key : none;
-    if (typeof key === "number") this.#index.add(this.#rows, place);
+    const row = this.#allocate();
+    this.#bytes[row] = bytes;
+    if (done !== undefined) this.#done.set(row, done);
+    this.#rows.numbers[row * columns + keyed] = typeof key === "number" ? key : none;
+    if (typeof key === "number") this.#index.add(this.#rows, row);
     else if (key !== undefined) {
-      this.#texts.set(place, key);
-      this.#placesByText.set(key, place);
+      this.#texts.set(row, key);
+      this.#rowsByText.set(key, row);
     }
-    this.#enter(place, 0);
+    this.#link(row, 0);
     this.#size++;
   }
 
   /** Removes the broadcast with this key. */
   remove(key: number | string): void {
-    const place = this.#placeOf(key);
-    if (place < 0) return;
-    this.#leave(place);
-    this.#release(place)?.();
+    const row = this.#rowOf(key);
+    if (row < 0) return;
+    this.#unlink(row);
+    this.#release(row)?.();
   }
 
   /**
@@ -102,22 +102,22 @@ export class TransmitQueue {
     const taken = this.#taken;
     // Rows move to their next bucket only after the scan, or they would be taken twice.
     for (let bucket = 0; bucket < this.#newest.length; bucket++) {
-      let place = this.#newest[bucket]!;
-      while (place !== none) {
+      let row = this.#newest[bucket]!;
+      while (row !== none) {
         if (taken.length >= maxCount || misses >= maxMisses || free <= overhead) {
           this.#moveUp(limit);
           return bytes - free;
         }
-        const next = this.#rows.numbers[place * linksEach + older]!;
-        const rumour = this.#bytes[place]!;
-        if (rumour.length + overhead > free) misses++;
+        const next = this.#rows.numbers[row * columns + older]!;
+        const broadcast = this.#bytes[row]!;
+        if (broadcast.length + overhead > free) misses++;
         else {
-          free -= rumour.length + overhead;
-          into.push(rumour);
-          this.#leave(place);
-          taken.push(place);
+          free -= broadcast.length + overhead;
+          into.push(broadcast);
+          this.#unlink(row);
+          taken.push(row);
         }
-        place = next;
+        row = next;
       }
     }
     this.#moveUp(limit);
@@ -133,15 +133,15 @@ export class TransmitQueue {
     this.#free = none;
     this.#newest.length = 0;
     this.#index.clear();
-    this.#placesByText.clear();
+    this.#rowsByText.clear();
     this.#size = 0;
   }
 
   /** Returns the row of a key, or -1. */
-  #placeOf(key: number | string): number {
+  #rowOf(key: number | string): number {
     return typeof key === "number"
       ? this.#index.find(this.#rows, key)
-      : this.#placesByText.get(key) ?? none;
+      : this.#rowsByText.get(key) ?? none;
   }
 
   /** Moves the taken rows to their next bucket, in reverse, so that the newest stays the newest. */
@@ -149,13 +149,13 @@ export class TransmitQueue {
     const taken = this.#taken;
     let finished: (() => void)[] | undefined;
     while (taken.length > 0) {
-      const place = taken.pop()!;
-      const times = this.#rows.numbers[place * linksEach + sent]! + 1;
+      const row = taken.pop()!;
+      const times = this.#rows.numbers[row * columns + sent]! + 1;
       if (times < limit) {
-        this.#enter(place, times);
+        this.#link(row, times);
         continue;
       }
-      const done = this.#release(place);
+      const done = this.#release(row);
       if (done !== undefined) (finished ??= []).push(done);
     }
     while (this.#newest.length > 0 && this.#newest.at(-1) === none) this.#newest.pop();
@@ -164,15 +164,15 @@ export class TransmitQueue {
   }
 
   /** Allocates a row. */
-  #take(): number {
-    const place = this.#free;
-    if (place !== none) {
-      this.#free = this.#rows.numbers[place * linksEach + older]!;
-      return place;
+  #allocate(): number {
+    const row = this.#free;
+    if (row !== none) {
+      this.#free = this.#rows.numbers[row * columns + older]!;
+      return row;
     }
     const added = this.#bytes.push(undefined) - 1;
-    if (this.#rows.numbers.length <= added * linksEach) {
-      const grown = new Int32Array(Math.max(8, Math.ceil(added * 1.5)) * linksEach);
+    if (this.#rows.numbers.length <= added * columns) {
+      const grown = new Int32Array(Math.max(8, Math.ceil(added * 1.5)) * columns);
       grown.set(this.#rows.numbers);
       this.#rows.numbers = grown;
     }
@@ -180,58 +180,58 @@ export class TransmitQueue {
   }
 
   /** Links a row as the newest of a bucket. */
-  #enter(place: number, times: number): void {
+  #link(row: number, times: number): void {
     const newest = this.#newest;
     while (newest.length <= times) newest.push(none);
     const before = newest[times]!;
-    const at = place * linksEach;
+    const at = row * columns;
     this.#rows.numbers[at + older] = before;
     this.#rows.numbers[at + newer] = none;
     this.#rows.numbers[at + sent] = times;
-    if (before !== none) this.#rows.numbers[before * linksEach + newer] = place;
-    newest[times] = place;
+    if (before !== none) this.#rows.numbers[before * columns + newer] = row;
+    newest[times] = row;
   }
 
   /** Unlinks a row from its bucket. */
-  #leave(place: number): void {
+  #unlink(row: number): void {
     const links = this.#rows.numbers;
-    const at = place * linksEach;
+    const at = row * columns;
     const [before, after] = [links[at + older]!, links[at + newer]!];
-    if (before !== none) links[before * linksEach + newer] = after;
-    if (after !== none) links[after * linksEach + older] = before;
+    if (before !== none) links[before * columns + newer] = after;
+    if (after !== none) links[after * columns + older] = before;
     else this.#newest[links[at + sent]!] = before;
   }
 
   /** Frees an unlinked row. Returns its `done` callback, if any. */
-  #release(place: number): (() => void) | undefined {
-    this.#bytes[place] = undefined;
-    if (this.#rows.numbers[place * linksEach + keyed] !== none) {
-      this.#index.remove(this.#rows, place);
+  #release(row: number): (() => void) | undefined {
+    this.#bytes[row] = undefined;
+    if (this.#rows.numbers[row * columns + keyed] !== none) {
+      this.#index.remove(this.#rows, row);
     }
-    const text = this.#texts.size === 0 ? undefined : this.#texts.get(place);
+    const text = this.#texts.size === 0 ? undefined : this.#texts.get(row);
     if (text !== undefined) {
-      this.#texts.delete(place);
-      this.#placesByText.delete(text);
+      this.#texts.delete(row);
+      this.#rowsByText.delete(text);
     }
-    this.#rows.numbers[place * linksEach + older] = this.#free;
-    this.#free = place;
+    this.#rows.numbers[row * columns + older] = this.#free;
+    this.#free = row;
     this.#size--;
     if (this.#done.size === 0) return undefined;
-    const done = this.#done.get(place);
-    this.#done.delete(place);
+    const done = this.#done.get(row);
+    this.#done.delete(row);
     return done;
   }
 
   #evict(): void {
     for (let bucket = this.#newest.length - 1; bucket >= 0; bucket--) {
-      let place = this.#newest[bucket]!;
-      if (place === none) continue;
+      let row = this.#newest[bucket]!;
+      if (row === none) continue;
       // Evict the oldest of the most transmitted.
-      for (let next = place; next !== none; next = this.#rows.numbers[place * linksEach + older]!) {
-        place = next;
+      for (let next = row; next !== none; next = this.#rows.numbers[row * columns + older]!) {
+        row = next;
       }
-      this.#leave(place);
-      return this.#release(place)?.();
+      this.#unlink(row);
+      return this.#release(row)?.();
     }
   }
 }

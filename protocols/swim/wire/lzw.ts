@@ -137,17 +137,17 @@ export function lzwEncode(input: Uint8Array): Uint8Array<ArrayBuffer> {
       continue;
     }
     const key = (code << 8 | literal) + 1; // 0 marks a free slot.
-    let place = Math.imul(key, 0x9e3779b1) >>> 18;
-    while (keys[place] !== 0 && keys[place] !== key) place = place + 1 & tableSize - 1;
-    if (keys[place] === key) {
-      code = values[place]!;
+    let slot = Math.imul(key, 0x9e3779b1) >>> 18;
+    while (keys[slot] !== 0 && keys[slot] !== key) slot = slot + 1 & tableSize - 1;
+    if (keys[slot] === key) {
+      code = values[slot]!;
       continue;
     }
     emit(code);
     code = literal;
     if (count()) {
-      keys[place] = key;
-      values[place] = highest;
+      keys[slot] = key;
+      values[slot] = highest;
     }
   }
   if (code >= 0) {

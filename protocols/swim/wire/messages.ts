@@ -96,12 +96,12 @@ export class VerdictFields {
    */
   #readUsual(reader: MsgpackReader): boolean {
     const { bytes, at, end } = reader;
-    let next = passUsual(bytes, at, end, verdictHead, this.from);
+    let next = skipKeyAndValue(bytes, at, end, verdictHead, this.from);
     if (next < 0) return false;
-    next = passText(bytes, next, end, incarnationKey);
+    next = skipBytes(bytes, next, end, incarnationKey);
     if (next < 0 || next >= end || bytes[next]! >= 0x80) return false;
     const incarnation = bytes[next]!;
-    next = passUsual(bytes, next + 1, end, nodeKey, this.node);
+    next = skipKeyAndValue(bytes, next + 1, end, nodeKey, this.node);
     if (next < 0) return false;
     this.incarnation = incarnation;
     reader.at = next;
@@ -116,7 +116,7 @@ const incarnationKey = Uint8Array.of(
 const nodeKey = Uint8Array.of(0xa4, 0x4e, 0x6f, 0x64, 0x65);
 
 /** Returns the offset after `text`, or -1 if the bytes at `at` differ. */
-function passText(bytes: Uint8Array, at: number, end: number, text: Uint8Array): number {
+function skipBytes(bytes: Uint8Array, at: number, end: number, text: Uint8Array): number {
   const after = at + text.length;
   if (after > end) return -1;
   for (let i = 0; i < text.length; i++) if (bytes[at + i] !== text[i]) return -1;
@@ -127,14 +127,14 @@ function passText(bytes: Uint8Array, at: number, end: number, text: Uint8Array):
  * Matches `text` and a value of fewer than 32 bytes, which it stores in `span`. Returns the offset
  * after them, or -1.
  */
-function passUsual(
+function skipKeyAndValue(
   bytes: Uint8Array,
   at: number,
   end: number,
   text: Uint8Array,
   span: Span,
 ): number {
-  const after = passText(bytes, at, end, text);
+  const after = skipBytes(bytes, at, end, text);
   if (after < 0 || after >= end || (bytes[after]! & 0xe0) !== 0xa0) return -1;
   span.start = after + 1;
   span.end = span.start + (bytes[after]! & 0x1f);
@@ -396,7 +396,7 @@ export const noVersions: Versions = [0, 0, 0, 0, 0, 0];
  * True if two members are compatible: each one's current version is in the other's range, for both
  * the protocol and the delegate. A member that announces no versions is accepted.
  */
-export function understand(own: Versions, other: Versions): boolean {
+export function areCompatible(own: Versions, other: Versions): boolean {
   const [pmin, pmax, pcur, dmin, dmax, dcur] = other;
   if (other === own) return true;
   if (other.every((version) => version === 0)) return true;
@@ -406,7 +406,7 @@ export function understand(own: Versions, other: Versions): boolean {
 }
 
 /** Formats another member's versions and this node's, for an error message. */
-export function difference(own: Versions, other: Versions): string {
+export function describeMismatch(own: Versions, other: Versions): string {
   return `${other.join(",")} (${kindOf(other)}), not ${own.join(",")} (${kindOf(own)})`;
 }
 

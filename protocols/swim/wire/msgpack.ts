@@ -161,7 +161,7 @@ export class MsgpackReader {
     const type = this.bytes[this.at];
     if (type !== 0xcf && type !== 0xd3) return this.uint();
     if (type === 0xd3 && this.bytes[this.at + 1]! >= 0x80) throw new WireError("a negative number");
-    this.#pass(1);
+    this.#skipBytes(1);
     return this.#u32() * 2 ** 32 + this.#u32();
   }
 
@@ -241,7 +241,7 @@ export class MsgpackReader {
       if (depth > maxDepth || --budget < 0) throw new WireError("an unknown field is too complex");
       const type = this.#u8();
       if (type < 0x80 || type >= 0xe0 || type === 0xc0 || type === 0xc2 || type === 0xc3) return;
-      if ((type & 0xe0) === 0xa0) return this.#pass(type & 0x1f);
+      if ((type & 0xe0) === 0xa0) return this.#skipBytes(type & 0x1f);
       let items: number;
       if ((type & 0xf0) === 0x80) items = 2 * (type & 0x0f);
       else if ((type & 0xf0) === 0x90) items = type & 0x0f;
@@ -249,7 +249,7 @@ export class MsgpackReader {
       else if (type === 0xdd) items = this.#u32();
       else if (type === 0xde) items = 2 * this.#u16();
       else if (type === 0xdf) items = 2 * this.#u32();
-      else return this.#pass(this.#size(type));
+      else return this.#skipBytes(this.#size(type));
       for (let i = 0; i < items; i++) skip(depth + 1);
     };
     skip(0);
@@ -306,7 +306,7 @@ export class MsgpackReader {
     return count;
   }
 
-  #pass(length: number): void {
+  #skipBytes(length: number): void {
     if (length > this.end - this.at) throw new WireError("a value reaches beyond the end", true);
     this.at += length;
   }
@@ -356,14 +356,14 @@ export class MsgpackWriter {
 
   /** Writes one raw byte: a message type, or the header of a small map. */
   byte(value: number): this {
-    this.#room(1);
+    this.#ensureCapacity(1);
     this.bytes[this.at++] = value;
     return this;
   }
 
   /** Two bytes, big-endian. */
   u16(value: number): this {
-    this.#room(2);
+    this.#ensureCapacity(2);
     this.bytes[this.at++] = value >>> 8;
     this.bytes[this.at++] = value;
     return this;
@@ -377,7 +377,7 @@ export class MsgpackWriter {
   /** Writes bytes without a header. */
   put(bytes: Uint8Array): this {
     const { length } = bytes;
-    this.#room(length);
+    this.#ensureCapacity(length);
     // For a short message, a loop is faster than `set`.
     if (length > 64) this.bytes.set(bytes, this.at);
     else {
@@ -404,7 +404,7 @@ export class MsgpackWriter {
 
   /** A key: ASCII of fewer than 32 characters. */
   key(text: string): this {
-    this.#room(1 + text.length);
+    this.#ensureCapacity(1 + text.length);
     this.bytes[this.at++] = 0xa0 | text.length;
     for (let i = 0; i < text.length; i++) this.bytes[this.at++] = text.charCodeAt(i);
     return this;
@@ -460,7 +460,7 @@ export class MsgpackWriter {
   /** Writes a string as Go's codec does. */
   text(text: string): this {
     this.rawHead(utf8Length(text));
-    this.#room(3 * text.length);
+    this.#ensureCapacity(3 * text.length);
     this.at = writeUtf8(this.bytes, this.at, text);
     return this;
   }
@@ -472,7 +472,7 @@ export class MsgpackWriter {
     return this.byte(0xdb).u32(length);
   }
 
-  #room(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     if (this.at + bytes <= this.bytes.length) return;
     const grown = new Uint8Array(Math.max(2 * this.bytes.length, this.at + bytes));
     grown.set(this.bytes.subarray(0, this.at));

@@ -101,12 +101,12 @@ export class StreamReader {
   push(bytes: Uint8Array): StreamMessage | undefined {
     // A message that arrives in one chunk is parsed without a copy.
     if (this.#length === 0 && bytes.length > 0) {
-      this.#bound(bytes.length);
+      this.#checkSize(bytes.length);
       const message = this.#read(bytes);
-      if (message === undefined) this.#keep(bytes);
+      if (message === undefined) this.#append(bytes);
       return message;
     }
-    this.#keep(bytes);
+    this.#append(bytes);
     if (this.#length < this.#wanted) return undefined;
     return this.#read(this.#held.subarray(0, this.#length));
   }
@@ -124,15 +124,15 @@ export class StreamReader {
     return this.#unwrap(whole, false);
   }
 
-  #bound(length: number): void {
+  #checkSize(length: number): void {
     if (length > this.#maxBytes + crcOverhead) {
       throw new WireError(`more than ${this.#maxBytes} bytes on one stream`);
     }
   }
 
-  #keep(bytes: Uint8Array): void {
+  #append(bytes: Uint8Array): void {
     const length = this.#length + bytes.length;
-    this.#bound(length);
+    this.#checkSize(length);
     if (length > this.#held.length) {
       const grown = new Uint8Array(Math.max(1024, length, 2 * this.#held.length));
       grown.set(this.#held.subarray(0, this.#length));
@@ -199,7 +199,7 @@ export class StreamReader {
     switch (bytes[0]) {
       case messageType.pushPull:
       case messageType.user:
-        return this.#long(bytes, whole);
+        return this.#readWithBody(bytes, whole);
       case messageType.ping:
         return { type: "ping", bytes, fields: new PingFields().read(reader) };
       case messageType.ack:
@@ -212,7 +212,7 @@ export class StreamReader {
     );
   }
 
-  #long(bytes: Uint8Array, whole: boolean): StreamMessage | undefined {
+  #readWithBody(bytes: Uint8Array, whole: boolean): StreamMessage | undefined {
     const reader = this.#reader;
     if (this.#type < 0) {
       this.#header(reader, bytes[0]!);
