@@ -1,7 +1,7 @@
 /** Deprecated exports of `@mycnet/runtime`. Most have moved to `@mycnet/runtime/plugin`. */
 import { type MinimalServices, type Services, services } from "../core/contracts/services.ts";
 import type { Capability, Minimum, Plugin } from "../core/kernel/plugin.ts";
-import type { Leadership } from "../core/node/coordination/elections.ts";
+import type { Leadership } from "../core/contracts/locks.ts";
 // @ts-types="./opaque.d.ts"
 import builtInServices from "../plugins/services/plugin.ts";
 

@@ -29,7 +29,7 @@ const statePlugins: Declaration = {
   "replication-log": {},
   "transactions": {},
   "sessions": {},
-  "upgrade": {},
+  "mycnet.upgrade": {},
 };
 
 /**

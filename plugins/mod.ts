@@ -3,6 +3,8 @@
  *
  * Each entry is a literal `import()`, so that `deno compile` and `deno bundle` include every plugin
  * and a node loads only the ones that it runs.
+ *
+ * A new built-in plugin's name starts with `mycnet.`, because a user's plugin may have any other.
  */
 import type { BuiltIns } from "../core/kernel/declaration.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
@@ -15,6 +17,11 @@ import { settingsPlugin } from "./settings/plugin.ts";
 
 /** The plugins that always run. They can be configured, but not switched off. */
 const required: BuiltIns = {
+  // First, so that they stop last.
+  "mycnet.locks": () => import("./locks/plugin.ts"),
+  "mycnet.cron": () => import("./cron/plugin.ts"),
+  "mycnet.stores": () => import("./shared_stores/plugin.ts"),
+  "mycnet.rolling-restart": () => import("./admin/maintenance/rolling_restart_plugin.ts"),
   "identity": () => import("./identity/plugin.ts"),
   "policy": () => import("./identity/policy.ts"),
   "databases": () => import("./stores/databases.ts"),
@@ -62,7 +69,7 @@ export const builtIns: BuiltIns = {
   "raft": () => import("./coordination/raft.ts"),
   "etcd-coordination": () => import("./coordination/etcd.ts"),
   "sessions": () => import("./sessions/plugin.ts"),
-  "upgrade": () => import("./upgrade/plugin.ts"),
+  "mycnet.upgrade": () => import("./upgrade/plugin.ts"),
   "failovers": () => import("./failovers/plugin.ts"),
   "primary": () => import("./spores/primary.ts"),
   "seed": () => import("./spores/seed.ts"),

@@ -1,7 +1,7 @@
 /** A node of the scaling benchmark: a Raft voter, or a client of Raft or etcd. */
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
-import { cronRecords } from "../../core/node/coordination/cron_records.ts";
+import { cronRecords } from "../../plugins/shared/coordination/cron_records.ts";
 import { awaitRun, startRun } from "../../plugins/coordination/manual_runs.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { createNode, type MycnetConfig, type Node } from "../../mod.ts";

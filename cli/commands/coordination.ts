@@ -1,7 +1,7 @@
 /** `mycnet coordination` and `mycnet cron`: what the cluster agrees by, and the jobs that it runs once. */
 import type { CoordinationStatus } from "../../core/contracts/coordination.ts";
-import type { CronRecord, CronRun } from "../../core/node/coordination/cron.ts";
-import { isManual } from "../../core/node/coordination/cron_requests.ts";
+import type { CronRecord, CronRun } from "../../core/contracts/cron.ts";
+import { isManual } from "../../plugins/shared/coordination/cron_requests.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { resolve } from "node:path";

@@ -1,5 +1,5 @@
 /** `mycnet cron run`: starts a job now and reports how the run ended. */
-import type { CronRun } from "../../core/node/coordination/cron.ts";
+import type { CronRun } from "../../core/contracts/cron.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";

@@ -6,7 +6,10 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import type { NodeReport, RollingRestartProgress } from "../../core/contracts/node.ts";
 import type { ServiceListing } from "../../core/contracts/services.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
-import { type RestartChannel, RollingRestart } from "../../core/node/rolling_restart.ts";
+import {
+  type RestartChannel,
+  RollingRestart,
+} from "../../plugins/admin/maintenance/rolling_restart.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { type Output, printable } from "../output.ts";

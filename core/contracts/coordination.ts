@@ -2,7 +2,7 @@
  * Coordination: strongly consistent, fault-tolerant state for the cluster.
  *
  * An engine stores tables of small records. Locks, elections, cron jobs and stores
- * (core/node/coordination) use only this interface, so they work with every engine. Reads see every
+ * (plugins/shared/coordination) use only this interface, so they work with every engine. Reads see every
  * acknowledged write, and a retried write is applied only once.
  */
 import type {

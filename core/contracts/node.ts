@@ -266,3 +266,16 @@ export interface RollingRestartResult {
 
 /** The capability token of {@linkcode Upkeep}; core itself provides it. */
 export const upkeep: Capability<Upkeep> = capability("upkeep");
+
+/** Implements `node.cluster.rollingRestart`. */
+export interface RollingRestarts {
+  /** @param node the full node through which the restart works. */
+  /** Restarts the nodes one at a time, and resolves when the last one is back. */
+  run(
+    node: { readonly id: string; get<T>(capability: Capability<T>): T },
+    options: RollingRestartOptions,
+  ): Promise<RollingRestartResult>;
+}
+
+/** The capability token of {@linkcode RollingRestarts}. */
+export const rollingRestarts: Capability<RollingRestarts> = capability("mycnet.rolling_restarts");

@@ -8,29 +8,12 @@ import { textOf } from "@mycnet/protocols/text";
 import { admin } from "../contracts/admin.ts";
 import { type Bulk, bulk } from "../contracts/bulk.ts";
 import { type Coordination, coordination, tableUsed } from "../contracts/coordination.ts";
-import {
-  identity,
-  nodeRemoval,
-  type RemovalResult,
-  type RemoveOptions,
-} from "../contracts/identity.ts";
+import { identity } from "../contracts/identity.ts";
 import { type Membership, membership } from "../contracts/membership.ts";
 import { type Region, type RegionOptions, replication } from "../contracts/memory.ts";
-import {
-  drained,
-  drainHooks,
-  type DrainOptions,
-  handoverHooks,
-  nodeControl,
-  type RollingRestartOptions,
-  type RollingRestartResult,
-  settings,
-  upkeep,
-} from "../contracts/node.ts";
-import { delivery } from "../contracts/messenger.ts";
+import { type DrainOptions, handoverHooks, nodeControl, settings } from "../contracts/node.ts";
 import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
 import {
-  type CallOptions,
   type Client,
   type ClientOptions,
   type ErrorSchemas,
@@ -60,15 +43,24 @@ import {
   type TransactionOptions,
   transactions,
 } from "../contracts/transactions.ts";
-import { type CronContext, type CronJob, type CronOptions, runCron } from "./coordination/cron.ts";
-import { type Candidacy, type Leadership, standForElection } from "./coordination/elections.ts";
-import { type Lock, type LockOptions, takeLock } from "./coordination/locks.ts";
-import { SharedStore, storeOpened, type StoreOptions } from "./coordination/stores.ts";
-import { spores } from "../contracts/spores.ts";
-import { LatentTables } from "./coordination/latent_tables.ts";
+import { cron, type CronContext, type CronJob, type CronOptions } from "../contracts/cron.ts";
+import {
+  type Candidacy,
+  type Contender,
+  type Leadership,
+  type Lock,
+  type LockOptions,
+  locks,
+} from "../contracts/locks.ts";
+import {
+  type SharedStore,
+  type SharedStores,
+  sharedStores,
+  type StoreOptions,
+} from "../contracts/shared_stores.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { atMost, type Host } from "../kernel/host.ts";
+import type { Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
 import type { Schema } from "../kernel/schema.ts";
@@ -84,71 +76,10 @@ import { type NodeEvent, NodeEvents } from "./events.ts";
 import { handOver, leaveHandoverMs } from "./handover.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
 import * as rules from "./option_rules.ts";
-import {
-  type Attach,
-  Joiner,
-  type KnownNode,
-  type Program,
-  type ProgramClientOptions,
-  programMembership,
-  type TakeOver,
-} from "./program.ts";
-import { Passage, sourceOnDemand } from "../kit/item_source.ts";
-import { ownChannel, RollingRestart } from "./rolling_restart.ts";
-import { defaultTimeoutMs } from "../kit/time.ts";
-
-/** What plugins give what is under way, unless they are told otherwise, in ms. */
-const usualDrainMs = 5000;
-/** How long a node that leaves for good waits for its data to reach other nodes, in ms. */
-const leaveDrainMs = 90_000;
-
-/** Cluster membership operations, available as `node.cluster`. */
-export interface ClusterControl {
-  /**
-   * Connects to seed nodes and keeps a link to each one reached, as for configured seeds.
-   * @param seeds 1 to 64 addresses, each `host:port` or `scheme://host:port`.
-   * @returns the nodes that were reached.
-   * @throws `unreachable` if no seed was reached, with the reason for each; `address_invalid` or
-   * `invalid_argument`, naming the seed.
-   */
-  join(seeds: readonly string[]): Promise<readonly NodeDescription[]>;
-  /**
-   * Registers a node's addresses until disposed. The link is opened on demand, e.g. by a send.
-   * @throws `address_invalid`, `invalid_argument`; `overloaded` above `peers.maxHints`.
-   */
-  add(node: KnownNode): AsyncDisposable;
-  /**
-   * Closes all links to a node and forgets the addresses that `join` and `add` gave for it. This is
-   * not a ban: the node may reconnect, and a configured seed is dialled again.
-   * @throws `unknown_peer`.
-   */
-  disconnect(id: string, reason?: string): Promise<void>;
-  /**
-   * Disconnects from a node, which may reconnect, when the second argument is a string.
-   * @deprecated Use {@linkcode ClusterControl.disconnect}.
-   */
-  remove(id: string, reason: string): Promise<void>;
-  /**
-   * Permanently removes a node from the cluster: every node rejects it from then on. A newly
-   * invited machine may reuse its id. Only full nodes can call this.
-   * @throws `permission_denied` if this is not a full node; `invalid_argument` for this node's own
-   * id; `unknown_peer`.
-   */
-  remove(id: string, options?: RemoveOptions): Promise<RemovalResult>;
-  /**
-   * Restarts nodes one at a time, waiting for each to come back. This node goes last if it is
-   * included, and the promise resolves when its restart begins. Only full nodes can call this.
-   * @throws `unsupervised`, `restart_running`, `unavailable` or `usage` before any node is
-   * restarted; `timeout` if a node does not come back.
-   */
-  rollingRestart(options?: RollingRestartOptions): Promise<RollingRestartResult>;
-  /**
-   * Leaves the cluster: hands over Raft leadership and its vote, notifies peers, drains and stops.
-   * If the handover takes more than 5 s, the node logs why and stops anyway. To keep the vote for a
-   * restart, use {@linkcode Node.stop}.
-   */
-  leave(reason?: string): Promise<void>;
-}
+import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
+import { type ClusterControl, clusterControl } from "./cluster_control.ts";
+import { drainNode } from "./drain.ts";
+import { programClient } from "./program_client.ts";
 
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
@@ -196,7 +127,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #reconfigure: NodeParts["reconfigure"];
   readonly #owned: AsyncDisposable;
   readonly #closed = Promise.withResolvers<void>();
-  readonly #joiner: Joiner;
   readonly #membership: Membership;
   /** Each has this node withdraw from one election. */
   readonly #withdrawals = new Set<() => unknown>();
@@ -207,53 +137,12 @@ export class Node extends NodeMessages implements AsyncDisposable {
   #ready = false;
   #leaving = false;
   #restarting = false;
-  #hasWarnedOfRemove = false;
+  /** Kept, because a store may be opened after a stop. Its operations then fail. */
+  #stores: SharedStores | undefined;
   readonly #supervised: boolean;
 
   /** Cluster membership operations: join, leave, remove nodes and restart them. */
-  readonly cluster: ClusterControl = {
-    join: (seeds) => this.#join(seeds),
-    add: (node) => {
-      validateOptions(this.#host, "node.cluster.add", node, rules.knownNode);
-      return this.#joiner.add(node);
-    },
-    disconnect: async (id, reason = "not needed") => {
-      await this.#joiner.forget(id);
-      await this.get(peers).disconnect(id, reason);
-    },
-    remove: (async (id: string, options?: RemoveOptions | string) => {
-      if (typeof options !== "string") {
-        validateOptions(this.#host, "node.cluster.remove", options ?? undefined, rules.remove);
-        return await this.get(nodeRemoval).remove(id, options);
-      }
-      if (!this.#hasWarnedOfRemove) {
-        this.#host.log.warn(
-          "cluster.remove(id, reason) is deprecated: use cluster.disconnect(id, reason). " +
-            "Without the reason, remove(id) bans the node permanently.",
-          { node: id },
-        );
-      }
-      this.#hasWarnedOfRemove = true;
-      await this.cluster.disconnect(id, options);
-    }) as ClusterControl["remove"],
-    rollingRestart: async (options = {}) => {
-      validateStrictly("rollingRestart", options ?? {}, rules.rollingRestart);
-      const current = () => ({ upkeep: this.get(upkeep), services: this.get(services).list() });
-      const stopped = new AbortController();
-      void this.closed.then(() =>
-        stopped.abort(new MycnetError("closed", "this node has stopped"))
-      );
-      const signal = AbortSignal.any([options.signal ?? [], stopped.signal].flat());
-      const channel = ownChannel(this.id, current);
-      const restart = new RollingRestart(channel, this.#host, { ...options, signal });
-      await restart.prepare();
-      return await restart.run();
-    },
-    leave: (reason = "leaving") => {
-      this.#leaving = true;
-      return this.stop(reason);
-    },
-  };
+  readonly cluster: ClusterControl;
 
   /** Byte streams for files, snapshots and other data too large for a message. */
   readonly bulk: BulkControl = {
@@ -279,7 +168,10 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#supervised = parts.supervised;
     const states = () => parts.kernel.live(memberStates);
     this.#events = new NodeEvents(parts.host, (id) => memberState(states(), id));
-    this.#joiner = parts.joiner;
+    this.cluster = clusterControl(this, parts.host, parts.joiner, (reason) => {
+      this.#leaving = true;
+      return this.stop(reason);
+    });
     this.#membership = programMembership(parts.program, parts.host, () => this.get(membership));
   }
 
@@ -419,7 +311,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
   ): Client<ServiceDefinition<M, E>> {
     validateOptions(this.#host, "node.client", options ?? undefined, rules.client);
     demand(!isSessionType(definition), "client", "this is a session type; use node.session");
-    return this.#client(definition, options) as unknown as Client<ServiceDefinition<M, E>>;
+    return programClient(this.#program, definition, options) as unknown as Client<
+      ServiceDefinition<M, E>
+    >;
   }
 
   /**
@@ -453,7 +347,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     if (client === undefined) {
       checkSessionType("node.session", definition);
       this.#require("node.session", replicationLog, "replication-log");
-      client = this.#client(definition, { keyed: true });
+      client = programClient(this.#program, definition, { keyed: true });
       this.#sessionClients.set(definition, client);
     }
     return bindSession(client, { key }) as SessionClient<D>;
@@ -465,49 +359,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
     throw new MycnetError("plugin_missing", `${method} needs the ${plugin} plugin`, {
       remedy: `Enable "${plugin}" and a coordination plugin under plugins.`,
     });
-  }
-
-  /** Creates a client that survives reloads. */
-  #client(definition: ServiceDefinition, options?: ProgramClientOptions): KeyedClient {
-    type Functions = Record<string, (...args: unknown[]) => unknown>;
-    let layer: Services | undefined;
-    let made: Functions;
-    const current = (running: Services): Functions => {
-      if (layer === running) return made;
-      const own: ProgramClientOptions = { ...options, takeOver };
-      made = running.client(definition, own) as Functions;
-      layer = running;
-      return made;
-    };
-    /** Calls once a reload is over, with what is left of the call's time. */
-    const later = async (name: string, args: unknown[], spentMs = 0): Promise<unknown> => {
-      const { timeout, stream, upload } = definition.methods[name];
-      const at = upload === undefined ? 1 : 2;
-      const usual = stream === undefined ? defaultTimeoutMs : undefined;
-      const given = args[at] as CallOptions | undefined;
-      const whole = given?.timeout ?? options?.timeout ?? timeout ?? usual;
-      const left = whole === undefined
-        ? undefined
-        : Math.max(1, parseDuration(whole, "timeout") - spentMs);
-      const then = [...args];
-      then[at] = await this.#program.reloaded({ ...given, timeout: left });
-      return await client[name](...then);
-    };
-    // It waited for a link or a server when the reload began.
-    const takeOver: TakeOver = (name, args, spentMs) =>
-      this.#program.reloading ? later(name, args, spentMs) : undefined;
-    const client: Functions = {};
-    for (const [name, { stream }] of Object.entries(definition.methods)) {
-      client[name] = (...args) => {
-        const { running } = this.#program;
-        if (running !== undefined) return current(running.services)[name](...args);
-        // Whoever calls awaits or iterates, and looks for failures there.
-        if (stream === undefined) return later(name, args);
-        const items = () => later(name, args) as Promise<AsyncIterable<unknown>>;
-        return new Passage(sourceOnDemand(items));
-      };
-    }
-    return client;
   }
 
   /**
@@ -529,7 +380,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
   lock(name: string, options: LockOptions = {}): Promise<Lock> {
     validateStrictly("node.lock", options, rules.lock);
     this.#host.emit(tableUsed, `lock/${name}`);
-    return takeLock(this.#coordinating(this.get(coordination)), name, options);
+    const contender = this.#contender(this.get(coordination));
+    return this.get(locks).lock(contender, name, options);
   }
 
   /**
@@ -545,7 +397,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     let candidate: Candidacy | undefined;
     const standing = this.#program.with(coordination, (engine) => {
       if (this.#draining !== undefined) return;
-      return candidate = standForElection(this.#coordinating(engine), name, run);
+      return candidate = this.get(locks).elect(this.#contender(engine), name, run);
     });
     const withdraw = () => candidate?.[Symbol.asyncDispose]();
     this.#withdrawals.add(withdraw);
@@ -591,10 +443,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
     let job: CronJob | undefined;
     const running = this.#program.with(
       coordination,
-      (engine) => {
-        const setup = { ...this.#coordinating(engine), monitor: this.#program.jobs };
-        return job = runCron(setup, name, pattern, options, handler);
-      },
+      (engine) =>
+        job = this.get(cron).schedule(this.#contender(engine), name, pattern, options, handler),
     );
     return {
       name,
@@ -638,30 +488,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
       "store",
       '"bound" needs { tier: "latent" }; to expire a key, write it with a ttl',
     );
-    if (options.tier === "latent") {
-      const engine = () => new LatentTables(this.#host, this.get(spores), options.bound === true);
-      this.#host.emit(storeOpened, { name, tier: "latent", schema });
-      return new SharedStore(this.#host, engine, name, schema);
-    }
-    if ((options.tier ?? "primary") !== "primary") {
+    if (!["primary", "latent"].includes(options.tier ?? "primary")) {
       throw new MycnetError("invalid_argument", 'tier: must be "primary" or "latent"');
     }
-    this.#host.emit(tableUsed, `store/${name}`);
-    this.#host.emit(storeOpened, { name, tier: "primary", schema });
-    return new SharedStore(
-      this.#host,
-      () => this.get(coordination),
-      name,
-      schema,
-      async (signal) => {
-        const isWanted = () => this.#stopping === undefined && !signal.aborted;
-        while (isWanted()) {
-          await this.#host.sleep(100, signal).catch(() => {});
-          if (this.#kernel.live(coordination).size > 0) break;
-        }
-        return isWanted();
-      },
-    );
+    const owner = { get: this.get, isStopping: () => this.#stopping !== undefined };
+    return (this.#stores ?? this.get(sharedStores)).open(owner, name, schema, options);
   }
 
   /**
@@ -771,6 +602,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** Internal. `createNode` calls this when boot is complete. */
   start(): void {
     this.#self = this.get(identity).self;
+    this.#stores = this.get(sharedStores);
     this.#ready = true;
   }
 
@@ -786,7 +618,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     validateOptions(this.#host, "node.drain", options, rules.drain);
     const { timeout } = options;
     const limitMs = timeout === undefined ? undefined : parseDuration(timeout, "timeout");
-    return this.#draining ??= this.#drain(limitMs, true);
+    return this.#drain("drain", limitMs);
   }
 
   /**
@@ -811,8 +643,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return this.stop();
   }
 
-  #coordinating(engine: Coordination) {
-    return { host: this.#host, engine, owner: this.id, drains: () => this.#draining !== undefined };
+  #drain(...how: [reason: "drain" | "restart" | "leave", limitMs?: number]): Promise<void> {
+    const parts = { host: this.#host, kernel: this.#kernel, program: this.#program };
+    return this.#draining ??= drainNode({ ...parts, withdrawals: this.#withdrawals }, ...how);
+  }
+
+  #contender(engine: Coordination): Contender {
+    return { engine, owner: this.id, drains: () => this.#draining !== undefined };
   }
 
   async #stop(reason: string): Promise<void> {
@@ -825,8 +662,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
           this.#host.log.warn("Leaving the cluster without a handover", { reason: problem });
         }
       }
-      // What is on disk may wait for the next start.
-      await (this.#draining ??= this.#drain(undefined, false));
+      await this.#drain(this.#leaving ? "leave" : "restart");
     }
     this.#ready = false;
     try {
@@ -837,31 +673,5 @@ export class Node extends NodeMessages implements AsyncDisposable {
       this.#events[Symbol.dispose]();
       this.#closed.resolve();
     }
-  }
-
-  async #drain(limitMs: number | undefined, isForGood: boolean): Promise<void> {
-    const sinceMs = this.#host.now();
-    const hooks = [...this.#kernel.live(drainHooks)];
-    const returns = !isForGood && !this.#leaving;
-    const workMs = limitMs ?? this.#program.running?.services.drainTimeoutMs ?? usualDrainMs;
-    const hookMs = limitMs ?? Math.max(workMs, this.#leaving ? leaveDrainMs : usualDrainMs);
-    const moved = Promise.allSettled(hooks.map((hook) => hook(hookMs, returns, workMs)));
-    await Promise.all([this.#program.drain(limitMs, moved), moved]);
-    if (isForGood) {
-      const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (this.#host.now() - sinceMs));
-      const deliveries = this.get(delivery);
-      const withdrawn = Promise.all([...this.#withdrawals].map((withdraw) => withdraw()));
-      await atMost(this.#host, leftMs(), withdrawn, () => []);
-      await deliveries.delivered(leftMs());
-    }
-    this.#host.emit(drained, undefined);
-  }
-
-  async #join(seeds: readonly string[]): Promise<readonly NodeDescription[]> {
-    const outcomes = await this.#joiner.join(seeds);
-    const reached = outcomes.flatMap((it) => it.ok ? [it.node] : []);
-    if (reached.length > 0) return reached;
-    const reasons = outcomes.flatMap((it) => it.ok ? [] : `${it.address}: ${it.message}`);
-    throw new MycnetError("unreachable", `No seed could be reached: ${reasons.join("; ")}`);
   }
 }

@@ -14,8 +14,8 @@ import type {
   RouteOptions,
   ServeOptions,
 } from "../contracts/services.ts";
-import type { CronOptions } from "./coordination/cron.ts";
-import type { LockOptions } from "./coordination/locks.ts";
+import type { CronOptions } from "../contracts/cron.ts";
+import type { LockOptions } from "../contracts/locks.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { nullable, oneOf, option, type OptionRule, type OptionRules } from "../kit/options.ts";
 import type { NodeOptions } from "./config/declaration.ts";

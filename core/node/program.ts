@@ -12,15 +12,12 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { type Bulk, bulk } from "../contracts/bulk.ts";
-import { coordination } from "../contracts/coordination.ts";
 import { type Membership, membership } from "../contracts/membership.ts";
 import { type Messenger, messenger } from "../contracts/messenger.ts";
 import type { JoinOutcome } from "../contracts/node.ts";
 import { type Peers, peers } from "../contracts/peers.ts";
 import { type ClientOptions, type Services, services } from "../contracts/services.ts";
-import { healthSources, metricFamilies, metricsSources } from "../contracts/telemetry.ts";
-import { JobMonitor } from "./coordination/cron_monitor.ts";
-import { Fences } from "./coordination/fences.ts";
+import { metricsSources } from "../contracts/telemetry.ts";
 import { type Disposer, disposerOf } from "../kernel/callback.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
@@ -32,6 +29,7 @@ import { CallError } from "../kit/failure.ts";
 import { outsideCalls } from "../kit/call_context.ts";
 import { validateOptions } from "../kit/options.ts";
 import * as rules from "./option_rules.ts";
+import { type Locks, locks } from "../contracts/locks.ts";
 
 /** What a node always has, and a program uses most. */
 export interface ProgramLayers {
@@ -155,10 +153,8 @@ interface Patience {
 export class Program {
   /** Messages that a definition's schema refused. */
   invalidMessages = 0;
-  /** What keeps those out who have lost their lock. */
-  readonly fences: Fences;
-  /** Reports the cron jobs that do not run on schedule. */
-  readonly jobs: JobMonitor = new JobMonitor();
+  /** Checks the fencing tokens of incoming calls and messages. */
+  readonly fences: Pick<Locks, "admit">;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #registrations = new Set<Registration>();
   #layers: ProgramLayers | undefined;
@@ -172,7 +168,7 @@ export class Program {
   /** Registers with what this kernel runs. */
   constructor(kernel: Pick<Kernel, "live">) {
     this.#kernel = kernel;
-    this.fences = new Fences(() => [...kernel.live(coordination)][0]);
+    this.fences = { admit: (fields) => [...kernel.live(locks)][0].admit(fields) };
   }
 
   /** The plugin that keeps them registered. */
@@ -194,9 +190,6 @@ export class Program {
         category: "communication",
         read: () => ({ messages_invalid: this.invalidMessages }),
       });
-      contribute(healthSources, () => this.jobs.health());
-      contribute(metricsSources, this.jobs.metrics);
-      contribute(metricFamilies, this.jobs.family);
       this.#layers = needs;
       for (const registration of this.#registrations) registration.start();
       if (!this.#drains) {

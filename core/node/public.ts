@@ -11,7 +11,8 @@ export type {
 } from "./config/declaration.ts";
 export type { DeclaredPlugin } from "../kernel/declaration.ts";
 export type { Attach } from "./program.ts";
-export { type BulkControl, type ClusterControl, Node, type NodeServeOptions } from "./node.ts";
+export { type BulkControl, Node, type NodeServeOptions } from "./node.ts";
+export type { ClusterControl } from "./cluster_control.ts";
 export type { NodeEvent } from "./events.ts";
 export type { ReaderOptions } from "../kit/bounded_queue.ts";
 export {
@@ -49,24 +50,16 @@ export {
   type ReceivedMessage,
 } from "./messages/node_messages.ts";
 export type { KnownNode } from "./program.ts";
-export type {
-  CronContext,
-  CronJob,
-  CronOptions,
-  CronRecord,
-  CronRun,
-} from "./coordination/cron.ts";
-export type { Candidacy, Leadership } from "./coordination/elections.ts";
-export type { Fence } from "./coordination/fences.ts";
-export type { Lock, LockOptions } from "./coordination/locks.ts";
-export type {
-  SharedStore,
-  StoreEngine,
-  StoreOptions,
-  StoreRecord,
-  WriteOptions,
-} from "./coordination/stores.ts";
-export type { InvalidRecord, ListOptions, WatchAllOptions } from "./coordination/store_options.ts";
+export type { CronJob, CronOptions } from "../contracts/cron.ts";
+export type { CronContext } from "../contracts/cron.ts";
+export type { CronRecord, CronRun } from "../contracts/cron.ts";
+export type { Candidacy, Leadership } from "../contracts/locks.ts";
+export type { Fence } from "../contracts/locks.ts";
+export type { Lock, LockOptions } from "../contracts/locks.ts";
+export type { SharedStore } from "../contracts/shared_stores.ts";
+export type { StoreEngine, StoreOptions, StoreRecord } from "../contracts/shared_stores.ts";
+export type { WriteOptions } from "../contracts/shared_stores.ts";
+export type { InvalidRecord, ListOptions, WatchAllOptions } from "../contracts/shared_stores.ts";
 export type { CoordinationOptions, TableComparison } from "../contracts/coordination.ts";
 export {
   type RollingRestartOptions,

@@ -12,7 +12,7 @@ import type { Needs, Provided, Scope } from "../../core/kernel/plugin.ts";
 import { withMembers } from "../../core/kernel/with_members.ts";
 import type { ExtendedContract } from "./added_members.ts";
 import { completePeers } from "./peers.ts";
-import { withRanges } from "../../core/node/coordination/ranges.ts";
+import { withRanges } from "../shared/coordination/ranges.ts";
 import { completeStore } from "./store.ts";
 
 type PluginScope = Scope<unknown, Needs>;

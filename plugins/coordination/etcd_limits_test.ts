@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Coordination, TableChanges, TableRange } from "../../core/contracts/coordination.ts";
-import { takeLock } from "../../core/node/coordination/locks.ts";
+import { takeLock } from "../shared/coordination/locks.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { EtcdClient, toEtcd } from "../shared/etcd.ts";
 import { HttpClient } from "../shared/http_client.ts";

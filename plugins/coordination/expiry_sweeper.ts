@@ -3,13 +3,9 @@ import type { Coordination, TableEntry } from "../../core/contracts/coordination
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { RareLog } from "../../core/kit/rare_log.ts";
 import { backOff, type Deadline, Deadlines } from "../../core/kit/time.ts";
-import { standForElection } from "../../core/node/coordination/elections.ts";
-import {
-  decodeExpiry,
-  type Expiry,
-  expiryTable,
-} from "../../core/node/coordination/expiry_records.ts";
-import type { LockSetup } from "../../core/node/coordination/locks.ts";
+import { standForElection } from "../shared/coordination/elections.ts";
+import { decodeExpiry, type Expiry, expiryTable } from "../shared/coordination/expiry_records.ts";
+import type { LockSetup } from "../shared/coordination/locks.ts";
 
 /** Deletions in flight. */
 const concurrency = 128;

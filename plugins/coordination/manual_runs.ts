@@ -6,11 +6,11 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { backOff } from "../../core/kit/time.ts";
 import {
   cronRecords,
-  type CronRun,
   cronTable as table,
   readCronRecord,
-} from "../../core/node/coordination/cron_records.ts";
-import { manualTime, requestKey } from "../../core/node/coordination/cron_requests.ts";
+} from "../shared/coordination/cron_records.ts";
+import type { CronRun } from "../../core/contracts/cron.ts";
+import { manualTime, requestKey } from "../shared/coordination/cron_requests.ts";
 
 /** How long nodes have to claim a requested run, or to take over an orphaned one, in ms. */
 export const claimMs = 5000;

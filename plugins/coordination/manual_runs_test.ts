@@ -1,12 +1,9 @@
 import assert from "node:assert/strict";
 import { fakeHost } from "../../core/kernel/fakes.ts";
-import {
-  type CronContext,
-  type CronOptions,
-  cronRecords,
-  runCron,
-} from "../../core/node/coordination/cron.ts";
-import { FakeGroup, ttlMs } from "../../core/node/coordination/fakes.ts";
+import { runCron } from "../cron/job.ts";
+import type { CronContext, CronOptions } from "../../core/contracts/cron.ts";
+import { cronRecords } from "../shared/coordination/cron_records.ts";
+import { FakeGroup, ttlMs } from "../shared/coordination/fakes.ts";
 import { awaitRun, claimMs, startRun } from "./manual_runs.ts";
 
 const minuteMs = 60_000;

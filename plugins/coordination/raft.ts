@@ -27,7 +27,7 @@ import {
 } from "../../core/contracts/telemetry.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
-import { KeptLease } from "../../core/node/coordination/kept_lease.ts";
+import { KeptLease } from "../shared/coordination/kept_lease.ts";
 import { coordinationRoutes } from "./routes.ts";
 import { storeRoutes } from "../shared/store_routes/routes.ts";
 import type { Host } from "../../core/kernel/host.ts";

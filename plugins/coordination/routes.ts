@@ -3,7 +3,7 @@ import { z } from "zod";
 import { json } from "../shared/http/problem.ts";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
 import type { Coordination } from "../../core/contracts/coordination.ts";
-import { cronRecords } from "../../core/node/coordination/cron_records.ts";
+import { cronRecords } from "../shared/coordination/cron_records.ts";
 import { awaitRun, startRun } from "./manual_runs.ts";
 import { RequestLimit } from "../shared/store_routes/request_limit.ts";
 import type { RouteScope } from "../shared/store_routes/routes.ts";

@@ -2,9 +2,10 @@
 import { coordination } from "../../core/contracts/coordination.ts";
 import { type ServiceDefinition, services, type Serving } from "../../core/contracts/services.ts";
 import type { PluginCatalog, ServingContext } from "../../core/node/catalog.ts";
-import { behindFences, type Fences } from "../../core/node/coordination/fences.ts";
+import { behindFences } from "../../core/kit/fenced_handler.ts";
 import { withReadiness } from "./when_ready.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./quorum_guard.ts";
+import type { Locks } from "../../core/contracts/locks.ts";
 
 /** Serves a service of the embedding program, across reloads. */
 export function serveForProgram(
@@ -41,7 +42,7 @@ export function serveForProgram(
 function guardedHandlers(
   { methods }: ServiceDefinition,
   handlers: object,
-  fences: Fences,
+  fences: Pick<Locks, "admit">,
   quorum: QuorumGuard | undefined,
 ): Record<string, unknown> {
   const guarded: Record<string, unknown> = {};

@@ -4,7 +4,7 @@ import type { CallContext } from "../../core/contracts/services.ts";
 import { atMost, type Host } from "../../core/kernel/host.ts";
 import { CallError } from "../../core/kit/failure.ts";
 import { orAborted } from "../../core/kit/within.ts";
-import { KeptLease } from "../../core/node/coordination/kept_lease.ts";
+import { KeptLease } from "../shared/coordination/kept_lease.ts";
 
 /** Why a call is refused. */
 export const noMajority = "this node cannot reach a majority of its cluster";

@@ -79,4 +79,4 @@ export interface Upgrade {
 }
 
 /** The capability token of {@linkcode Upgrade}. */
-export const upgrade: Capability<Upgrade> = capability("upgrade");
+export const upgrade: Capability<Upgrade> = capability("mycnet.upgrade");

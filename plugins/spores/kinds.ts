@@ -16,7 +16,7 @@ import type { Host } from "../../core/kernel/host.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/service_record.ts";
-import { deletionMs } from "../../core/node/coordination/latent_tables.ts";
+import { deletionMs } from "../shared/coordination/latent_tables.ts";
 
 /** How far ahead a deletion may end, in ms, with a day for clocks. No list shows one that takes room for ever. */
 const longestDeletionMs = deletionMs.lasting + 86_400_000;

@@ -17,7 +17,7 @@ import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { Divergence } from "./divergence.ts";
 import { Keeper } from "./keeper.ts";
 import { NodeSpores } from "./spores.ts";
-import { LatentTables } from "../../core/node/coordination/latent_tables.ts";
+import { LatentTables } from "../shared/coordination/latent_tables.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
 /** Creates the admin routes. Their handlers are loaded with the first request. */

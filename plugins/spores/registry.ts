@@ -9,12 +9,9 @@ import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, type SporeTable, sporeTiers } from "@mycnet/protocols/spore";
 import type { Coordination } from "../../core/contracts/coordination.ts";
 import type { SporeDraft } from "../../core/contracts/spores.ts";
-import {
-  type Candidacy,
-  type Leadership,
-  standForElection,
-} from "../../core/node/coordination/elections.ts";
-import type { LockSetup } from "../../core/node/coordination/locks.ts";
+import { standForElection } from "../shared/coordination/elections.ts";
+import type { Candidacy, Leadership } from "../../core/contracts/locks.ts";
+import type { LockSetup } from "../shared/coordination/locks.ts";
 import { atMost } from "../../core/kernel/host.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 

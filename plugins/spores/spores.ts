@@ -48,7 +48,7 @@ import { freeMethods } from "../../core/kit/free_methods.ts";
 import { RareLog } from "../../core/kit/rare_log.ts";
 import { ownNames, rankBeside } from "../shared/removed_nodes.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
-import { checkSize, deletionMs } from "../../core/node/coordination/latent_tables.ts";
+import { checkSize, deletionMs } from "../shared/coordination/latent_tables.ts";
 
 /** Sequences above this are nobody's: a thousand a second would take 278 years. */
 const highestSequence = 2 ** 43;

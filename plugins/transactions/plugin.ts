@@ -76,7 +76,8 @@ const plugin: Plugin<Transactions> = definePlugin({
         ...setup,
         isRegistered: (participant) => recovery.has(participant),
         sessions: (context) => first(needs.sessions, "sessions")(context),
-        enableKeys: async () => await enableKeys(engine(), () => first(needs.upgrades, "upgrade")),
+        enableKeys: async () =>
+          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade")),
       }),
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));

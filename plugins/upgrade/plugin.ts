@@ -31,7 +31,7 @@ const maxNamed = 10;
 
 /** The plugin. */
 const plugin: Plugin<Upgrade> = definePlugin({
-  name: "upgrade",
+  name: "mycnet.upgrade",
   summary: "Keeps new storage and wire formats off until an upgrade is finalized.",
   provides: upgrade,
   needs: { engine: coordination, identity, peers, services },

@@ -6,7 +6,7 @@
  */
 import assert from "node:assert/strict";
 import type { Coordination, TableChanges, TableQuery } from "../../core/contracts/coordination.ts";
-import { takeLock } from "../../core/node/coordination/locks.ts";
+import { takeLock } from "../../plugins/shared/coordination/locks.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);

@@ -33,8 +33,13 @@ const layers: readonly Layer[] = [
 /** The Node object and its factory. A plugin uses capabilities instead. */
 const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
 
-/** The size limit of core/, in lines without tests. */
-const maxCoreLines = 18_200;
+/** The protocols that core/ may run (balancing for its token bucket). The others implement features. */
+const coreProtocols =
+  /^@mycnet\/protocols\/(text|bytes|codec|frame|identity|negotiation|balancing)$/;
+/** The contracts that features keep their state in. */
+const stateContracts = /\/contracts\/(coordination|replication_log|store)\.ts$/;
+/** The files of core/ that use them, only to pass on providers, events, limits and types. */
+const stateUsers = /^core\/(node\/(node|events|public)|kit\/define_session)\.ts$/;
 
 /** Packages that tests of protocols/ may import: machines are handed real hashes and compressors. */
 const testPackages = [
@@ -199,11 +204,18 @@ export function checkCycles(files: readonly ScannedFile[], members: readonly Mem
   return findings;
 }
 
-/** Checks that core/ stays within its size limit. */
-export function checkCoreSize(files: readonly ScannedFile[]): Finding[] {
-  const lines = files.filter(({ path }) => path.startsWith("core/") && !isTest(path))
-    .reduce((sum, { text }) => sum + text.split("\n").length - 1, 0);
-  if (lines <= maxCoreLines) return [];
-  const message = `has ${lines} lines without tests, over ${maxCoreLines}: move code to a plugin`;
-  return [{ path: "core/", message }];
+/** Checks that core/ runs no feature's protocol and keeps no state in the cluster or on disk. */
+export function checkCore(files: readonly ScannedFile[]): Finding[] {
+  const core = files.filter(({ path }) => /^core\/(?!contracts\/)/.test(path) && !isTest(path));
+  return core.flatMap(({ path, imports }) =>
+    imports.filter(({ specifier = "", typeOnly }) =>
+      specifier.startsWith("@mycnet/protocols")
+        ? !typeOnly && !coreProtocols.test(specifier)
+        : stateContracts.test(specifier) && !stateUsers.test(path)
+    ).map(({ specifier, line }) => ({
+      path,
+      line,
+      message: `imports "${specifier}" to implement a feature: move that code to a plugin`,
+    }))
+  );
 }

@@ -2,7 +2,7 @@
  * All repository rules over a set of files, each as the sentence that must
  * hold. The workspace's own deno.json files are among the files.
  */
-import { checkCoreSize, checkCycles, checkLayers, type Member } from "./layers.ts";
+import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkTestNames, checkWords } from "./text.ts";
@@ -32,7 +32,7 @@ export function repositoryRules(
   return {
     "a layer imports only lower layers, and no plugin imports another": () =>
       checkLayers(code, members, packages),
-    "core stays within its size limit": () => checkCoreSize(code),
+    "core implements no feature": () => checkCore(code),
     "nothing imports in a circle": () => checkCycles(code, members),
     "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
       code.filter(needsPlugin).flatMap(({ path, text }) =>

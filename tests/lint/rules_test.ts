@@ -1,7 +1,7 @@
 // Each rule of the house is shown a violation, planted in memory, and must see
 // it; and its nearest innocent neighbour, which it must leave alone.
 import assert from "node:assert/strict";
-import { checkCoreSize, checkCycles, checkLayers, type Member } from "./layers.ts";
+import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkTestNames, checkWords } from "./text.ts";
@@ -137,11 +137,13 @@ Deno.test("plugins import core and plugins/shared, but not the Node object", () 
   sees(importing("cli/a/x.ts", "plugins/a/y.ts"));
 });
 
-Deno.test("core has a size limit, which does not count tests", () => {
-  const size = (files: Planted) => checkCoreSize(plant(files).map(scan)).map((it) => it.message);
-  const full = { "core/a.ts": "\n".repeat(18_200), "core/a_test.ts": "\n" };
-  sees(size(full));
-  sees(size({ ...full, "core/b.ts": "\n" }), /18201 lines/);
+Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
+  const found = (files: Planted) => checkCore(plant(files).map(scan)).map((it) => it.message);
+  const state = 'import type { Coordination } from "../contracts/coordination.ts";';
+  sees(found({ "core/node/queues.ts": state }), /move that code to a plugin/);
+  sees(found({ "core/node/node.ts": state, "core/node/a_test.ts": state }));
+  sees(found({ "core/kit/a.ts": 'import { X } from "@mycnet/protocols/raft";' }), /raft/);
+  sees(found({ "core/kit/a.ts": 'import type { X } from "@mycnet/protocols/raft";' }));
 });
 
 Deno.test("protocols/ stands alone, its tests too", () => {

@@ -7,11 +7,14 @@ import { type Release, sharedRelease } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
 
-/** Modules that the programs import: the current path, and the path in the releases. */
-const movedModules: Readonly<Record<string, string>> = {
-  "core/node/coordination/cron.ts": "core/coordination/cron.ts",
-  "plugins/identity/authority.ts": "core/node/identity/authority.ts",
-  "plugins/shared/state_files.ts": "core/kit/state_files.ts",
+/** Modules that the programs import: the current path, and the paths in the releases. */
+const movedModules: Readonly<Record<string, readonly string[]>> = {
+  "plugins/shared/coordination/cron_records.ts": [
+    "core/node/coordination/cron.ts",
+    "core/coordination/cron.ts",
+  ],
+  "plugins/identity/authority.ts": ["core/node/identity/authority.ts"],
+  "plugins/shared/state_files.ts": ["core/kit/state_files.ts"],
 };
 
 async function copyPrograms(root: string): Promise<void> {
@@ -21,7 +24,8 @@ async function copyPrograms(root: string): Promise<void> {
     const path = `${root}/${programs}/${name}`;
     const text = (await Deno.readTextFile(path)).replace(
       /(?<="\.\.\/\.\.\/\.\.\/)[^"]+/g,
-      (module) => existsSync(`${root}/${module}`) ? module : movedModules[module] ?? module,
+      (module) =>
+        [module, ...movedModules[module] ?? []].find((it) => existsSync(`${root}/${it}`)) ?? module,
     );
     await Deno.writeTextFile(path, text);
   }

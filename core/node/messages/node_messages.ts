@@ -16,7 +16,7 @@ import {
   type RequestOptions,
   type SendOptions,
 } from "../../contracts/messenger.ts";
-import { behindFences } from "../coordination/fences.ts";
+import { behindFences } from "../../kit/fenced_handler.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { BoundedQueue, type ReaderOptions } from "../../kit/bounded_queue.ts";

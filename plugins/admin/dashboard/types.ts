@@ -12,7 +12,7 @@ import type { NodeControl } from "../../../core/contracts/node.ts";
 import type { PeerInfo } from "../../../core/contracts/peers.ts";
 import type { RouteExplanation, ServiceListing } from "../../../core/contracts/services.ts";
 import type { ConfigView, LogLine } from "../../../core/contracts/views.ts";
-import type { CronRecord } from "../../../core/node/coordination/cron_records.ts";
+import type { CronRecord } from "../../../core/contracts/cron.ts";
 import type { FailoversView } from "../../shared/failover_views.ts";
 import type { JsonRecord, RecordPage } from "../../shared/store_routes/messages.ts";
 import type { ClusterHistory } from "../history.ts";

@@ -41,7 +41,7 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { handOver, leaveHandoverMs } from "../../../core/node/handover.ts";
-import { ownChannel } from "../../../core/node/rolling_restart.ts";
+import { ownChannel } from "./rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 

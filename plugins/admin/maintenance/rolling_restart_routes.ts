@@ -10,7 +10,7 @@ import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { RollingRestartProgress } from "../../../core/contracts/node.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { type RestartChannel, RollingRestart } from "../../../core/node/rolling_restart.ts";
+import { type RestartChannel, RollingRestart } from "./rolling_restart.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
 const path = "/api/v1/network/rolling-restart";

@@ -26,12 +26,8 @@ import type {
   watchQuery,
   WriteReceipt,
 } from "./messages.ts";
-import {
-  SharedStore,
-  type StoreEngine,
-  storeTable,
-  type WriteOptions,
-} from "../../../core/node/coordination/stores.ts";
+import { storeTable, TableStore } from "../coordination/stores.ts";
+import type { StoreEngine, WriteOptions } from "../../../core/contracts/shared_stores.ts";
 
 /** The longest JSON text of a value, in bytes. */
 const maxJsonBytes = 8 << 20;
@@ -174,9 +170,9 @@ export class StoreApi {
   #store(
     name: string,
     schema: Schema<unknown, unknown> = z.unknown(),
-  ): SharedStore<Schema<unknown, unknown>> {
+  ): TableStore<Schema<unknown, unknown>> {
     const { host, engine } = this.#setup;
-    return new SharedStore(host, () => engine, name, schema);
+    return new TableStore(host, () => engine, name, schema);
   }
 
   watch(query: z.output<typeof watchQuery>, visitor: AdminVisitor, signal: AbortSignal): Response {

@@ -10,11 +10,8 @@ import type { Scope } from "../../../core/kernel/plugin.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
 import type { StoreApi } from "./api.ts";
 import { deleteQuery, listQuery, recordQuery, setQuery, watchQuery } from "./messages.ts";
-import {
-  type StoreEngine,
-  storeOpened,
-  type StoreTier,
-} from "../../../core/node/coordination/stores.ts";
+import { storeOpened } from "../coordination/stores.ts";
+import type { StoreEngine, StoreTier } from "../../../core/contracts/shared_stores.ts";
 import { route, routeGroup } from "../http/router.ts";
 
 /** How many stores' schemas are remembered. The one opened least recently is dropped. */

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { store } from "../../../core/contracts/store.ts";
-import { cronRecords } from "../../../core/node/coordination/cron.ts";
+import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";

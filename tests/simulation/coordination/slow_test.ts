@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Services } from "../../../core/contracts/services.ts";
-import { takeLock } from "../../../core/node/coordination/locks.ts";
+import { takeLock } from "../../../plugins/shared/coordination/locks.ts";
 import { GroupClient } from "../../../plugins/coordination/raft/client.ts";
 import { coordinationService } from "../../../plugins/coordination/raft/service.ts";
 import { cluster, once, watched, write } from "./fixture.ts";

@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import process from "node:process";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
-import { cronRecords } from "../../../core/node/coordination/cron.ts";
+import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import { createNode, defineService } from "../../../mod.ts";
 import { waitFor } from "../../harness/wait.ts";
 

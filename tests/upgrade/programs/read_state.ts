@@ -4,7 +4,7 @@ import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, invitations, issuer } from "../../../core/contracts/identity.ts";
 import { sporeExchange, spores } from "../../../core/contracts/spores.ts";
-import { cronRecords } from "../../../core/node/coordination/cron.ts";
+import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import type { Node } from "../../../mod.ts";
 import { askAdmin } from "./admin.ts";
 import { setClock, startNode, writtenAt } from "./fixture_node.ts";

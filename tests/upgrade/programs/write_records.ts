@@ -3,7 +3,7 @@ import { generateKeyPairSync } from "node:crypto";
 import { existsSync } from "node:fs";
 import { z } from "zod";
 import { invitations, issuer } from "../../../core/contracts/identity.ts";
-import { cronRecords } from "../../../core/node/coordination/cron.ts";
+import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { askAdmin } from "./admin.ts";

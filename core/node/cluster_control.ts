@@ -1,0 +1,124 @@
+/** `node.cluster`: joining, leaving, removing and restarting nodes. */
+import type { NodeDescription } from "@mycnet/protocols/identity";
+import { nodeRemoval, type RemovalResult, type RemoveOptions } from "../contracts/identity.ts";
+import {
+  type RollingRestartOptions,
+  type RollingRestartResult,
+  rollingRestarts,
+} from "../contracts/node.ts";
+import { peers } from "../contracts/peers.ts";
+import { MycnetError } from "../kernel/errors.ts";
+import type { Host } from "../kernel/host.ts";
+import type { Capability } from "../kernel/plugin.ts";
+import { validateOptions, validateStrictly } from "../kit/options.ts";
+import { anySignal } from "../kit/within.ts";
+import * as rules from "./option_rules.ts";
+import type { Joiner, KnownNode } from "./program.ts";
+
+/** Cluster membership operations, available as `node.cluster`. */
+export interface ClusterControl {
+  /**
+   * Connects to seed nodes and keeps a link to each one reached, as for configured seeds.
+   * @param seeds 1 to 64 addresses, each `host:port` or `scheme://host:port`.
+   * @returns the nodes that were reached.
+   * @throws `unreachable` if no seed was reached, with the reason for each; `address_invalid` or
+   * `invalid_argument`, naming the seed.
+   */
+  join(seeds: readonly string[]): Promise<readonly NodeDescription[]>;
+  /**
+   * Registers a node's addresses until disposed. The link is opened on demand, e.g. by a send.
+   * @throws `address_invalid`, `invalid_argument`; `overloaded` above `peers.maxHints`.
+   */
+  add(node: KnownNode): AsyncDisposable;
+  /**
+   * Closes all links to a node and forgets the addresses that `join` and `add` gave for it. This is
+   * not a ban: the node may reconnect, and a configured seed is dialled again.
+   * @throws `unknown_peer`.
+   */
+  disconnect(id: string, reason?: string): Promise<void>;
+  /**
+   * Disconnects from a node, which may reconnect, when the second argument is a string.
+   * @deprecated Use {@linkcode ClusterControl.disconnect}.
+   */
+  remove(id: string, reason: string): Promise<void>;
+  /**
+   * Permanently removes a node from the cluster: every node rejects it from then on. A newly
+   * invited machine may reuse its id. Only full nodes can call this.
+   * @throws `permission_denied` if this is not a full node; `invalid_argument` for this node's own
+   * id; `unknown_peer`.
+   */
+  remove(id: string, options?: RemoveOptions): Promise<RemovalResult>;
+  /**
+   * Restarts nodes one at a time, waiting for each to come back. This node goes last if it is
+   * included, and the promise resolves when its restart begins. Only full nodes can call this.
+   * @throws `unsupervised`, `restart_running`, `unavailable` or `usage` before any node is
+   * restarted; `timeout` if a node does not come back.
+   */
+  rollingRestart(options?: RollingRestartOptions): Promise<RollingRestartResult>;
+  /**
+   * Leaves the cluster: hands over Raft leadership and its vote, notifies peers, drains and stops.
+   * If the handover takes more than 5 s, the node logs why and stops anyway. To keep the vote for a
+   * restart, use {@linkcode Node.stop}.
+   */
+  leave(reason?: string): Promise<void>;
+}
+
+/** The node that a {@linkcode ClusterControl} belongs to. */
+interface ControlledNode {
+  readonly id: string;
+  readonly closed: Promise<void>;
+  get<T>(capability: Capability<T>): T;
+}
+
+/** Creates `node.cluster`. @param leave stops the node for good. */
+export function clusterControl(
+  node: ControlledNode,
+  host: Host,
+  joiner: Joiner,
+  leave: (reason: string) => Promise<void>,
+): ClusterControl {
+  let hasWarnedOfRemove = false;
+  const disconnect = async (id: string, reason = "not needed"): Promise<void> => {
+    await joiner.forget(id);
+    await node.get(peers).disconnect(id, reason);
+  };
+  return {
+    async join(seeds) {
+      const outcomes = await joiner.join(seeds);
+      const reached = outcomes.flatMap((it) => it.ok ? [it.node] : []);
+      if (reached.length > 0) return reached;
+      const reasons = outcomes.flatMap((it) => it.ok ? [] : `${it.address}: ${it.message}`);
+      throw new MycnetError("unreachable", `No seed could be reached: ${reasons.join("; ")}`);
+    },
+    add(known) {
+      validateOptions(host, "node.cluster.add", known, rules.knownNode);
+      return joiner.add(known);
+    },
+    disconnect,
+    remove: (async (id: string, options?: RemoveOptions | string) => {
+      if (typeof options !== "string") {
+        validateOptions(host, "node.cluster.remove", options ?? undefined, rules.remove);
+        return await node.get(nodeRemoval).remove(id, options);
+      }
+      if (!hasWarnedOfRemove) {
+        host.log.warn(
+          "cluster.remove(id, reason) is deprecated: use cluster.disconnect(id, reason). " +
+            "Without the reason, remove(id) bans the node permanently.",
+          { node: id },
+        );
+      }
+      hasWarnedOfRemove = true;
+      await disconnect(id, options);
+    }) as ClusterControl["remove"],
+    async rollingRestart(options = {}) {
+      validateStrictly("rollingRestart", options ?? {}, rules.rollingRestart);
+      const stopped = new AbortController();
+      void node.closed.then(() =>
+        stopped.abort(new MycnetError("closed", "this node has stopped"))
+      );
+      const signal = anySignal(options.signal ?? undefined, stopped.signal);
+      return await node.get(rollingRestarts).run(node, { ...options, signal });
+    },
+    leave: (reason = "leaving") => leave(reason),
+  };
+}

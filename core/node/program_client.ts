@@ -1,0 +1,54 @@
+/** Service clients that a program can keep across reloads of its node. */
+import type { CallOptions, ServiceDefinition, Services } from "../contracts/services.ts";
+import { parseDuration } from "../kernel/config.ts";
+import { Passage, sourceOnDemand } from "../kit/item_source.ts";
+import type { KeyedClient } from "../kit/session_call.ts";
+import { defaultTimeoutMs } from "../kit/time.ts";
+import type { Program, ProgramClientOptions, TakeOver } from "./program.ts";
+
+/** Creates a client that survives reloads. */
+export function programClient(
+  program: Program,
+  definition: ServiceDefinition,
+  options?: ProgramClientOptions,
+): KeyedClient {
+  type Functions = Record<string, (...args: unknown[]) => unknown>;
+  let layer: Services | undefined;
+  let made: Functions;
+  const current = (running: Services): Functions => {
+    if (layer === running) return made;
+    const own: ProgramClientOptions = { ...options, takeOver };
+    made = running.client(definition, own) as Functions;
+    layer = running;
+    return made;
+  };
+  /** Calls once a reload is over, with what is left of the call's time. */
+  const later = async (name: string, args: unknown[], spentMs = 0): Promise<unknown> => {
+    const { timeout, stream, upload } = definition.methods[name];
+    const at = upload === undefined ? 1 : 2;
+    const usual = stream === undefined ? defaultTimeoutMs : undefined;
+    const given = args[at] as CallOptions | undefined;
+    const whole = given?.timeout ?? options?.timeout ?? timeout ?? usual;
+    const left = whole === undefined
+      ? undefined
+      : Math.max(1, parseDuration(whole, "timeout") - spentMs);
+    const then = [...args];
+    then[at] = await program.reloaded({ ...given, timeout: left });
+    return await client[name](...then);
+  };
+  // It waited for a link or a server when the reload began.
+  const takeOver: TakeOver = (name, args, spentMs) =>
+    program.reloading ? later(name, args, spentMs) : undefined;
+  const client: Functions = {};
+  for (const [name, { stream }] of Object.entries(definition.methods)) {
+    client[name] = (...args) => {
+      const { running } = program;
+      if (running !== undefined) return current(running.services)[name](...args);
+      // Whoever calls awaits or iterates, and looks for failures there.
+      if (stream === undefined) return later(name, args);
+      const items = () => later(name, args) as Promise<AsyncIterable<unknown>>;
+      return new Passage(sourceOnDemand(items));
+    };
+  }
+  return client;
+}

@@ -1,0 +1,454 @@
+/**
+ * Jobs that run at set times, once in the whole cluster.
+ *
+ * A job is one record: when it was last due, and its latest runs. Every node that has the job knows
+ * the next time from that record, and when it comes, each tries to write that the job was due *then*.
+ * The first one has written it and runs the job; for the others the record is no longer what it was.
+ *
+ * Beside the record stands a mark that is bound to the lease of the node that runs it. If the mark is
+ * gone and the run has not ended, its node is gone: the run is recorded as lost. Whether half of a job
+ * may be done again nobody here can know, so only one that is declared idempotent starts again.
+ *
+ * A manual run (cron_requests.ts) is claimed the same way, but leaves the last due time as it is.
+ *
+ * Clocks decide when a job begins, never how often: a node whose clock is ahead is early, and nobody runs
+ * the job again for the times up to then. Times are those of the wall clock, looked at anew each minute, since it may be set.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import { textOf } from "@mycnet/protocols/text";
+import type { Coordination, Lease } from "../../core/contracts/coordination.ts";
+import { tookOver } from "../../core/contracts/failover.ts";
+import { abortFor } from "../../core/kernel/callback.ts";
+import { parseDuration } from "../../core/kernel/config.ts";
+import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { atMost, errorFields, type Host } from "../../core/kernel/host.ts";
+import { backOff } from "../../core/kit/time.ts";
+import { callHandler } from "./handler.ts";
+import type {
+  CronContext,
+  CronJob,
+  CronOptions,
+  CronRecord,
+  CronRun,
+} from "../../core/contracts/cron.ts";
+import { JobMonitor, type JobProblem, type MonitoredJob } from "./monitor.ts";
+import {
+  cronTable as table,
+  keptRuns,
+  readCronRecord,
+} from "../shared/coordination/cron_records.ts";
+import {
+  isManual,
+  openRequest,
+  requestKey,
+  type RunRequest,
+} from "../shared/coordination/cron_requests.ts";
+import { Schedule } from "./schedule.ts";
+import { type JobEntries, watchJob } from "./watch.ts";
+import { untilEnd } from "../shared/coordination/ending.ts";
+import { checkName } from "../shared/coordination/locks.ts";
+
+/** A job that begins later than this after its time was missed, in ms. */
+const lateMs = 60_000;
+/** The longest sleep before looking at the clock again, in ms. */
+const lookMs = 60_000;
+/** Waits after the group could not be asked. */
+const retries = { initial: 200, cap: 10_000, least: 0.5 };
+
+/** What jobs work with. */
+export interface CronSetup {
+  readonly host: Host;
+  readonly engine: Coordination;
+  /** The node's id. */
+  readonly owner: string;
+  /** True once the node takes no new work. */
+  readonly drains?: () => boolean;
+  /** Reports on all jobs of the node. Without it, problems are only logged. */
+  readonly monitor?: JobMonitor;
+}
+
+/** Takes part in running a job. @throws `invalid_argument` for a pattern or a time zone that is none. */
+export function runCron(
+  setup: CronSetup,
+  name: string,
+  pattern: string,
+  options: CronOptions,
+  handler: (context: CronContext) => unknown,
+): CronJob {
+  checkName(name);
+  return new Job(setup, name, pattern, options, handler);
+}
+
+/** What is known of a job at one revision. */
+interface JobState {
+  readonly record: CronRecord;
+  readonly revision: number;
+  /** Which {@linkcode Job} runs it, on a node that lives. */
+  readonly runner: string | undefined;
+  /** The oldest open request for a manual run. */
+  readonly request?: RunRequest | undefined;
+}
+
+function iso(ms: number): string {
+  return new Date(ms).toISOString();
+}
+
+class Job implements CronJob, MonitoredJob {
+  readonly name: string;
+  readonly #setup: CronSetup;
+  readonly #options: CronOptions;
+  readonly #pattern: string;
+  readonly #handler: (context: CronContext) => unknown;
+  readonly #schedule: Schedule;
+  readonly #timeoutMs: number | undefined;
+  readonly #monitor: JobMonitor;
+  readonly #subscriptions = new DisposableStack();
+  readonly #ended = new AbortController();
+  readonly #work: Promise<void>;
+  /** Tells it from the same job on other nodes, and from what this node was before a restart. */
+  readonly #id: string;
+  /** When this node declared it, in ms since 1970. */
+  readonly #declaredAt: number;
+  /** Times up to this one were seen to be dealt with, whatever a restored backup says. */
+  #passed = 0;
+  #known: JobState | undefined;
+  #news = Promise.withResolvers<void>();
+  #run: Promise<void> | undefined;
+  /** True while the handler runs; `#run` lasts until its end is recorded. */
+  #isAtWork = false;
+  /** The revision at which the latest run here was claimed. */
+  #begun = 0;
+  /** A run may have been claimed here that was not begun. */
+  #mayHaveClaimed = false;
+  /** Why the record could not be written, until it changes again. */
+  #writeError: string | undefined;
+  /** A time that this node skipped although it had the job then, until the next run starts. */
+  #skipped: number | undefined;
+
+  constructor(
+    setup: CronSetup,
+    name: string,
+    pattern: string,
+    options: CronOptions,
+    handler: (context: CronContext) => unknown,
+  ) {
+    this.#setup = setup;
+    this.name = name;
+    this.#id = setup.host.id();
+    this.#declaredAt = setup.host.wallTime();
+    this.#pattern = pattern;
+    this.#options = options;
+    this.#handler = handler;
+    this.#schedule = new Schedule(pattern, this.#timeZone);
+    const { timeout } = options;
+    this.#timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, "timeout");
+    if (this.#timeoutMs === 0) {
+      throw new MycnetError("invalid_argument", "timeout: must be above 0; omit it for no limit");
+    }
+    const { host, engine, monitor = new JobMonitor() } = setup;
+    this.#monitor = monitor;
+    this.#subscriptions.use(watchJob(host, engine, name, (entries) => this.#update(entries)));
+    this.#subscriptions.use(monitor.add(host, this));
+    this.#work = this.#decide();
+  }
+
+  get next(): Date | undefined {
+    const after = Math.max(this.#known?.record.last ?? 0, this.#setup.host.wallTime());
+    const next = this.#schedule.after(after);
+    return next === undefined ? undefined : new Date(next);
+  }
+
+  problem(): JobProblem | undefined {
+    if (this.#schedule.isEmpty) {
+      return { kind: "never", reason: `never runs: "${this.#pattern}" matches no date` };
+    }
+    const nowMs = this.#setup.host.wallTime();
+    const { last = 0, runs: [run] = [] } = this.#known?.record ?? {};
+    // Which clock is wrong cannot be told from here, and going back would run times twice.
+    if (last - nowMs > lateMs) {
+      return { kind: "clock", reason: `will not run until after ${iso(last)}: a clock is wrong` };
+    }
+    const due = this.#schedule.after(Math.max(last, this.#passed, this.#declaredAt));
+    if (due !== undefined && nowMs - due > lateMs) {
+      const late = `was due at ${iso(due)}, but`;
+      if (run?.state === "running" && (this.#isAtWork || this.#known?.runner !== undefined)) {
+        const reason = `${late} has been running on ${run.node} since ${iso(run.startedAt)}`;
+        return { kind: "blocked", reason };
+      }
+      const cause = this.#isAtWork
+        ? "its previous run has not ended on this node"
+        : this.#setup.drains?.()
+        ? "this node is draining and no other node has started it"
+        : "no node is known to have started it: " +
+          `${this.#writeError ?? "coordination is not responding"}`;
+      return { kind: this.#isAtWork ? "blocked" : "overdue", reason: `${late} ${cause}` };
+    }
+    if (this.#skipped === undefined) return undefined;
+    return { kind: "skipped", reason: `skipped its run of ${iso(this.#skipped)}` };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#subscriptions.dispose();
+    const reason = new MycnetError("aborted", `the job "${this.name}" was disposed of`);
+    abortFor(this.#ended, reason, (error) => {
+      const fields = { job: this.name, ...errorFields(error) };
+      this.#setup.host.log.error("A cron job's abort listener threw", fields);
+    });
+    await untilEnd(this.#setup.host, this.#finish(), { job: this.name }, () => this.#isAtWork);
+  }
+
+  async #finish(): Promise<void> {
+    await this.#work;
+    await this.#run;
+    if (this.#mayHaveClaimed) void this.#unclaim();
+  }
+
+  /** Takes back a mark that would keep all others from the job for as long as this node lives. */
+  async #unclaim(): Promise<void> {
+    const { host, engine } = this.#setup;
+    const key = `run:${this.name}`;
+    for (let failures = 0;; failures++) {
+      try {
+        await engine.commit({ then: [] }); // After this the claim is written, or never will be.
+        const { entries: [mark] } = await engine.read(table, { key });
+        if (mark === undefined || new TextDecoder().decode(mark.value) !== this.#id) return;
+        await engine.commit({
+          if: [{ table, key, revision: mark.revision }],
+          then: [{ table, key }],
+        });
+        return;
+      } catch (error) {
+        if (codeOf(error) !== "no_quorum") return;
+      }
+      await backOff(host, retries, failures);
+    }
+  }
+
+  get #timeZone(): string {
+    return this.#options.timeZone ?? "UTC";
+  }
+
+  #update(entries: JobEntries): void {
+    const entry = entries.get(`job:${this.name}`);
+    const mark = entries.get(`run:${this.name}`);
+    this.#known = entry && {
+      record: readCronRecord(entry) ?? this.#record({ last: this.#setup.host.wallTime() }),
+      revision: entry.revision,
+      runner: mark?.session ? new TextDecoder().decode(mark.value) : undefined,
+      request: openRequest(this.name, entries.values(), entry.revision),
+    };
+    this.#writeError = undefined;
+    const startedAt = this.#known?.record.runs[0]?.startedAt ?? 0;
+    if (startedAt > (this.#skipped ?? Infinity)) this.#skipped = undefined;
+    this.#told();
+  }
+
+  /** Does what is due, whenever something is known or its time has come. */
+  async #decide(): Promise<void> {
+    const { host } = this.#setup;
+    const { signal } = this.#ended;
+    signal.addEventListener("abort", () => this.#told(), { once: true });
+    await this.#news.promise;
+    await this.#untilEnded(async () => {
+      while (!signal.aborted) {
+        const { promise: news } = this.#news = Promise.withResolvers<void>();
+        await atMost(host, await this.#look(), news, () => {});
+      }
+    });
+  }
+
+  /** @returns after how long to look again, unless something becomes known before. */
+  async #look(): Promise<number> {
+    const { host } = this.#setup;
+    const nowMs = host.wallTime();
+    const known = this.#known;
+    if (known === undefined) {
+      await this.#write(undefined, { last: nowMs, runs: [] });
+      return lookMs;
+    }
+    const { record } = known;
+    const [run] = record.runs;
+    if (record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
+    if (this.#run !== undefined) return lookMs;
+    if (run?.state === "running") {
+      if (known.runner !== undefined) {
+        // It was claimed here, and the answer was lost: nobody has begun.
+        const isWaiting = known.runner === this.#id && known.revision !== this.#begun;
+        if (isWaiting) await this.#begin(known, run.at, run.attempt);
+        return lookMs;
+      }
+      // Its node is gone, and with it its mark.
+      if (this.#options.idempotent) await this.#begin(known, run.at, run.attempt + 1);
+      else await this.#recordLost(known, run);
+      return lookMs;
+    }
+    // Times from before a pattern was declared were missed by nobody.
+    const isChanged = record.pattern !== this.#pattern || record.timeZone !== this.#timeZone;
+    const passed = Math.max(this.#passed, isChanged ? this.#declaredAt : 0);
+    if (record.last < passed && passed <= nowMs) {
+      await this.#write(known, { last: passed });
+      return lookMs;
+    }
+    const due = this.#schedule.latest(record.last, nowMs);
+    if (due === undefined) {
+      if (known.request !== undefined) await this.#begin(known, known.request.at, 1, known.request);
+      const next = this.#schedule.after(Math.max(record.last, nowMs));
+      return next === undefined ? lookMs : Math.min(lookMs, Math.max(1, next - host.wallTime()));
+    }
+    // A time that came during a manual run is late only from the end of that run.
+    const freeAt = run !== undefined && isManual(run) ? run.startedAt + (run.tookMs ?? 0) : 0;
+    if (nowMs - Math.max(due, freeAt) > lateMs && this.#options.missed !== "once") {
+      await this.#skip(known, due);
+    } else await this.#begin(known, due, 1);
+    return lookMs;
+  }
+
+  async #recordLost(known: JobState, run: CronRun): Promise<void> {
+    const runs: CronRun[] = [{ ...run, state: "lost" }, ...known.record.runs.slice(1)];
+    if (await this.#write(known, { runs }) === undefined) return;
+    this.#monitor.runs.lost++;
+    this.#reportTakeover(run, "lost");
+    const fields = { job: this.name, at: iso(run.at), ranOn: run.node };
+    this.#setup.host.log.warn("A cron job run was lost because its node's lease ended", fields);
+  }
+
+  /** A run also loses its mark when its node hands it on, so the cause is unknown. */
+  #reportTakeover({ node: from, startedAt: heldSince }: CronRun, to?: string): void {
+    const { host } = this.#setup;
+    host.emit(tookOver, { from, kind: "jobs", name: this.name, to, tentative: true, heldSince });
+  }
+
+  async #skip(known: JobState, due: number): Promise<void> {
+    if (await this.#write(known, { last: due }) === undefined) return;
+    this.#monitor.runs.skipped++;
+    if (due > this.#declaredAt) this.#skipped = due;
+    this.#setup.host.log.warn(
+      "A job skipped a scheduled time: it could not start within a minute",
+      {
+        job: this.name,
+        at: iso(due),
+        remedy: 'Set `missed: "once"` to have it run late instead.',
+      },
+    );
+  }
+
+  /** Tries to be the one that runs it. */
+  async #begin(known: JobState, at: number, attempt: number, request?: RunRequest): Promise<void> {
+    const { host, owner, drains } = this.#setup;
+    if (drains?.() && known.runner !== this.#id) return;
+    const { record: { last, runs } } = known;
+    const run: CronRun = { at, node: owner, startedAt: host.wallTime(), state: "running", attempt };
+    const others = runs.filter((it) => it.at !== at);
+    this.#mayHaveClaimed = true;
+    const change = {
+      last: isManual(run) ? last : Math.max(last, at),
+      runs: [run, ...others].slice(0, keptRuns),
+    };
+    const written = await this.#write(known, change, true, request);
+    // After a pause the answer may be older than the lease, and another node may run it by now.
+    if (written === undefined || !written.lease.held || this.#ended.signal.aborted) return;
+    this.#mayHaveClaimed = false;
+    this.#begun = written.known.revision;
+    if (runs[0]?.state === "running") this.#reportTakeover(runs[0]);
+    this.#run = this.#perform(written.known, written.lease).finally(() => {
+      this.#run = undefined;
+      this.#told();
+    });
+  }
+
+  async #perform(claimed: JobState, lease: Lease): Promise<void> {
+    const { host } = this.#setup;
+    const run = claimed.record.runs[0]!;
+    const startMs = host.now();
+    const counts = this.#monitor.runs;
+    counts.started++;
+    this.#isAtWork = true;
+    const { error, timedOut } = await callHandler({
+      host,
+      job: this.name,
+      run,
+      handler: this.#handler,
+      signals: [lease.signal, this.#ended.signal],
+      timeoutMs: this.#timeoutMs,
+    });
+    this.#isAtWork = false;
+    const state: CronRun["state"] = error === undefined ? "done" : "failed";
+    if (state === "failed") counts.failed++;
+    if (timedOut) counts.timedOut++;
+    const ended = { ...run, state, error, tookMs: Math.round(host.now() - startMs) };
+    // The record is ours as long as the mark is: nobody else writes it then.
+    // A run that is left without its mark is begun again, as if this node had died.
+    const isHandedOn = state === "failed" && !timedOut && this.#options.idempotent &&
+      this.#ended.signal.aborted;
+    const runs = [isHandedOn ? run : ended, ...claimed.record.runs.slice(1)];
+    for (let failures = 0; !lease.signal.aborted; failures++) {
+      try {
+        // If somebody has written it, that was this node, whose answer was lost, or the lease is over.
+        await this.#write(claimed, { runs }, false);
+        return;
+      } catch (failure) {
+        host.log.debug("Cannot record the end of a cron job run yet", errorFields(failure));
+      }
+      await backOff(host, retries, failures);
+    }
+  }
+
+  /**
+   * Writes the record if it is as it was known.
+   * @param running true: with the mark of this node; false: without; absent: the mark stays.
+   * @param request must not have been withdrawn.
+   * @returns undefined if somebody else has written it.
+   */
+  async #write(
+    known: JobState | undefined,
+    change: Partial<CronRecord>,
+    running?: boolean,
+    request?: RunRequest,
+  ) {
+    const { engine } = this.#setup;
+    const [key, mark] = [`job:${this.name}`, `run:${this.name}`];
+    const record = this.#record({ ...known?.record, ...change });
+    const marks = running === undefined ? [] : [{
+      table,
+      key: mark,
+      value: running ? new TextEncoder().encode(this.#id) : undefined,
+      bound: running,
+    }];
+    const requested = request === undefined
+      ? []
+      : [{ table, key: requestKey(this.name, request.at), revision: request.revision }];
+    const { held, revision, lease } = await engine.commit({
+      if: [{ table, key, revision: known?.revision ?? 0 }, ...requested],
+      then: [{ table, key, value: encode(record) }, ...marks],
+    });
+    return held ? { known: { record, revision, runner: this.#id }, lease } : undefined;
+  }
+
+  #record(known: Partial<CronRecord>): CronRecord {
+    const own = { name: this.name, pattern: this.#pattern, timeZone: this.#timeZone };
+    return { last: 0, runs: [], ...known, ...own };
+  }
+
+  /** Does something again until it ends or the job does. */
+  async #untilEnded(work: () => Promise<void>): Promise<void> {
+    const { host } = this.#setup;
+    const { signal } = this.#ended;
+    for (let failures = 0; !signal.aborted; failures++) {
+      try {
+        await work();
+      } catch (error) {
+        if (signal.aborted || codeOf(error) === "closed") return;
+        this.#writeError = codeOf(error) ?? textOf(error);
+        host.log.warn("A cron job's record is temporarily unavailable", {
+          job: this.name,
+          ...errorFields(error),
+        });
+      }
+      await backOff(host, retries, failures, signal);
+    }
+  }
+
+  #told(): void {
+    this.#news.resolve();
+  }
+}

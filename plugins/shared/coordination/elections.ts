@@ -1,0 +1,84 @@
+/**
+ * Elections: something runs on one node at a time, and moves when that node dies.
+ *
+ * Every candidate waits for one lock, and whoever has it runs until the work ends, the lock may be
+ * lost, or the candidate withdraws. Then it stands in line again, behind the others, after a pause
+ * that grows while the work fails, so that a broken candidate keeps nobody busy.
+ */
+import { abortFor, eventual } from "../../../core/kernel/callback.ts";
+import { codeOf } from "../../../core/kernel/errors.ts";
+import { errorFields } from "../../../core/kernel/host.ts";
+import { backOff } from "../../../core/kit/time.ts";
+import { untilEnd } from "./ending.ts";
+import type { Candidacy, Leadership, Lock } from "../../../core/contracts/locks.ts";
+import { checkName, type LockSetup, takeLock } from "./locks.ts";
+
+/** Waits before standing again. */
+const pauses = { initial: 1000, cap: 30_000, least: 0.5 };
+
+/** Stands for election. @param run the work; when it ends, others get their turn. */
+export function standForElection(
+  { host, engine, owner }: LockSetup,
+  name: string,
+  run: (office: Leadership) => unknown,
+): Candidacy {
+  checkName(name);
+  const withdrawn = new AbortController();
+  const { signal } = withdrawn;
+  const setup: LockSetup = { host, engine, owner, prefix: "election/" };
+  let ending: Promise<void> | undefined;
+  let won: Lock | undefined;
+  let isAtWork = false;
+
+  /** One turn. @returns true if it went well. */
+  const stand = async (): Promise<boolean> => {
+    try {
+      await using lock = await takeLock(setup, name, { signal });
+      if (signal.aborted) return true;
+      won = lock;
+      host.log.info("This node was elected leader", { election: name, epoch: lock.epoch });
+      // The lock is kept until the work has ended, also when this node withdraws.
+      const office: Leadership = {
+        signal: AbortSignal.any([lock.signal, signal]),
+        epoch: lock.epoch,
+        get fence() {
+          return lock.fence; // Throws if the name is too long for it.
+        },
+      };
+      isAtWork = true;
+      try {
+        await eventual(run(office));
+      } finally {
+        isAtWork = false;
+      }
+      return true;
+    } catch (error) {
+      if (signal.aborted || codeOf(error) === "lease_lost") return true;
+      const message = won !== undefined
+        ? "The leader callback of an election failed"
+        : "This node temporarily cannot take part in an election";
+      host.log.warn(message, { election: name, ...errorFields(error) });
+      return false;
+    } finally {
+      won = undefined;
+    }
+  };
+  const work = (async () => {
+    for (let failures = 0; !signal.aborted;) {
+      failures = await stand() ? 0 : failures + 1;
+      await backOff(host, pauses, failures, signal);
+    }
+  })();
+  return {
+    get elected() {
+      return won?.held ?? false;
+    },
+    async [Symbol.asyncDispose]() {
+      abortFor(withdrawn, undefined, (error) => {
+        const fields = { election: name, ...errorFields(error) };
+        host.log.error("A leadership abort listener threw", fields);
+      });
+      await (ending ??= untilEnd(host, work, { election: name }, () => isAtWork));
+    },
+  };
+}

@@ -1,0 +1,179 @@
+/**
+ * A coordination group without a network: one state that all engines made of it share, over the time
+ * of a host that tests move. A node can be cut off, and learns of it as it would: by its clock.
+ */
+import {
+  CoordinationState,
+  inRange,
+  type TableChange,
+  type TableQuery,
+  type TableRange,
+  type Transaction,
+  transactionFault,
+} from "@mycnet/protocols/coordination";
+import type {
+  Coordination,
+  CoordinationOptions,
+  TableChanges,
+} from "../../../core/contracts/coordination.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { FakeHost } from "../../../core/kernel/fakes.ts";
+import { BoundedQueue } from "../../../core/kit/bounded_queue.ts";
+import { OwnLease } from "../../coordination/lease.ts";
+
+/** How long a session lives without its node, in ms. */
+export const ttlMs = 10_000;
+
+interface Watcher {
+  readonly table: string;
+  readonly range: TableRange;
+  readonly queue: BoundedQueue<TableChanges>;
+  readonly node: FakeCoordination;
+}
+
+/** The group. */
+export class FakeGroup {
+  readonly state: CoordinationState = new CoordinationState();
+  readonly watchers = new Set<Watcher>();
+  readonly host: FakeHost;
+
+  constructor(host: FakeHost) {
+    this.host = host;
+  }
+
+  /** The engine of one node. */
+  node(owner: string): FakeCoordination {
+    return new FakeCoordination(this, owner);
+  }
+
+  tell(change: TableChange | undefined): void {
+    if (change === undefined) return;
+    for (const { table, range, queue, node } of this.watchers) {
+      const entries = change.entries.filter((it) => it.table === table && inRange(range, it.key));
+      if (entries.length > 0 && !node.isCut) queue.push({ kind: "change", ...change, entries });
+    }
+  }
+}
+
+class FakeLease extends OwnLease {
+  constructor(host: FakeHost, readonly id: number) {
+    super(host, ttlMs, host.now());
+  }
+}
+
+/** An in-memory coordination engine for tests. */
+export class FakeCoordination implements Coordination {
+  readonly id = "fake";
+  readonly supportsRanges = true;
+  isCut = false;
+  /** Runs once, between the next commit and its answer. */
+  beforeNextAnswer: (() => void) | undefined;
+  readonly #group: FakeGroup;
+  readonly #owner: string;
+  #lease: FakeLease | undefined;
+  #sequence = 0;
+
+  constructor(group: FakeGroup, owner: string) {
+    this.#group = group;
+    this.#owner = owner;
+  }
+
+  async commit(transaction: Transaction) {
+    await Promise.resolve();
+    const fault = transactionFault(transaction);
+    if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
+    this.#reach();
+    const { state } = this.#group;
+    const lease = this.#lease ??= this.#open();
+    const sequence = ++this.#sequence;
+    const { outcome: { held, revision, refused }, change } = state.apply({
+      kind: "commit",
+      session: lease.id,
+      sequence,
+      answered: sequence,
+      transaction,
+    });
+    if (refused !== undefined) throw new MycnetError("overloaded", refused);
+    this.#group.tell(change);
+    const meanwhile = this.beforeNextAnswer;
+    this.beforeNextAnswer = undefined;
+    meanwhile?.();
+    return { held, revision, lease };
+  }
+
+  async lease() {
+    await Promise.resolve();
+    this.#reach();
+    return this.#lease ??= this.#open();
+  }
+
+  async read(table: string, query: CoordinationOptions & TableQuery = {}) {
+    await Promise.resolve();
+    this.#reach();
+    const { state } = this.#group;
+    return { revision: state.revision, entries: state.query(table, query) };
+  }
+
+  async *watch(
+    table: string,
+    signal: AbortSignal,
+    range: TableRange = {},
+  ): AsyncGenerator<TableChanges> {
+    const queue = new BoundedQueue<TableChanges>({ signal }, () => {
+      throw new Error("a test watches more than it reads");
+    });
+    const watcher = { table, range, queue, node: this };
+    this.#group.watchers.add(watcher);
+    try {
+      yield { kind: "view", ...await this.read(table, range) };
+      yield* queue.read();
+    } finally {
+      this.#group.watchers.delete(watcher);
+    }
+  }
+
+  status() {
+    return Promise.resolve({ leader: "a", voters: ["a"], learners: [], spare: 0, term: 1 });
+  }
+
+  /** Cuts the node off: its lease runs out by its own clock, and later for the others. */
+  cut(): void {
+    this.isCut = true;
+    const lease = this.#lease;
+    if (lease === undefined) return;
+    const { host } = this.#group;
+    lease.renewed(host.now());
+    host.after(ttlMs, () => this.end());
+  }
+
+  /** It gives up its session, of which the group has yet to hear. */
+  forget(): void {
+    this.#lease?.end("the group was not reached in time");
+    this.#lease = undefined;
+  }
+
+  /** The group ends its session. */
+  end(): void {
+    const lease = this.#lease;
+    this.#lease = undefined;
+    if (lease === undefined) return;
+    this.#group.tell(this.#group.state.apply({ kind: "close", sessions: [lease.id] }).change);
+    lease.end("it was ended");
+  }
+
+  #open(): FakeLease {
+    const { state, host } = this.#group;
+    const { outcome } = state.apply({ kind: "open", owner: this.#owner, ttlMs });
+    const lease = new FakeLease(host, outcome.revision);
+    const renewing = host.every(ttlMs / 3, () => {
+      if (!this.isCut) lease.renewed(host.now());
+    });
+    lease.signal.addEventListener("abort", () => renewing[Symbol.dispose]());
+    this.#sequence = 0;
+    return lease;
+  }
+
+  #reach(): void {
+    if (this.isCut) throw new MycnetError("no_quorum", "it was cut off");
+  }
+}

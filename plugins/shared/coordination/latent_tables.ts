@@ -1,0 +1,160 @@
+/**
+ * The verbs of a shared store over latent spores: a key is a spore, and the last write wins.
+ *
+ * Everything is answered from this node's table, so nothing waits for the network, and revisions and
+ * comparisons are this node's alone. A deletion is an empty spore that stays for a while, so that those
+ * who were away do not bring the value back.
+ */
+import { inRange, selectEntries } from "@mycnet/protocols/coordination";
+import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
+import type {
+  CoordinationOptions,
+  TableChanges,
+  TableEntry,
+  TableQuery,
+  TableRange,
+  TableView,
+  Transaction,
+} from "../../../core/contracts/coordination.ts";
+import { sporeChanged, type SporeDraft, type Spores } from "../../../core/contracts/spores.ts";
+import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { orAborted } from "../../../core/kit/within.ts";
+
+const kind = "store";
+/** How long a deletion is remembered, in ms: of a value that lasts, and of a bound one. */
+export const deletionMs = { lasting: 7 * 86_400_000, bound: 3 * 3_600_000 };
+/** Changes that wait for a reader; beyond them it gets the whole table. */
+const maxUnread = 1000;
+
+/** What the keys of a table's spores begin with. A slash in a store's name must not read as its end. */
+function prefixOf(table: string): string {
+  return `${kind}/${table.slice(kind.length + 1).replace(/[%/]/g, encodeURIComponent)}/`;
+}
+
+/** The engine of eventually consistent stores, backed by latent spores. */
+export class LatentTables implements StoreEngine {
+  readonly lacksExpiry = true;
+  readonly supportsRanges = true;
+  readonly #host: Host;
+  readonly #spores: Spores;
+  readonly #bound: boolean;
+
+  /** @param bound true: what is written ends a while after this node. */
+  constructor(host: Host, spores: Spores, bound: boolean) {
+    this.#host = host;
+    this.#spores = spores;
+    this.#bound = bound;
+  }
+
+  async commit(
+    { if: expected = [], then }: Transaction,
+    { signal }: CoordinationOptions = {},
+  ): ReturnType<StoreEngine["commit"]> {
+    const spores = this.#spores;
+    if (expected.some(({ table }) => !table.startsWith(`${kind}/`))) {
+      throw new MycnetError(
+        "invalid_argument",
+        "under: a latent store cannot be guarded by a lock",
+        {
+          remedy: "Use a primary-tier store for writes that need a lock.",
+        },
+      );
+    }
+    // UTF-8 cannot carry it, so it would be kept under another key than it is read by.
+    if (then.some(({ key }) => !key.isWellFormed())) {
+      throw new MycnetError("invalid_argument", "key: contains an unpaired surrogate");
+    }
+    await spores.loaded;
+    signal?.throwIfAborted();
+    const bound = this.#bound;
+    const drafts = then.map(({ table, key, value }): SporeDraft => ({
+      kind,
+      subject: (prefixOf(table) + key).slice(kind.length + 1),
+      body: value ?? new Uint8Array(),
+      bound: bound && value !== undefined,
+      expiresAt: value ? 0 : spores.now.wallMs + deletionMs[bound ? "bound" : "lasting"],
+    }));
+    const held = expected.every(({ table, key, revision }) =>
+      (this.#view(table, { key }).entries[0]?.revision ?? 0) === revision
+    );
+    if (held) spores.publishAll(drafts);
+    return { held, revision: spores.table.revision };
+  }
+
+  async read(table: string, query: TableQuery = {}): Promise<TableView> {
+    await this.#spores.loaded;
+    return this.#view(table, query);
+  }
+
+  async *watch(
+    table: string,
+    signal: AbortSignal,
+    range: TableRange = {},
+  ): AsyncGenerator<TableChanges> {
+    const { closed, loaded } = this.#spores;
+    await loaded;
+    const prefix = prefixOf(table);
+    const ended = AbortSignal.any([signal, closed]);
+    /** Undefined: everything. */
+    let unread: Set<string> | undefined;
+    let news = Promise.withResolvers<void>();
+    using _listening = this.#host.on(sporeChanged, ({ held: { spore: { key, body } }, gone }) => {
+      // That a deletion is forgotten changes nothing.
+      if (!key.startsWith(prefix) || gone && body.length === 0) return;
+      if (!inRange(range, key.slice(prefix.length))) return;
+      if (unread?.add(key.slice(prefix.length)).size === maxUnread) unread = undefined;
+      news.resolve();
+    });
+    while (!ended.aborted) {
+      const { revision } = this.#spores.table;
+      const entries = unread &&
+        [...unread].map((key) =>
+          this.#view(table, { key }).entries[0] ?? { table, key, value: undefined, revision }
+        );
+      unread = new Set();
+      news = Promise.withResolvers();
+      yield entries
+        ? { kind: "change", revision, entries }
+        : { kind: "view", ...this.#view(table, range) };
+      await orAborted(news.promise, ended).catch(() => {});
+    }
+  }
+
+  #view(table: string, query: TableQuery): TableView {
+    const { key } = query;
+    const prefix = prefixOf(table);
+    const all = this.#spores.table.tier("latent");
+    const found = key === undefined ? [...all.values()] : this.#spores.table.about(prefix + key);
+    const entryOf = ({ spore, revision }: HeldSpore): TableEntry => (
+      {
+        table,
+        key: spore.key.slice(prefix.length),
+        value: spore.body,
+        revision,
+        created: revision,
+        session: 0,
+      }
+    );
+    const present = found.filter(({ spore }) =>
+      spore.key.startsWith(prefix) && spore.body.length > 0
+    );
+    return {
+      revision: this.#spores.table.revision,
+      entries: selectEntries(present.map(entryOf), query),
+    };
+  }
+}
+
+/** @throws `too_large` for what fits no spore. */
+export function checkSize({ subject, body }: SporeDraft): void {
+  const { subjectLength, bodyBytes } = sporeLimits;
+  if (subject.length <= subjectLength && body.length <= bodyBytes) return;
+  throw new MycnetError(
+    "too_large",
+    `"${subject.slice(0, 80)}" is too large: ${body.length} bytes with a name of ` +
+      `${subject.length} characters; the limits of a spore are ${bodyBytes} bytes and ` +
+      `${subjectLength} characters`,
+  );
+}

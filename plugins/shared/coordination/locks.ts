@@ -1,0 +1,317 @@
+/**
+ * Locks: one holder at a time in the whole cluster, in the order in which they came.
+ *
+ * A lock is a table, and whoever wants it writes a record of his own there, bound to the lease of his
+ * node. The oldest record holds the lock, so the first to come has it with one write, and the others
+ * wait until theirs is the oldest (lock_queue.ts). A node that dies loses its lease, and its records with it.
+ *
+ * No clock can keep a holder from going on: a process may be paused between looking at `held` and
+ * acting. So each holder has an *epoch*, higher than that of all before him, to be sent along with what
+ * is done under the lock; whoever has seen a higher one refuses it.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { isRecord } from "@mycnet/protocols/identity";
+import { textOf } from "@mycnet/protocols/text";
+import type {
+  Coordination,
+  Lease,
+  TableComparison,
+  TableEntry,
+} from "../../../core/contracts/coordination.ts";
+import { tookOver } from "../../../core/contracts/failover.ts";
+import { abortFor } from "../../../core/kernel/callback.ts";
+import { parseDuration } from "../../../core/kernel/config.ts";
+import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { backOff } from "../../../core/kit/time.ts";
+import { anySignal, orAborted } from "../../../core/kit/within.ts";
+import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
+import { hasWaiters, waitForTurn } from "./lock_queue.ts";
+
+/** What locks work with. */
+export interface LockSetup {
+  readonly host: Host;
+  readonly engine: Coordination;
+  /** Who holds it, for others to read: the node's id. */
+  readonly owner: string;
+  /** What stands before the name of the table. Default `lock/`. */
+  readonly prefix?: string;
+}
+
+/** Waits between tries to take back a record. */
+const retries = { initial: 100, cap: 5000, least: 0.5 };
+
+/** How long the group has for an answer, in ms: a short wait must not take a slow one for none. */
+const [leastAnswerMs, usualAnswerMs] = [2000, 10_000];
+
+/** After how long a group that hands out no locks yet is asked again, in ms. */
+const againMs = 500;
+
+/** Ends a wait in line. The caller is told who holds the lock instead. */
+const tooLate = new Error("timed out waiting for the lock");
+
+/** The locks that this process holds, by lease and table. */
+const ownLocks = new WeakMap<Lease, Map<string, { hasWarned: boolean }>>();
+
+const notReentrant = "Locks are not reentrant. If the caller already holds this lock, pass it " +
+  "down instead of taking it again. Otherwise another task on this node holds it.";
+
+/**
+ * Takes a lock.
+ * @throws `lock_held`, naming who holds it, when the time is over; `no_quorum` when nothing can be
+ * decided; `invalid_argument`; the signal's reason.
+ */
+export async function takeLock(
+  setup: LockSetup,
+  name: string,
+  { wait, signal }: LockOptions = {},
+): Promise<Lock> {
+  const { host, engine, owner, prefix = "lock/" } = setup;
+  checkName(name);
+  const waitMs = wait === undefined ? Infinity : parseDuration(wait, "wait");
+  const table = prefix + name;
+  const key = host.id();
+  const mine = { table, key, value: encode({ node: owner, since: host.wallTime() }), bound: true };
+  const lateMs = host.now() + waitMs;
+  /** Waits for what is left of the time. A lock that is free needs neither timer nor signal. */
+  const inLine = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+    const late = new AbortController();
+    const leftMs = Math.max(0, lateMs - host.now());
+    using _timer = Number.isFinite(leftMs)
+      ? host.after(leftMs, () => late.abort(tooLate))
+      : undefined;
+    try {
+      return await work(anySignal(signal, late.signal));
+    } finally {
+      late.abort(tooLate); // A signal made of several is kept until one of them aborts.
+    }
+  };
+  const untilMs = host.now() + (waitMs || Infinity);
+  const inTime = () => {
+    const leftMs = Math.ceil(untilMs - host.now());
+    return { signal, timeout: Math.min(usualAnswerMs, Math.max(leastAnswerMs, leftMs)) };
+  };
+  let mayStand = false;
+  let ownLease: Lease | undefined;
+  try {
+    while (true) {
+      // Without a lease nothing is written, and so nothing has to be taken back.
+      ownLease = await engine.lease(inTime());
+      const stood: boolean = mayStand;
+      mayStand = true;
+      const free = { if: [{ table, revision: 0 }], then: [mine], else: waitMs === 0 ? [] : [mine] };
+      // Behind another waiter the lock cannot be free, and etcd reads the whole queue to compare.
+      const isQueued = waitMs > 0 && hasWaiters(engine, table);
+      const written = await engine.commit(isQueued ? { then: [mine] } : free, inTime()).catch(
+        (error) => {
+          // Both come of a recovery, and pass.
+          if (waitMs === 0 || !["lock_held", "lease_lost"].includes(codeOf(error) ?? "")) {
+            throw error;
+          }
+        },
+      );
+      if (written === undefined) {
+        await inLine((signal) => host.sleep(againMs, signal));
+        continue;
+      }
+      const { held, revision, lease } = written;
+      if (!held && waitMs === 0) {
+        mayStand = stood;
+        throw await heldBy(setup, name, table, lease);
+      }
+      const entry = held && !isQueued
+        ? { created: revision, revision }
+        : await inLine((signal) => turn(setup, { table, key, revision }, lease, signal));
+      // After a pause the answer may be older than the lease.
+      if (entry === undefined || !lease.held) continue;
+      const record = { table, key, revision: entry.revision };
+      return new HeldLock(setup, name, entry.created, record, lease);
+    }
+  } catch (error) {
+    if (mayStand) void takeBack(setup, { table, key });
+    if (error === tooLate) throw await heldBy(setup, name, table, ownLease);
+    if (signal?.aborted && prefix === "lock/") warnIfOwn(host, name, table, ownLease);
+    throw error;
+  }
+}
+
+/**
+ * Checks what a lock, an election, a job or a store is called: a table's name has room for it.
+ * @throws `invalid_argument`.
+ */
+export function checkName(name: unknown): void {
+  if (typeof name === "string" && name.length > 0 && name.length <= 200 && name.isWellFormed()) {
+    return;
+  }
+  throw new MycnetError("invalid_argument", "name: must be a string of 1 to 200 characters");
+}
+
+/** Waits until a record is the oldest of its table. @returns undefined if it or its lease is gone. */
+async function turn(
+  { host, engine }: LockSetup,
+  record: Required<TableComparison>,
+  lease: Lease,
+  signal: AbortSignal,
+): Promise<TableEntry | undefined> {
+  try {
+    const ended = AbortSignal.any([signal, lease.signal]);
+    return await waitForTurn(engine, record, ended, (previous) => reportTakeover(host, previous));
+  } catch (error) {
+    signal.throwIfAborted();
+    if (lease.signal.aborted) return undefined;
+    throw error;
+  }
+}
+
+/** A release and an expired lease both delete the previous holder's record, so the cause is unknown. */
+function reportTakeover(host: Host, { table, value }: TableEntry): void {
+  let holder: unknown;
+  try {
+    holder = decode(value);
+  } catch {
+    return; // Any node can write to the table.
+  }
+  if (!isRecord(holder) || typeof holder.node !== "string") return;
+  host.emit(tookOver, {
+    from: holder.node,
+    kind: table.startsWith("lock/") ? "locks" : "leaderships",
+    name: table.slice(table.indexOf("/") + 1),
+    tentative: true,
+    heldSince: typeof holder.since === "number" ? holder.since : undefined,
+  });
+}
+
+/** The error for a wait that failed. It names the holder, if that can be read. */
+async function heldBy(
+  { engine, owner }: LockSetup,
+  name: string,
+  table: string,
+  lease: Lease | undefined,
+): Promise<MycnetError> {
+  if (lease?.held && ownLocks.get(lease)?.has(table)) {
+    const message = `the lock "${name}" is held by "${owner}", which is this node`;
+    return new MycnetError("lock_held", message, { remedy: notReentrant });
+  }
+  const holder = await engine.read(table, { limit: 1, timeout: 1000 })
+    .then(({ entries: [first] }) => first && decode(first.value))
+    .catch(() => undefined);
+  const by = isRecord(holder) ? `held by "${textOf(holder.node)}"` : "not available";
+  return new MycnetError("lock_held", `the lock "${name}" is ${by}`);
+}
+
+/** An aborted wait throws the caller's own reason, so this hint is logged, once for each holder. */
+function warnIfOwn(host: Host, name: string, table: string, lease: Lease | undefined): void {
+  const own = lease && ownLocks.get(lease)?.get(table);
+  if (own === undefined || own.hasWarned) return;
+  own.hasWarned = true;
+  const fields = { lock: name, remedy: notReentrant };
+  host.log.warn("Aborted waiting for a lock that this node already holds", fields);
+}
+
+/** Deletes a record, however long that takes; its lease ends at the latest when this node does. */
+async function takeBack(
+  { host, engine }: LockSetup,
+  { table, key }: Pick<TableEntry, "table" | "key">,
+): Promise<void> {
+  for (let failures = 0;; failures++) {
+    try {
+      await engine.commit({ then: [{ table, key }] });
+      return;
+    } catch (error) {
+      // What was bound to a lease that is lost is deleted with it.
+      if (codeOf(error) === "closed" || codeOf(error) === "lease_lost") return;
+      if (codeOf(error) === "permission_denied") return; // It was not written either.
+      host.log.debug("Cannot release a lock yet", { table, ...errorFields(error) });
+      await backOff(host, retries, failures);
+    }
+  }
+}
+
+class HeldLock implements Lock {
+  readonly name: string;
+  /** When its record was first written; that may have been written anew since, for another lease. */
+  readonly epoch: number;
+  readonly record: Required<TableComparison>;
+  readonly #setup: LockSetup;
+  readonly #lease: Lease;
+  /** Made for whoever asks for the signal: most holders do not. */
+  #over: AbortController | undefined;
+  readonly #lost = () => this.#end();
+  #isLetGo = false;
+  #released: Promise<void> | undefined;
+
+  constructor(
+    setup: LockSetup,
+    name: string,
+    epoch: number,
+    record: Required<TableComparison>,
+    lease: Lease,
+  ) {
+    this.#setup = setup;
+    this.#lease = lease;
+    this.name = name;
+    this.epoch = epoch;
+    this.record = record;
+    ownLocks.set(lease, (ownLocks.get(lease) ?? new Map()).set(record.table, { hasWarned: false }));
+  }
+
+  get fence(): Fence {
+    return fenceOf(this.record.table, this.epoch);
+  }
+
+  get held(): boolean {
+    return !this.#isLetGo && this.#lease.held;
+  }
+
+  get signal(): AbortSignal {
+    if (this.#over === undefined) {
+      this.#over = new AbortController();
+      if (this.#isLetGo || this.#lease.signal.aborted) this.#end();
+      else this.#lease.signal.addEventListener("abort", this.#lost, { once: true });
+    }
+    return this.#over.signal;
+  }
+
+  release(): Promise<void> {
+    return this.#released ??= this.#release();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+
+  async #release(): Promise<void> {
+    if (this.#lease.signal.aborted) return;
+    this.#isLetGo = true;
+    ownLocks.get(this.#lease)?.delete(this.record.table);
+    this.#end();
+    // With its lease the lock ends as well.
+    await orAborted(takeBack(this.#setup, this.record), this.#lease.signal).catch(() => {});
+  }
+
+  #end(): void {
+    if (this.#over === undefined) return;
+    const { signal } = this.#lease;
+    signal.removeEventListener("abort", this.#lost);
+    const reason = this.#isLetGo
+      ? new MycnetError("aborted", `the lock "${this.name}" was released`)
+      : signal.reason;
+    const { log } = this.#setup.host;
+    abortFor(this.#over, reason, (error) => {
+      log.error("A lock's abort listener threw", {
+        lock: this.name,
+        ...errorFields(error),
+      });
+    });
+  }
+}
+
+/**
+ * What is to be said with calls and messages that are made under a lock.
+ * @throws `invalid_argument` if its name is too long for that.
+ */
+function fenceOf(table: string, epoch: number): Fence {
+  if (new TextEncoder().encode(table).length <= 64) return { affinity: table, fencingEpoch: epoch };
+  const message = `the name of "${table}" is too long for fenced calls: the limit is 58 bytes`;
+  throw new MycnetError("invalid_argument", message);
+}
