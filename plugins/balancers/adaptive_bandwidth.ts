@@ -1,12 +1,12 @@
 /**
- * Adaptive bandwidth, for calls that carry much: the bandwidth of a node's links over the time that
- * its answers take. Failures make that time longer, so who is unreliable is asked less.
+ * A balancer for calls with large payloads: it ranks nodes by link bandwidth divided by latency.
+ * Failures count as added latency, so an unreliable node gets fewer calls.
  */
 import type { Balancer } from "../../core/contracts/services.ts";
 import { costPlugin } from "../shared/balancing.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 
-/** The plugin. */
+/** The `adaptive_bandwidth` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({
   name: "adaptive_bandwidth",
   summary: "Prefers nodes with high link bandwidth and low latency.",

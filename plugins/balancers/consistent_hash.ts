@@ -1,7 +1,9 @@
 /**
- * Consistent hash: calls of one `affinity` go to one node, whoever makes them, and stay there when
- * others come and go (`protocols/balancing/rendezvous.ts`), unless they are too many for it. Calls
- * without one go where least is under way.
+ * A balancer that uses consistent hashing with bounded loads (`protocols/balancing/rendezvous.ts`).
+ *
+ * All callers send calls with the same `affinity` key to the same node, unless that node is over
+ * its load bound. The key stays there when other nodes join or leave. Calls without a key go to the
+ * node with the fewest in-flight requests.
  */
 import { AffinityTable, cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { shareOf } from "@mycnet/protocols/health";
@@ -13,10 +15,13 @@ import { eachSubject, HotSpots, spillAbove } from "../shared/balancing.ts";
 
 const leastConnections = { connections: 1, latency: 0, load: 0, distance: 0, bandwidth: 0 };
 
-/** The weight without what health took of it: each caller judges that alone, and all must agree. */
+/**
+ * The weight before the health adjustment. Each caller assesses health on its own, and all callers
+ * must hash alike.
+ */
 const givenWeight = ({ weight, health }: Candidate) => weight / shareOf(health);
 
-/** The plugin. */
+/** The `consistent_hash` balancer plugin. */
 const plugin: Plugin<Balancer> = definePlugin({
   name: "consistent_hash",
   summary: "Routes calls with the same affinity key to the same node by consistent hashing.",

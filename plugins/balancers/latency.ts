@@ -1,12 +1,12 @@
 /**
- * Latency: the time that a node's answers take, times the requests that wait there, which is how
- * long another one may take (peak EWMA, as Finagle and Linkerd have it).
+ * A balancer that estimates a request's duration as a node's latency times its in-flight requests
+ * (peak EWMA, as in Finagle and Linkerd).
  */
 import type { Balancer } from "../../core/contracts/services.ts";
 import { costPlugin } from "../shared/balancing.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 
-/** The plugin. */
+/** The `latency` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({
   name: "latency",
   summary: "Prefers nodes with lower response latency.",

@@ -1,12 +1,13 @@
 /**
- * Least connections: of two nodes, the one with fewer of this node's requests under way. Good where
- * all servers are alike and requests are not: who is slow has more under way.
+ * A balancer that compares two nodes and picks the one with fewer in-flight requests from this
+ * node. It suits identical servers with uneven requests, because requests accumulate on a slow
+ * server.
  */
 import type { Balancer } from "../../core/contracts/services.ts";
 import { costPlugin } from "../shared/balancing.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 
-/** The plugin. */
+/** The `least_connections` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({
   name: "least_connections",
   summary: "Prefers nodes with the fewest in-flight requests from this node.",

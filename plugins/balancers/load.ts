@@ -1,12 +1,13 @@
 /**
- * Load: how busy nodes say they are, with each answer. It sees what other clients do to them, which
- * one's own requests do not tell; those count as well, since the last answer may be old.
+ * A balancer that uses the load that servers report with each response, which includes the load
+ * from other clients. This node's in-flight requests count too, because the last report may be
+ * stale.
  */
 import type { Balancer } from "../../core/contracts/services.ts";
 import { costPlugin } from "../shared/balancing.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 
-/** The plugin. */
+/** The `load` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({
   name: "load",
   summary: "Prefers nodes that report lower load.",

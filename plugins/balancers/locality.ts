@@ -1,13 +1,13 @@
 /**
- * Locality: this rack before the rest of the datacenter, until eight times as much is under way
- * here, and the datacenter before all others. Of those, and where nobody says where it stands, the
- * one that pings come back from sooner.
+ * A balancer that prefers the local rack, then the local datacenter, then other datacenters. The
+ * rack is preferred until it has eight times as many requests in flight. Round-trip time decides
+ * between equally distant nodes, and between nodes that have no configured location.
  */
 import type { Balancer } from "../../core/contracts/services.ts";
 import { costPlugin } from "../shared/balancing.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 
-/** The plugin. */
+/** The `locality` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({
   name: "locality",
   summary: "Prefers nodes in the same rack, then in the same datacenter.",

@@ -1,6 +1,6 @@
 /**
- * Operation: a balancer for each method, where those of one service differ: a report goes to
- * whoever is idle, a lookup to whoever has it cached.
+ * A balancer that delegates to a different balancer for each method. For example, a report goes to
+ * an idle node, and a lookup goes to the node that has it cached.
  */
 import { z } from "zod";
 import { type Balancer, balancer, type Selection } from "../../core/contracts/services.ts";
@@ -8,7 +8,7 @@ import { healthSources } from "../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { adaptiveExponents, byCost } from "../shared/balancing.ts";
 
-/** The plugin. */
+/** The `operation` balancer plugin. */
 const plugin: Plugin<Balancer> = definePlugin({
   name: "operation",
   summary: "Selects a different balancer for each method.",

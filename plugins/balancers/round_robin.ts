@@ -9,7 +9,7 @@ import { type Balancer, balancer, type Candidate } from "../../core/contracts/se
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { eachSubject } from "../shared/balancing.ts";
 
-/** The plugin. It has nothing to configure. */
+/** The `round_robin` balancer plugin. It has no options. */
 const plugin: Plugin<Balancer> = definePlugin({
   name: "round_robin",
   summary: "Distributes each service's calls across its nodes in round-robin order.",

@@ -1,9 +1,10 @@
 /**
- * Sticky: calls of one `affinity` stay on the node that got the first of them, as a session does.
+ * A balancer that keeps calls with the same `affinity` key on the node that served the first one.
  *
- * That node is chosen as `adaptive` does, and keeps the affinity when others come; one that is lost
- * hands it on to the next. It is forgotten an hour after its last call. Each caller remembers its own:
- * where several are to find the same node, `consistent_hash` is the one.
+ * The first node is chosen as by `adaptive`, and keeps the key when other nodes join. If it is
+ * lost, the key moves to another node. By default a key is forgotten an hour after its last call.
+ * Each caller has its own table: use `consistent_hash` when several callers must pick the same
+ * node.
  */
 import { cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { z } from "zod";
@@ -14,12 +15,14 @@ import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { adaptiveExponents, HotSpots, spillAbove } from "../shared/balancing.ts";
 import { LruCache } from "../shared/lru_cache.ts";
 
-/** Where the calls of one affinity to one service go. */
+/** The node assigned to one affinity key for one service. */
 interface Place {
   readonly subject: string;
   /** Empty before the first call. */
   node: string;
-  /** Where it stood among the candidates last time, which spares the search while they stay. */
+  /**
+   * The node's last index among the candidates. Avoids a search while the candidates are unchanged.
+   */
   index: number;
 }
 
@@ -34,7 +37,7 @@ function indexOf(candidates: readonly Candidate[], node: string): number {
   return candidates.findIndex(({ id }) => id === node);
 }
 
-/** The plugin. */
+/** The `sticky` balancer plugin. */
 const plugin: Plugin<Balancer> = definePlugin({
   name: "sticky",
   summary: "Routes calls with the same affinity key to the node that served the first one.",
@@ -74,7 +77,8 @@ const plugin: Plugin<Balancer> = definePlugin({
         }
         const { index } = place;
         if (candidates.length === 1 || !hot.spills(candidates[index])) return index;
-        // A draw that meets the busy node again takes its neighbour: no list of the others is made.
+        // If the draw picks the busy node again, take its neighbour. This avoids allocating a
+        // filtered list.
         const other = best(candidates);
         return other === index ? (index + 1) % candidates.length : other;
       },

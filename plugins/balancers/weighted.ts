@@ -1,7 +1,7 @@
 /**
- * Weighted round robin: nodes take turns, and one of half the weight takes every other one. Weights
- * stand in `plugins.services.weights`, since the other balancers go by them too. Without any, nodes
- * are weighted by `node.capacity.cpus`.
+ * A weighted round-robin balancer: a node with half the weight gets half as many calls. Weights are
+ * configured in `plugins.services.weights`, because the other balancers use them too. If none are
+ * configured, nodes are weighted by `node.capacity.cpus`.
  */
 import { RoundRobin } from "@mycnet/protocols/balancing";
 import { z } from "zod";
@@ -9,7 +9,7 @@ import { type Balancer, balancer, type Candidate } from "../../core/contracts/se
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { eachSubject } from "../shared/balancing.ts";
 
-/** The plugin. It has nothing to configure. */
+/** The `weighted` balancer plugin. It has no options. */
 const plugin: Plugin<Balancer> = definePlugin({
   name: "weighted",
   summary: "Distributes each service's calls across its nodes by weighted round-robin.",

@@ -1,30 +1,34 @@
 /**
- * The address book: where nodes may be.
+ * The address book: the addresses at which nodes may be reached.
  *
- * Three sources feed it. Hints come from outside (static seeds, discovery) and
- * stay until their source withdraws them. What a hello announced is remembered
- * for as long as the peer is. And a handshake tells which node answers at an
- * address, which gives hints without an id their id. None of it is trusted: an
- * address is only where to knock, and the handshake says who opened.
+ * It has three sources:
+ * - Hints from static seeds and discovery, which stay until their source withdraws them.
+ * - Addresses announced in a hello, which stay for as long as the peer is remembered.
+ * - Handshakes, which reveal the node at an address, and so identify hints that have no id.
+ *
+ * No address is trusted. Only the handshake establishes which node answered.
  */
 import type { PeerHint } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { Shares } from "../../core/kit/shares.ts";
 import { parseAddress, rank } from "../../core/kit/address.ts";
 
-/** Addresses of one hint or one hello that are looked at. */
+/** The maximum number of addresses used from one hint or hello. */
 const maxAddresses = 16;
 
-/** Which node answered where: remembered answers, the oldest forgotten first. */
+/**
+ * The maximum number of remembered handshake results (address to node id). The oldest is evicted
+ * first.
+ */
 const maxAnswers = 10_000;
 
-/** A hint that is held. */
+/** A stored hint. */
 export interface BookEntry extends PeerHint {
   /** The bounded, checked addresses. */
   readonly addresses: readonly string[];
 }
 
-/** Where nodes may be. */
+/** Maps node ids to addresses, and addresses to the nodes that answered there. */
 export class AddressBook {
   readonly #maxHints: () => number;
   readonly #sources: Shares;
@@ -36,7 +40,10 @@ export class AddressBook {
   readonly #answers = new Map<string, string>();
   readonly #answeredById = new Map<string, Set<string>>();
 
-  /** @param maxHints hints of one source that are held at once, read at each use; of all sources twice as many. */
+  /**
+   * @param maxHints The limit per source, read at each use. The total for all sources is twice
+   * this.
+   */
   constructor(maxHints: () => number) {
     this.#maxHints = maxHints;
     this.#sources = new Shares(() => 2 * maxHints());
@@ -47,13 +54,13 @@ export class AddressBook {
     return this.#hintsById.size;
   }
 
-  /** Every hint held, in the order of arrival. */
+  /** All hints, in the order of arrival. */
   get hints(): Iterable<BookEntry> {
     return this.#hints;
   }
 
   /**
-   * Holds a hint until the returned undo is disposed.
+   * Stores a hint until the result is disposed.
    * @throws {MycnetError} `address_invalid`, or `overloaded` when the book is full.
    */
   learn(hint: PeerHint): { readonly hint: BookEntry } & Disposable {
@@ -92,22 +99,22 @@ export class AddressBook {
     else this.#hintsById.set(held.id, hints);
   }
 
-  /** A handshake over this address ended at this node. */
+  /** Records that node `id` completed a handshake at this address. */
   answered(address: string, id: string): void {
     // Deleted first, so that the order of the map is the order of the latest answers.
     this.#forgetAnswer(address);
     this.#answers.set(address, id);
-    // A detour is no address of the node, and must not come before those that are.
+    // A relay address is not the node's own, and must not rank before its direct addresses.
     if (parseAddress(address).scheme !== "relay") index(this.#answeredById, id, address);
     if (this.#answers.size > maxAnswers) this.#forgetAnswer(this.#answers.keys().next().value!);
   }
 
-  /** Which node answered at an address last. */
+  /** Returns the id of the node that last answered at an address. */
   idAt(address: string): string | undefined {
     return this.#answers.get(address);
   }
 
-  /** The id of the node that a hint means, as far as it is known. */
+  /** Returns the id of the node that a hint refers to, if it is known. */
   idOf(hint: BookEntry): string | undefined {
     if (hint.id !== undefined) return hint.id;
     for (const address of hint.addresses) {
@@ -117,7 +124,7 @@ export class AddressBook {
     return undefined;
   }
 
-  /** What sources say of a node. */
+  /** Returns the description of a node from the first hint that has one. */
   aboutOf(id: string): PeerHint["about"] {
     for (const { about } of this.#hintsById.get(id) ?? []) if (about !== undefined) return about;
     return undefined;
@@ -133,8 +140,8 @@ export class AddressBook {
   }
 
   /**
-   * Where a node may be reached: addresses at which it answered before, then
-   * what hints say and what it announced itself; the more secure first.
+   * Returns a node's addresses. Those at which it has answered come before hinted and announced
+   * ones. Within each group, more secure transports come first.
    */
   addressesOf(id: string, announced: readonly string[]): string[] {
     const answered = this.#answeredById.get(id);

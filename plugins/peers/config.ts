@@ -1,4 +1,4 @@
-/** The configuration of the peers plugin: bounds and times of links and peers. */
+/** The configuration and the dependencies of the peers plugin. */
 import { defaultHealthLimits, type HealthLimits } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkLimits } from "@mycnet/protocols/link";
@@ -22,7 +22,7 @@ const defaultDormantIntervalMs = 5000;
 
 const kib = 1024;
 
-/** What `mycnet.plugins.peers` may hold; an empty object gives the defaults. */
+/** The schema of `mycnet.plugins.peers`. An empty object gives the defaults. */
 export const peersConfig = z.strictObject({
   insecure: z.boolean().default(false)
     .describe(
@@ -185,9 +185,9 @@ export const peersConfig = z.strictObject({
   }),
 });
 
-/** The configuration as it is read, times in ms. */
+/** The parsed configuration, with durations in ms. */
 export type PeersConfig = z.output<typeof peersConfig>;
-/** The links to a peer beyond the first. */
+/** The settings of the link pool to each peer. */
 export type PoolConfig = PeersConfig["pool"];
 
 /** The thresholds of a peer's health. */
@@ -197,7 +197,7 @@ export interface PeerHealthLimits extends HealthLimits {
   readonly intervalMs: number;
 }
 
-/** Where a peer's health ends, as the configuration says whenever it is read. */
+/** Returns the health thresholds as getters, so that they follow configuration reloads. */
 export function healthLimits(config: PeersConfig): PeerHealthLimits {
   return {
     get phiThreshold() {
@@ -218,14 +218,14 @@ export function healthLimits(config: PeersConfig): PeerHealthLimits {
   };
 }
 
-/** What one link is bound by. */
+/** The limits of one link. */
 export interface LinkBounds {
   readonly limits: Partial<LinkLimits>;
-  /** When what it has queued is written. */
+  /** The write batching settings. */
   readonly batch: Batch;
 }
 
-/** @param handshakeTimeoutMs how long a handshake may take. */
+/** Derives a link's limits from the configuration. */
 export function linkBounds(
   { compression, drainTimeout, healthCheck, link }: PeersConfig,
   handshakeTimeoutMs: number,
@@ -251,41 +251,44 @@ export function linkBounds(
   return { limits, batch: { maxBytes: link.batch.maxBytes, delayMs: link.batch.delay } };
 }
 
-/** What the peers of a node are made with. */
+/** The dependencies of `NodePeers`. */
 export interface NodePeersSetup {
   readonly host: Host;
   readonly self: NodeDescription;
   readonly config: PeersConfig;
   readonly capabilities: LinkCapabilities;
   readonly profiles: ProfileOverrides;
-  /** What others may send. */
+  /** Decides which messages other nodes may send. */
   readonly policy: Policy;
   /** Signs the messages of links with encryption `high`. Absent: such links are refused. */
   readonly identity?: Identity;
   /** Nodes that were removed from the cluster. Default: none. */
   readonly removals?: Removals;
-  /** Links in all. */
+  /** The maximum number of links in total. */
   readonly maxConnections: number;
-  /** For connecting, and again for the handshake, in ms. */
+  /** The timeout for connecting, and separately for the handshake. */
   readonly connectionTimeoutMs: number;
-  /** Ways of the user's own to judge who may link. Absent: there are none. */
+  /** Custom authenticators that decide which nodes may link. Default: none. */
   authenticators?(): Iterable<Authenticator>;
-  /** Returns why a connection is too unprotected for a link. Absent: none is. */
+  /** Returns why a connection is too insecure for a link. Default: all are accepted. */
   insecurity?(connection: Connection): string | undefined;
-  /** What is done to the network on purpose. Absent: nothing. */
+  /** Injected network faults. Default: none. */
   faults?(): Iterable<NetworkFault>;
-  /** The transports that run now. */
+  /** The running transports. */
   transports(): Iterable<Transport>;
-  /** Others know of a later start of this node. Absent: nothing can be done about it. */
+  /**
+   * Called when peers know of a later incarnation of this node, so that it can raise its
+   * generation.
+   */
   surpass?(generation: number): void;
-  /** This machine's addresses now. Absent: it has none but where its transports are bound. */
+  /** This machine's current addresses. Default: only those that the transports are bound to. */
   interfaces?(): readonly LocalAddress[];
-  /** What membership says of a node. Absent: links alone tell. */
+  /** A node's state according to membership. Default: only links are used. */
   stateOf?(id: string): NodeState | undefined;
-  /** How suspect gossip finds a node's silence. Absent: nothing is known. */
+  /** The phi accrual suspicion level of a node according to gossip, if known. */
   phi?(id: string): number | undefined;
-  /** No link to a node can be had, however often it is dialled. */
+  /** Called when every attempt to dial a node has failed. */
   doubt?(id: string): void;
-  /** Where this node gossips now, `host:port`. Absent: it does not. */
+  /** This node's gossip address as `host:port`, if it gossips. */
   gossip?(): string | undefined;
 }

@@ -1,11 +1,11 @@
 /**
- * Connections in and out: each becomes a link, within bounds.
+ * Turns inbound and dialled connections into links, within limits.
  *
- * Inbound connections in their handshake and dials have a bound each, and of too
- * many those leave that get on least (core/kit/newcomers.ts): without a word, since
- * words cost what the bound protects. Neither counts as a link before the other side
- * has said who it is. Past the bound of links in all, a newcomer still shakes hands,
- * in order to be told `full`.
+ * Inbound handshakes and dials are bounded separately. Above the bound, those that have made the
+ * least progress are dropped (core/kit/newcomers.ts) without a reply, because a reply would use the
+ * resources that the bound protects. A connection counts as a link only after the peer has
+ * identified itself. At the limit on links, a new peer still gets a handshake, so that it can be
+ * refused with `full`.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
@@ -47,40 +47,39 @@ import type { Paths } from "./paths/paths.ts";
 import type { ResumableConnection } from "./paths/resumable.ts";
 import { currentRelease } from "../shared/release.ts";
 
-/** What connections are turned into links with. */
 interface ConnectionsSetup {
   readonly host: Host;
   readonly self: NodeDescription;
   readonly capabilities: LinkCapabilities;
   readonly profiles: ProfileOverrides;
-  /** Of the next link. */
+  /** The limits for the next link. */
   readonly bounds: LinkBounds;
   readonly policy: Policy;
   readonly identity?: Identity | undefined;
   /** Nodes that were removed from the cluster. */
   readonly removals: Removals;
-  /** Links in all. */
+  /** The maximum number of links in total. */
   readonly maxConnections: number;
-  /** Connections in their handshake at once, inbound ones and dials each. */
+  /** The maximum number of concurrent handshakes, separately for inbound connections and dials. */
   readonly maxHandshakes: number;
   readonly handlers: ReadonlyMap<number, MessageHandler>;
   /** Makes links resumable on other paths. */
   readonly paths: Paths;
-  /** Where this node listens now. */
+  /** This node's current listening addresses. */
   addresses(): readonly string[];
-  /** Where it gossips now, if it does. */
+  /** This node's gossip address, if any. */
   gossip?(): string | undefined;
-  /** The ids of its seeds, as far as they are known. */
+  /** The ids of this node's seeds, where known. */
   seeds?(): readonly string[];
-  /** Ways of the user's own to judge who may link. */
+  /** Custom authenticators that decide which nodes may link. */
   authenticators(): Iterable<Authenticator>;
-  /** Returns why a connection is too unprotected for a link. */
+  /** Returns why a connection is too insecure for a link. */
   insecurity?(connection: Connection): string | undefined;
-  /** What is done to the network on purpose. */
+  /** Injected network faults. */
   faults(): Iterable<NetworkFault>;
-  /** The node's own say about a hello. */
+  /** The last admission check of a hello, after the checks in this file. */
   admit(hello: Hello, name: CertifiedName): Refusal | undefined;
-  /** Told of links that were never up, too. */
+  /** Also receives the events of links that never came up. */
   readonly events: {
     up(link: Link, hello: Hello): void;
     draining(link: Link, code: string, message: string): void;
@@ -91,7 +90,7 @@ interface ConnectionsSetup {
   };
 }
 
-/** Sums over links, gone ones included. */
+/** Totals over all links, including closed ones. */
 interface Traffic {
   messagesSent: number;
   messagesReceived: number;
@@ -99,18 +98,18 @@ interface Traffic {
   bytesReceived: number;
 }
 
-/** Private links that one node may have dialled to this one. */
+/** The maximum number of inbound private links from one node. */
 const maxPrivateLinks = 64;
 
-/** Every link of the node. */
+/** Creates and tracks all links of the node. */
 export class Connections {
   /** Messages of all links by type. */
   readonly types: TypeCounters = new TypeCounters();
-  /** How long the requests of all links took. */
+  /** The request latency over all links. */
   readonly latency: LatencyMeter = new LatencyMeter();
-  /** What compression has come to on all links. */
+  /** The compression counters over all links. */
   readonly compression: CompressionCounters = newCompressionCounters();
-  /** Checks of all links that are over, answered in time or not. */
+  /** The completed health checks over all links. */
   readonly checks = { made: 0, failed: 0 };
   readonly #setup: ConnectionsSetup;
   readonly #budget: InputBudget;
@@ -121,19 +120,18 @@ export class Connections {
     bytesSent: 0,
     bytesReceived: 0,
   };
-  /** Inbound connections of which it is not known yet who they are. */
+  /** Inbound connections whose peer has not identified itself yet. */
   readonly #strangers: Newcomers;
-  /** Dials until the link is up. */
+  /** Dials whose link is not up yet. */
   readonly #dials: Newcomers;
   readonly #stop = new DisposableStack();
-  /** Links that were up, until they are gone. */
+  /** The number of links that came up and are not closed yet. */
   #established = 0;
   #turnedAway = 0;
-  /** Why nothing more is taken in. */
+  /** Set when the node is closing: the reason given to new connections. */
   #closing: string | undefined;
   #count = 0;
 
-  /** None at first. */
   constructor(setup: ConnectionsSetup) {
     this.#setup = setup;
     this.#budget = new InputBudget(setup.host);
@@ -150,19 +148,19 @@ export class Connections {
     return this.#links;
   }
 
-  /** Inbound connections closed unheard because others got on better with their handshake. */
+  /** The number of inbound connections that were dropped before their handshake finished. */
   get turnedAway(): number {
     return this.#turnedAway;
   }
 
-  /** What all links, gone ones included, have carried. */
+  /** Returns the traffic of all links, including closed ones. */
   traffic(): Traffic {
     const sum = { ...this.#past };
     for (const link of this.#links) add(sum, link.counters);
     return sum;
   }
 
-  /** What metrics with labels are read from, with what is counted elsewhere. */
+  /** Returns the sources of the labelled metrics, combined with the given counts. */
   measures(
     errors: readonly ErrorCounts[],
     traffic: NetworkMeasures["traffic"],
@@ -182,7 +180,7 @@ export class Connections {
     };
   }
 
-  /** Takes in an inbound connection. */
+  /** Starts the handshake on an inbound connection. */
   accept(connection: Connection): void {
     if (this.#closing !== undefined) {
       this.#turnedAway++;
@@ -204,12 +202,12 @@ export class Connections {
   }
 
   /**
-   * Dials with `connect` and takes the connection over.
-   * @param connect is to give up when its signal aborts.
-   * @param to names whom or what is dialled.
-   * @param slot which of the links to that node this is.
-   * @throws {MycnetError} `overloaded` when a bound is reached, `closed` when the node stops, and what
-   * `connect` throws.
+   * Opens a connection with `connect`, and starts a link on it.
+   * @param connect Must give up when its signal aborts.
+   * @param to The node or address being dialled.
+   * @param slot The link's slot among the links to that node.
+   * @throws {MycnetError} `overloaded` when a limit is reached, `closed` when the node stops, or
+   * the error of `connect`.
    */
   async dial(
     connect: (signal: AbortSignal) => Promise<Connection>,
@@ -256,7 +254,7 @@ export class Connections {
     });
   }
 
-  /** Nodes were removed: their links end at once, with what is under way. */
+  /** Destroys the links to removed nodes at once, without draining them. */
   #cut(): void {
     const { host, removals } = this.#setup;
     for (const link of [...this.#links]) {
@@ -268,15 +266,17 @@ export class Connections {
     }
   }
 
-  /** Takes in nothing more, says goodbye on every link, and resolves when all connections are closed. */
+  /**
+   * Stops accepting, sends a goodbye on every link, and resolves when all connections are closed.
+   */
   async close(code: GoodbyeCode, message: string, limitMs: number): Promise<void> {
     this.#closing = message;
     this.#stop.dispose();
     const { host } = this.#setup;
     const links = [...this.#links];
-    // One that is not up yet is told so by a refusal.
+    // A link that is not up yet sends a refusal instead.
     const gone = links.map((link) => link.goodbye(code, message));
-    // A link bounds its own drain and close; this is for a transport that does not.
+    // Links time out their own drain and close. This timer covers a transport that hangs.
     const timer = host.after(limitMs, () => {
       for (const link of this.#links) link.destroy("the node is stopping");
     });
@@ -286,7 +286,7 @@ export class Connections {
     this.#dials[Symbol.dispose]();
   }
 
-  /** @param known runs when it is known who is at the other end, or the link is over. */
+  /** @param known Runs when the peer is identified, or the link has ended. */
   #start(
     given: Connection,
     role: "dialer" | "acceptor",
@@ -397,7 +397,10 @@ export class Connections {
       this.#judge({ node, proofs }, connection)?.message;
   }
 
-  /** Ends a private link that is one too many. Clients, which may be anybody's, have none. */
+  /**
+   * Destroys a private link that exceeds the limit. Client nodes are not trusted, and may have
+   * none.
+   */
   #bound(link: Link): void {
     const { id, type } = link.peer;
     const { length } = [...this.#links].filter((it) =>
@@ -406,7 +409,9 @@ export class Connections {
     if (type === "hyphae" || length > maxPrivateLinks) void link.destroy("too many private links");
   }
 
-  /** What the user's own authenticators show others. One that fails shows nothing. */
+  /**
+   * Returns the proofs that custom authenticators present to peers. One that throws presents none.
+   */
   proofs(): Readonly<Record<string, string>> | undefined {
     const proofs: Record<string, string> = {};
     for (const authenticator of this.#setup.authenticators()) {
@@ -429,7 +434,7 @@ export class Connections {
     return Object.keys(proofs).length === 0 ? undefined : proofs;
   }
 
-  /** What the user's own authenticators say. One that fails lets nobody in. */
+  /** Runs the custom authenticators. One that throws rejects the peer. */
   #judge(
     { node, proofs }: Pick<Hello, "node" | "proofs">,
     connection: Connection,
@@ -473,12 +478,15 @@ export class Connections {
   }
 }
 
-/** For how long after an authenticator has gone nobody is let in, in ms: it may only restart. */
+/**
+ * How long all peers are rejected after an authenticator has stopped, because it may be restarting.
+ */
 const returnMs = 10_000;
 
 /**
- * The authenticators that judge now, and a stand-in for each that went a moment ago.
- * @param left when each of the others went, by id; what is over is removed.
+ * Yields the running authenticators, and a rejecting placeholder for each one that stopped
+ * recently.
+ * @param left When each authenticator stopped, by id. Expired entries are removed.
  */
 export function* judges(
   present: Iterable<Authenticator>,
@@ -495,7 +503,7 @@ export function* judges(
   }
 }
 
-/** Who is at the other end: as its certificates say, else by its own word. */
+/** Returns the peer's names from its certificate chain, or else the name that it claims. */
 export function namesOf(
   { authentication }: Connection,
   peer: Pick<NodeDescription, "id" | "type">,
@@ -515,35 +523,39 @@ function sha256(bytes: Uint8Array): Uint8Array {
   return createHash("sha256").update(bytes).digest();
 }
 
-/** What to tell a peer of where it is seen: an address that means the same place for others. */
+/**
+ * Returns the observed address to report to a peer, if it is an IP address and port that other
+ * nodes can use too.
+ */
 function seenAt(remoteAddress: string): string | undefined {
   return hasIp(remoteAddress) && isHostPort(remoteAddress) ? remoteAddress : undefined;
 }
 
-/** Between two looks, in ms. */
+/** The time between two batches of checks. */
 const beatMs = 5000;
-/** How long a round takes at most, in ms. */
+/** The maximum time to check all links once. */
 const roundMs = 30_000;
 
 /**
- * Ends links whose peer would not be let in any more: its certificate has expired since, or its
- * authority is not trusted here any longer.
+ * Closes links whose peer would no longer be admitted, because its certificate has expired or its
+ * CA is no longer trusted.
  *
- * Each link is looked at once in a round, and a round of many links is spread over `roundMs`. So
- * trust that is withdrawn reaches every link within two rounds, a minute; and when the certificates
- * of a whole cluster end together, or an authority is exchanged, a node does not lose all its links
- * at once: those that are ended are dialled again with whatever certificates there are now. Of dates
- * only the time that has passed counts, not what a clock was set to: a jump of the clock ends no link.
+ * Each link is checked once per round, and a round is spread over `roundMs`. Withdrawn trust
+ * therefore reaches every link within two rounds, or one minute. If all of a cluster's certificates
+ * expire together, or the CA is replaced, a node does not lose all its links at once. Closed links
+ * are redialled with the current certificates.
+ *
+ * Expiry is measured by elapsed time, so a jump of the wall clock closes no link.
  */
 export class TrustWatch implements Disposable {
   readonly #host: Pick<Host, "log">;
   readonly #links: () => Iterable<Link>;
   readonly #beat: Disposable;
-  /** Those still to be looked at in this round. */
+  /** The links still to be checked in this round. */
   #left: Link[] = [];
   #share = 0;
 
-  /** @param links all links there are now. */
+  /** @param links Returns all current links. */
   constructor(host: Pick<Host, "log" | "every">, links: () => Iterable<Link>) {
     this.#host = host;
     this.#links = links;

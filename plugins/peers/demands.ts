@@ -1,10 +1,9 @@
 /**
- * Who wants links, and for how long: whoever sends, and the seeds.
+ * Decides when to dial: on demand for senders, and persistently for seeds.
  *
- * A link on demand is worth a bounded number of rounds over its target's addresses. All who want the
- * same target at the same time share one demand, and each waits for it as long as it will. A demand for
- * a node ends as well when that node dials in first. A link to a seed is kept for ever
- * ({@linkcode Keeper}).
+ * An on-demand dial makes a bounded number of rounds over its target's addresses. Concurrent
+ * callers for one target share the dial, and each has its own timeout. A dial to a node id also
+ * ends if that node dials in first. Seeds are redialled indefinitely ({@linkcode Keeper}).
  */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
@@ -17,34 +16,32 @@ import { type Dialler, isPermanent, refusalOf } from "./dialler.ts";
 import type { RemovedSeeds } from "./removed_seeds.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
 
-/** What demands work with. */
 interface DemandsSetup {
   readonly host: Host;
   readonly config: Pick<PeersConfig, "backoff" | "dialAttempts">;
   readonly dialler: Dialler;
   readonly waiting: Waiters;
-  /** Where a node may be dialled. @throws `unknown_peer` or `unreachable` when nowhere. */
+  /** Returns a node's addresses. @throws `unknown_peer` or `unreachable` if there are none. */
   addresses(id: string): string[];
-  /** No address of a node answered in any round. */
+  /** Called when no address of a node answered in any round. */
   unanswered(id: string): void;
   /** Aborts when the node stops. */
   readonly signal: AbortSignal;
 }
 
-/** Who wants a link to whom. */
+/** On-demand dials, shared by all callers for the same target. */
 export class Demands {
   readonly #setup: DemandsSetup;
   readonly #demands = new Map<string, Promise<void>>();
 
-  /** Wants nothing at first. */
   constructor(setup: DemandsSetup) {
     this.#setup = setup;
   }
 
   /**
-   * Resolves when a link to the target came up.
-   * @param address true if the target is an address, false for a node id.
-   * @param untilMs the host's time at which this caller stops waiting.
+   * Resolves when a link to the target is up.
+   * @param address True if the target is an address, false if it is a node id.
+   * @param untilMs When this caller stops waiting, on the host's clock.
    */
   link(
     target: string,
@@ -55,7 +52,7 @@ export class Demands {
     return this.#until(this.#shared(target, address), target, untilMs, signal);
   }
 
-  /** Sees to a usable link to the target, shared by all who ask. */
+  /** Returns the pending dial to the target, or starts one. */
   #shared(target: string, address: boolean): Promise<void> {
     const { signal, waiting } = this.#setup;
     let demand = this.#demands.get(target);
@@ -72,7 +69,7 @@ export class Demands {
     return demand;
   }
 
-  /** Rounds over the addresses, with backoff in between. */
+  /** Makes rounds over the addresses, with backoff in between. */
   async #dial(target: string, address: boolean, signal: AbortSignal): Promise<void> {
     const { host, config, dialler, addresses, unanswered } = this.#setup;
     const id = address ? undefined : target;
@@ -98,7 +95,7 @@ export class Demands {
     }
   }
 
-  /** Waits for a shared dial as long as this caller will. */
+  /** Waits for a shared dial, until this caller's deadline or signal. */
   #until(
     work: Promise<void>,
     target: string,
@@ -134,7 +131,9 @@ export class Waiters {
   readonly #linked = new Map<string, Set<Waiter>>();
   readonly #unlinked = new Map<string, Set<Waiter>>();
 
-  /** Resolves the next time that somebody tells of the node, or it is linked. Rejects with the signal's reason. */
+  /**
+   * Resolves the next time that the node is discovered or linked. Rejects with the signal's reason.
+   */
   forKnown(id: string, signal: AbortSignal): Promise<void> {
     return wait(this.#known, id, signal);
   }
@@ -149,23 +148,23 @@ export class Waiters {
     return wait(this.#unlinked, id, signal);
   }
 
-  /** Somebody told of the node. */
+  /** Reports that the node was discovered. */
   known(id: string): void {
     release(this.#known, id);
   }
 
-  /** The node has a usable link. */
+  /** Reports that the node has a usable link. */
   linked(id: string): void {
     release(this.#known, id);
     release(this.#linked, id);
   }
 
-  /** The node has none any longer. */
+  /** Reports that the node lost its last usable link. */
   unlinked(id: string): void {
     release(this.#unlinked, id);
   }
 
-  /** Rejects everybody. */
+  /** Rejects all waiters. */
   close(reason: unknown): void {
     for (const map of [this.#known, this.#linked, this.#unlinked]) {
       for (const waiters of [...map.values()]) {
@@ -199,13 +198,12 @@ function release(map: Map<string, Set<Waiter>>, id: string): void {
   for (const waiter of [...map.get(id) ?? []]) waiter.resolve();
 }
 
-/** What the keeper works with. */
 interface KeeperSetup {
   readonly host: Host;
   readonly book: AddressBook;
   readonly dialler: Dialler;
   readonly backoff: BackoffConfig;
-  /** Nodes kept at once. */
+  /** The maximum number of seeds with a persistent link. */
   readonly maxKept: number;
   /** Aborts when the node stops. */
   readonly signal: AbortSignal;
@@ -213,12 +211,12 @@ interface KeeperSetup {
   link(id: string): Link | undefined;
   /** True while a node has links that are open, but too slow to be usable. */
   isStalled(id: string): boolean;
-  /** A seed was reached or lost, or a dial to one has failed. */
+  /** Called when a seed is reached or lost, or a dial to one fails. */
   changed(): void;
   /** True for a node that was removed from the cluster. */
   isRemoved(id: string): boolean;
   readonly removedSeeds: RemovedSeeds;
-  /** True on a full node, which is of use without any other. */
+  /** True on a full node, which can work without any other node. */
   readonly isFull: boolean;
   /** True while no node at all is linked. */
   alone(): boolean;
@@ -229,44 +227,47 @@ interface KeeperSetup {
 interface Seed {
   readonly hint: BookEntry;
   readonly abort: AbortController;
-  /** Waits between tries since it was reached for long. */
+  /** The number of backoff waits since the last long-lived link. */
   waits: number;
-  /** Why it cannot be reached; undefined while it can, or before the first try. */
+  /** Why the seed is unreachable; undefined while it is reachable, or before the first dial. */
   trouble: string | undefined;
-  /** All that its addresses led to last was this node itself. */
+  /** True if the last dial reached only this node itself. */
   leadsHere: boolean;
 }
 
-/** Between two times that a seed is asked which led to this node, in ms, at most; half of it at least. */
+/**
+ * The maximum delay before a seed that led to this node is redialled. The minimum is half of it.
+ */
 const askSelfMs = 10_000;
-/** Between two looks for others behind the name of a seed that is linked, in ms. */
+/** How often the name of a linked seed is searched for further nodes. */
 const exploreMs = 60_000;
 /** In a large cluster a stalled seed is not redialled. Time between checks of its link, in ms. */
 const stalledCheckMs = 500;
 
 /**
- * Kept links: a loop per seed that never gives up.
+ * Keeps a persistent link to each seed, with one reconnect loop per seed.
  *
- * A seed is a place to ask, and no node. While whoever answered there last has a
- * usable link, whoever dialled it, the loop waits, and asks now and then who else is
- * to be found under the same name: links alone may be all that joins two halves of a
- * cluster. Otherwise it dials all addresses of the hint, waits (exponential
- * backoff with full jitter, at the cap where a refusal will not change), and
- * dials again. The backoff begins anew only after a link has lived as long as
- * the cap, so that a seed which accepts and hangs up is not hammered. A name that
- * leads to this node itself is asked again at a steady rate: next time it may not.
+ * A seed is an address, and different nodes may answer there.
+ * - While the node that last answered has a usable link in either direction, the loop waits. It
+ *   periodically looks for other nodes behind the same name, because links may be all that joins
+ *   two halves of a cluster.
+ * - Otherwise it dials all addresses of the hint, with exponential backoff and full jitter. After a
+ *   permanent refusal it waits for the maximum delay.
+ * - The backoff is reset only after a link has lasted as long as that maximum, so a seed that
+ *   accepts and then disconnects is not flooded.
+ * - A name that leads to this node itself is redialled at a steady rate, because it may resolve
+ *   differently next time.
  */
 export class Keeper {
   readonly #setup: KeeperSetup;
   readonly #kept = new Set<Seed>();
   #toldFull = false;
 
-  /** Keeps nothing at first. */
   constructor(setup: KeeperSetup) {
     this.#setup = setup;
   }
 
-  /** Keeps a link to the node that a hint means until the returned undo is disposed. */
+  /** Keeps a link to the hint's node until the result is disposed. */
   keep(hint: BookEntry): Disposable {
     const { maxKept, host, signal } = this.#setup;
     if (this.#kept.size >= maxKept) {
@@ -301,7 +302,7 @@ export class Keeper {
     return { [Symbol.dispose]: stop };
   }
 
-  /** True for a node that a link is kept to. */
+  /** Returns true if this node keeps a persistent link to node `id`. */
   keeps(id: string): boolean {
     for (const { hint } of this.#kept) if (this.#setup.book.idOf(hint) === id) return true;
     return false;
@@ -319,8 +320,8 @@ export class Keeper {
   }
 
   /**
-   * What is wrong with seeds, one sentence each. A removed seed is still dialled, since its address
-   * may be reused, but is a trouble only for a worker or client that has no link.
+   * Returns one sentence per seed problem. A removed seed is still dialled, because its address may
+   * be reused, but is a problem only for a worker or client that has no link.
    */
   troubles(): string[] {
     const { isFull, alone } = this.#setup;
@@ -363,7 +364,7 @@ export class Keeper {
       await this.#setup.unlinked(node, signal);
       this.#setup.changed();
       if (host.now() - sinceMs >= config.cap) kept.waits = 0;
-      // Never at once: every node that had a link to it lost it at the same moment.
+      // Always wait: all of the seed's peers lost their links at the same moment.
       await host.sleep(this.#nextWaitMs(kept), signal);
       // An overloaded seed must not get a handshake from every node. A dead link closes by itself.
       while (book.size > smallClusterNodes && this.#setup.isStalled(node)) {
@@ -377,13 +378,13 @@ export class Keeper {
     return backoffMs(backoff, kept.waits++, host.random());
   }
 
-  /** One round. False, after the wait that follows, if it failed. */
+  /** Dials one round. On failure, waits for the backoff and returns false. */
   async #dial(kept: Seed, id: string | undefined): Promise<boolean> {
     const { host, dialler, backoff: config } = this.#setup;
     const { signal } = kept.abort;
     const addresses = kept.hint.addresses.filter((address) => !dialler.isSelf(address));
     if (addresses.length === 0) {
-      // The list of seeds is often the same on every node, so it names this one, too.
+      // Nodes often share one list of seeds, which then includes this node.
       kept.trouble = undefined;
       await host.sleep(exploreMs, signal);
       return false;
@@ -410,12 +411,12 @@ export class Keeper {
     }
   }
 
-  /** Looks who else is behind the name of a seed. */
+  /** Looks for further nodes behind a seed's name. */
   #explore({ hint }: Seed): void {
     if (hint.id !== undefined) return;
     const { dialler, link } = this.#setup;
     for (const address of hint.addresses) {
-      // Whom nobody finds there is no trouble: somebody is linked.
+      // A failure is harmless, because the seed is linked.
       dialler.explore(address, (id) => link(id) !== undefined).catch(() => {});
     }
   }
@@ -437,7 +438,7 @@ export class Keeper {
     kept.trouble = `seed ${name} is unreachable: ${message}`;
     const isRemoved = this.#isRemoved(kept.hint);
     if (isRemoved && kept.hint.id === undefined) this.#setup.removedSeeds.set(addresses[0], true);
-    // A refusal has a line of its own, with its remedy.
+    // A refusal is logged elsewhere, with its remedy.
     if (known || isRemoved || refusalOf(error) !== undefined) return;
     this.#setup.host.log.warn("Seed is unreachable; retrying indefinitely.", {
       addresses,

@@ -1,13 +1,12 @@
 /**
- * Dialling: from addresses to a link that is up.
+ * Dials addresses until a link is up, and reports refusals.
  *
- * An address is a place and no node: a name is resolved anew for each attempt, and all that it
- * leads to is tried. Who answered there last says nothing of who does the next time, and that
- * holds for this node itself, too: behind one name or one balancer there may be several.
+ * An address does not identify a node. A name is resolved again for each attempt, and all of its
+ * results are tried. Several nodes, including this one, may share a name or a load balancer, so the
+ * node that answered last may not answer next time.
  *
- * Whoever wants the same address at the same time shares one attempt, whatever
- * made them want it. An attempt runs to its end even if nobody waits any longer:
- * it is short, and a link that nobody uses is closed when idle.
+ * Concurrent dials of one address share one attempt. An attempt runs to its end even if no caller
+ * still waits: it is short, and an unused link is closed when idle.
  */
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import { dialUnanswered, linkRefused } from "../../core/contracts/peers.ts";
@@ -20,22 +19,23 @@ import type { Link } from "./links/link.ts";
 import type { AddressBook } from "./book.ts";
 import { ErrorCounts } from "./metrics.ts";
 
-/** The least time an address gets, in ms, when a node has many. */
+/** The minimum timeout per address when a node has many addresses. */
 const minAddressMs = 500;
 
-/** What the dialler works with. */
 interface DiallerSetup {
   readonly host: Host;
   readonly book: AddressBook;
   readonly refusals: RefusalLog;
-  /** For one address: connecting, and again for the handshake (the link's own bound), in ms. */
+  /**
+   * The timeout for connecting to one address. The link applies the same timeout to its handshake.
+   */
   readonly timeoutMs: number;
   /** Aborts when the node stops. */
   readonly signal: AbortSignal;
   transports(): Iterable<Transport>;
-  /** Where others reach this node. */
+  /** This node's advertised addresses. */
   own(): readonly string[];
-  /** Takes a connection over as a link. */
+  /** Opens a connection and starts a link on it. */
   start(
     connect: (signal: AbortSignal) => Promise<Connection>,
     address: string,
@@ -44,28 +44,30 @@ interface DiallerSetup {
   ): Promise<Link>;
 }
 
-/** Somebody who waits for the end of a handshake; undefined means that it is up. */
+/** Called at the end of a handshake, with undefined if the link is up. */
 type Settle = (reason: LinkCloseReason | undefined) => void;
 
-/** Dials addresses. */
+/** Dials addresses, sharing concurrent attempts. */
 export class Dialler {
   readonly #setup: DiallerSetup;
   readonly #attempts = new Map<string, Promise<Link>>();
   readonly #handshakes = new Map<Link, Settle>();
-  /** Dials that failed, by why. */
+  /** Failed dials, by error code. */
   readonly errors: ErrorCounts = new ErrorCounts();
 
-  /** Dials nothing by itself. */
   constructor(setup: DiallerSetup) {
     this.#setup = setup;
   }
 
-  /** Attempts that came to nothing. */
+  /** The number of failed dials. */
   get failures(): number {
     return this.errors.total;
   }
 
-  /** True for an address that means this very node, whenever it is asked: not for a name, which may lead elsewhere. */
+  /**
+   * Returns true for an address that always refers to this node. False for a host name, which may
+   * resolve to other nodes.
+   */
   isSelf(address: string): boolean {
     const { scheme, target } = parseAddress(address);
     const own = this.#setup.own();
@@ -77,10 +79,11 @@ export class Dialler {
 
   /**
    * Tries addresses in order until a link is up ({@linkcode firstOf}).
-   * @param id whom to expect there, where that is known.
-   * @param slot which of the links to it this is. Absent: the first, for which detours are tried
-   * after the addresses.
-   * @throws {MycnetError} the most telling error, or the first refusal that another address will not change.
+   * @param id The expected node, if known.
+   * @param slot The link's slot. If absent, this is the first link, and relays are tried after the
+   * addresses.
+   * @throws {MycnetError} The most informative error, or the first refusal that would apply to all
+   * addresses.
    */
   round(addresses: readonly string[], id: string | undefined, slot?: number): Promise<Link> {
     const { timeoutMs } = this.#setup;
@@ -93,14 +96,14 @@ export class Dialler {
     return link;
   }
 
-  /** Addresses that may lead to a node by way of others. */
+  /** Returns the addresses that may reach a node through relays. */
   detours(id: string): string[] {
     return [...this.#setup.transports()].flatMap((it) => it.detours?.(id) ?? []);
   }
 
   /**
-   * Dials one of the places that an address leads to now and that is not known to be a linked
-   * node's, if there is any: behind a name there may be nodes that nobody here has met.
+   * Resolves an address, and dials one result that is not known to belong to a linked node. This
+   * discovers further nodes behind one name.
    */
   async explore(address: string, linked: (id: string) => boolean): Promise<void> {
     const { host, book, timeoutMs } = this.#setup;
@@ -113,8 +116,9 @@ export class Dialler {
   }
 
   /**
-   * Dials one address, or joins whoever does so already.
-   * @throws {MycnetError} `unreachable`, `timeout`, `refused`, `overloaded`, `closed` or `address_invalid`.
+   * Dials one address, or joins the attempt that is in progress.
+   * @throws {MycnetError} `unreachable`, `timeout`, `refused`, `overloaded`, `closed` or
+   * `address_invalid`.
    */
   async dial(
     address: string,
@@ -144,17 +148,17 @@ export class Dialler {
     return link;
   }
 
-  /** Resolves when the attempts under way have ended, however they do. */
+  /** Resolves when all attempts in progress have settled. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#attempts.values());
   }
 
-  /** A dialled link is up. */
+  /** Reports that a dialled link is up. */
   up(link: Link): void {
     this.#handshakes.get(link)?.(undefined);
   }
 
-  /** A dialled link ended before it was up. */
+  /** Reports that a dialled link ended before it was up. */
   down(link: Link, reason: LinkCloseReason): void {
     this.#handshakes.get(link)?.(reason);
   }
@@ -179,7 +183,7 @@ export class Dialler {
       if (error instanceof RefusedError) {
         const { refusal: code, message, by } = error;
         this.#setup.refusals.tell({ address, direction: "dialled", code, message, by });
-        // To find oneself behind a name that others share is no failure.
+        // Reaching this node through a shared name does not count as a failure.
         if (code === "self") throw error;
       }
       this.errors.count(codeOf(error) ?? "internal");
@@ -187,7 +191,7 @@ export class Dialler {
     }
   }
 
-  /** Where an address leads now, each with its scheme. */
+  /** Resolves an address to its current targets, each with its scheme. */
   async #places(address: string, timeoutMs: number): Promise<string[]> {
     const { signal } = this.#setup;
     const { target } = parseAddress(address);
@@ -227,12 +231,12 @@ export class Dialler {
         return refusal !== undefined && !elsewhere.has(refusal) && isPermanent(refusal) ||
           codeOf(error) === "closed" || codeOf(error) === "overloaded";
       },
-      // Why a node said no is worth more than that another address of it is silent.
+      // A refusal is more informative than the silence of another address.
       worse: (before, next) => telling(next) >= telling(before) ? next : before,
     });
   }
 
-  /** Makes a link by one address, shared with nobody and noted nowhere. */
+  /** Opens a link to one address, without sharing the attempt or updating the address book. */
   async connect(
     address: string,
     id: string | undefined,
@@ -261,10 +265,13 @@ export class Dialler {
   }
 }
 
-/** Refusals by whoever answers at an address, which say nothing of the next address. */
+/** Refusals that apply only to the address dialled, so the next address is still tried. */
 const elsewhere: ReadonlySet<string> = new Set(["wrong_node", "self"]);
 
-/** How much a failure tells: a refusal more than silence, another node's more than our own. */
+/**
+ * Ranks errors by how informative they are: a refusal, then no answer, then reaching this node
+ * itself.
+ */
 function telling(error: unknown): number {
   const refusal = refusalOf(error);
   return refusal === undefined ? 0 : refusal === "self" ? -1 : 1;
@@ -287,10 +294,13 @@ function errorOf(reason: LinkCloseReason, address: string): MycnetError {
   }
 }
 
-/** The longest that a way is waited for before the next is tried beside it, in ms. A second: a loaded machine needs half of one for a handshake, and two ways that both work cost a link too many. */
+/**
+ * The longest wait for one address before the next is dialled in parallel. A loaded machine needs
+ * 500 ms for a handshake, and two successful dials leave a surplus link.
+ */
 const patienceMs = 1000;
 
-/** Refusals that another try will not change: dialled again at the cap only. */
+/** Refusals that a retry will not change. Such seeds are redialled only at the maximum backoff. */
 const permanent: ReadonlySet<string> = new Set([
   "cluster",
   "identity",
@@ -304,7 +314,7 @@ const permanent: ReadonlySet<string> = new Set([
   "wrong_node",
 ]);
 
-/** What helps, by the code of the refusal. */
+/** The remedy for each refusal code. */
 const remedies: Readonly<Record<string, string>> = {
   version: "Upgrade the older of the two nodes.",
   cluster: "Check mycnet.node.cluster on both nodes, and that the address belongs to this cluster.",
@@ -330,28 +340,26 @@ const remedies: Readonly<Record<string, string>> = {
   timeout: "The handshake timed out; check the load on both nodes.",
 };
 
-/** Addresses with a code that are remembered, so that a reason is logged once. */
+/** The number of (address, code) pairs that are remembered, so that a reason is logged once. */
 const maxRemembered = 200;
-/** Different reasons of one address and code that are logged. */
+/** The maximum number of distinct reasons logged per address and code. */
 const maxReasons = 8;
-/** After so long a reason is logged again, in ms. */
+/** The time after which a reason is logged again. */
 const repeatAfterMs = 600_000;
-/** Lines a minute in all. */
 const maxLinesPerMinute = 30;
 
-/** True for a refusal that another try will not change. */
+/** Returns true for a refusal that a retry will not change. */
 export function isPermanent(code: string): boolean {
   return permanent.has(code);
 }
 
 /** A dial that was refused, with the code of the refusal. */
 class RefusedError extends MycnetError {
-  /** Why, e.g. `"cluster"`. */
+  /** The refusal code, such as `"cluster"`. */
   readonly refusal: string;
-  /** Who said no. */
+  /** The side that refused. */
   readonly by: "us" | "peer";
 
-  /** Makes one. */
   constructor(refusal: string, message: string, by: "us" | "peer") {
     super("refused", message);
     this.refusal = refusal;
@@ -359,13 +367,15 @@ class RefusedError extends MycnetError {
   }
 }
 
-/** The refusal in an error, if it is one. Tolerates errors of another copy of the runtime. */
+/**
+ * Returns the refusal code of an error, if any. Also accepts errors from another copy of the
+ * runtime.
+ */
 export function refusalOf(error: unknown): string | undefined {
   const refusal = (error as { refusal?: unknown } | null | undefined)?.refusal;
   return typeof refusal === "string" ? refusal : undefined;
 }
 
-/** One refusal. */
 interface RefusalEvent {
   /** The address dialled, or that of an inbound connection. */
   readonly address: string;
@@ -376,13 +386,12 @@ interface RefusalEvent {
 }
 
 /**
- * Refusals: told to subscribers each time, to the log once.
+ * Emits an event for every refusal, and logs each distinct one once.
  *
- * A misconfigured peer is refused at every retry, for days. The log gets one
- * line with cause and remedy for each address, code and reason, again when it
- * has been quiet for a while; a few reasons an address, since peers write them,
- * and no more than a few lines a minute in all, since strangers choose the
- * addresses from which they knock.
+ * A misconfigured peer may be refused at every retry for days. The log gets one line with cause and
+ * remedy per address, code and reason, repeated after `repeatAfterMs`. Reasons per address are
+ * limited, because peers write them. Lines per minute are limited, because unauthenticated peers
+ * choose their source addresses.
  */
 export class RefusalLog {
   readonly #host: Host;
@@ -391,12 +400,11 @@ export class RefusalLog {
   #minute = -1;
   #lines = 0;
 
-  /** Nothing remembered. */
   constructor(host: Host) {
     this.#host = host;
   }
 
-  /** Emits it, and logs it if that is news. */
+  /** Emits the refusal, and logs it unless it was logged recently. */
   tell(event: RefusalEvent): void {
     const { address, code, message, by, direction } = event;
     this.#host.emit(linkRefused, { address, code, message, by });
@@ -412,7 +420,7 @@ export class RefusalLog {
       this.#logged.delete(this.#logged.keys().next().value!);
     }
     const remedy = remedies[code] ?? "See the peer's log for details.";
-    // A node that finds itself in the list of seeds that all nodes share is no trouble.
+    // A node that finds itself in a shared list of seeds is normal.
     const level = code === "self" ? "info" : "warn";
     this.#host.log[level]("Link refused.", {
       address,
@@ -424,7 +432,7 @@ export class RefusalLog {
     });
   }
 
-  /** A dial of this address worked: its next refusal is news again. */
+  /** Called after a successful dial, so that the next refusal from this address is logged again. */
   forget(address: string): void {
     if (this.#logged.size === 0) return;
     for (const key of this.#logged.keys()) {

@@ -1,4 +1,4 @@
-/** What the links of a node have carried, in numbers, and the metrics that are made of them. */
+/** The traffic and health metrics of a node's links. */
 import type { TypeCounters } from "@mycnet/protocols/link";
 import type { HealthStatistics, PeerInfo } from "../../core/contracts/peers.ts";
 import type { MetricFamily, MetricSample } from "../../core/contracts/telemetry.ts";
@@ -15,14 +15,17 @@ export interface CommunicationMetrics extends Readonly<Record<string, number>> {
   readonly active_connections: number;
 }
 
-/** Those of {@linkcode healthMetrics} that rise and fall. */
+/** The names in {@linkcode healthMetrics} that are gauges. */
 export const healthGauges: readonly string[] = [
   "average_latency_ms",
   "packet_loss_rate",
   "bandwidth_mbps",
 ];
 
-/** The numbers of the category `health`. @param vitals of the nodes that are linked. */
+/**
+ * Returns the metrics of the category `health`. @param vitals The health statistics of the linked
+ * nodes.
+ */
 export function healthMetrics(
   checks: { readonly made: number; readonly failed: number },
   routeChanges: number,
@@ -36,14 +39,14 @@ export function healthMetrics(
     failed_health_checks: checks.failed,
     average_latency_ms: sum(({ averageMs = 0 }) => averageMs) / count,
     packet_loss_rate: sum(({ loss }) => loss) / count,
-    // What the links to all of them have been seen to carry of late, together.
+    // The sum of the recently observed bandwidth to all linked nodes.
     bandwidth_mbps: sum(({ bandwidth }) => bandwidth) * 8 / 1e6,
     // Failovers, recoveries and the optimiser's moves.
     route_optimizations: routeChanges,
   };
 }
 
-/** Types that are told apart; more are counted as `other`. */
+/** The number of error types counted separately. Further types are counted as `other`. */
 const maxTypes = 32;
 
 /** Counts by type of error. */
@@ -51,12 +54,11 @@ export class ErrorCounts {
   readonly #byType = new Map<string, number>();
   #total = 0;
 
-  /** How many there were in all. */
   get total(): number {
     return this.#total;
   }
 
-  /** One more. `type` is one of a few words of ours, never text that a peer sent. */
+  /** Counts one error. `type` must come from a small fixed set, never from a peer. */
   count(type: string): void {
     this.#total++;
     const known = this.#byType.has(type) || this.#byType.size < maxTypes ? type : "other";
@@ -69,22 +71,22 @@ export class ErrorCounts {
   }
 }
 
-/** What the families are read from. */
+/** The sources of the labelled metrics. */
 export interface NetworkMeasures {
-  /** The node that all of it is about. */
+  /** The id of this node. */
   readonly node: string;
   readonly types: TypeCounters;
   readonly latency: LatencyMeter;
   /** Monotonic time in ms. */
   now(): number;
   traffic(): CommunicationMetrics;
-  /** Failures of links by what they were; a type may come several times. */
+  /** Link failures by type. A type may occur several times. */
   errors(): Iterable<readonly [type: string, count: number]>;
-  /** Checks of links that were not answered in time. */
+  /** The number of link health checks that timed out. */
   failedChecks(): number;
 }
 
-/** The percentiles that are told, with the share of requests that each stands for. */
+/** The reported percentiles, as label and quantile. */
 const percentiles: readonly (readonly [label: string, share: number])[] = [
   ["p50", 0.5],
   ["p90", 0.9],
@@ -92,11 +94,11 @@ const percentiles: readonly (readonly [label: string, share: number])[] = [
 ];
 
 /**
- * The metrics of the network with labels, by the names that the design gives them.
+ * Returns the labelled network metrics.
  *
- * All are read from what links count anyway. `networking_message_latency_seconds`
- * is a gauge with a label `percentile`, which no scraper can add up over nodes;
- * `networking_message_duration_seconds` tells the same as a histogram, which can.
+ * All are read from counters that the links keep anyway. `networking_message_latency_seconds` is a
+ * gauge with a `percentile` label, which cannot be aggregated across nodes.
+ * `networking_message_duration_seconds` has the same data as a histogram, which can.
  */
 export function networkFamilies(measures: NetworkMeasures): readonly MetricFamily[] {
   const { types, latency } = measures;

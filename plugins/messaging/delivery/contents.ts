@@ -1,13 +1,14 @@
 /**
- * What a message says, as columns of the delivery database: in clear, or encrypted where a key is named.
+ * Maps a message to the columns of the delivery database, encrypted if a key is configured.
  *
- * Encrypted are the body, the metadata and the affinity key, all at once. The ciphertext of the body
- * stands in the body's column, as long as it was, and everything else in `seal`; so what is counted and
- * limited by length needs no key. Which node, which name, and when is in clear: messages are found by it.
+ * The body, the metadata and the affinity key are encrypted together. The body column holds as many
+ * bytes of ciphertext as the body had, and `seal` holds the rest, so size limits work without the
+ * key. The node, the message name and the time stay in plaintext, because queries use them.
  *
- * A database has one key at a time. A node that starts with another one, or with its first, encrypts
- * what is there in one transaction, and then has SQLite write the file anew, since deleted rows leave
- * their bytes behind. Until that is done a note says so: killed in between, the next start does it.
+ * A database has one key at a time. A node that starts with a new key re-encrypts all rows in one
+ * transaction. It then has SQLite rewrite the file, because deleted rows leave their bytes behind.
+ * The `unclean` marker stays set until the rewrite is done, so the next start finishes it after a
+ * crash.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -18,7 +19,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { eraseOldData } from "../../shared/erase_old_data.ts";
 import { keyMissing } from "../../shared/sealing.ts";
 
-/** What a message says. */
+/** The stored part of a message. */
 export interface Contents {
   readonly type: number;
   readonly fields: DeliveredFields;
@@ -28,18 +29,18 @@ export interface Contents {
 /** The columns, in the order of {@linkcode MessageColumns.of}. */
 export const contentColumns = "type, route, fencing, body, metadata, affinity, seal";
 
-/** Writes and reads them. */
+/** Converts between a message and its columns. */
 export class MessageColumns {
   readonly #sealer: Sealer | undefined;
   readonly #path: string;
 
-  /** @param path of the database, for errors. */
+  /** @param path The database's path, for error messages. */
   constructor(sealer: Sealer | undefined, path: string) {
     this.#sealer = sealer;
     this.#path = path;
   }
 
-  /** The columns of a message from or to a node. */
+  /** Returns the column values for a message from or to `node`. */
   of(node: string, { type, fields, body }: Contents): SqlValue[] {
     const { route = null, fencingEpoch = null, metadata = null, affinityKey = null } = fields;
     const clear = [type, route, fencingEpoch];
@@ -50,7 +51,7 @@ export class MessageColumns {
     return [...clear, sealed.subarray(0, body.length), null, null, sealed.subarray(body.length)];
   }
 
-  /** What a row says. @throws `state_key_missing`, `corrupted`. */
+  /** Returns the message in a row. @throws `state_key_missing`, `corrupted`. */
   read(node: string, row: SqlRow): Contents {
     const type = row.type as number;
     const route = row.route as string | null;
@@ -76,14 +77,15 @@ export class MessageColumns {
   }
 }
 
-/** What a sealed message is: it opens as no other's, and as nothing of another name. */
+/** The associated data of the ciphertext. It binds the message to its node, type and route. */
 function nameOf(node: string, type: number, route: string | null): string {
   return `message ${node} ${type} ${route ?? ""}`;
 }
 
 /**
- * Sees to it that everything in a database is encrypted with the key that is named now.
- * @throws `state_key_missing` if it was with one that is not named; nothing is changed then.
+ * Encrypts all messages in a database with the current key.
+ * @throws `state_key_missing` if the database uses a key that is not configured. Nothing is changed
+ * in that case.
  */
 export function encryptContents(
   { database, path }: OpenedDatabase,
@@ -134,7 +136,7 @@ function encryptRows(
   table: string,
   columns: MessageColumns,
 ): void {
-  // One at a time: together they may be larger than memory.
+  // Read one row at a time: the table may be larger than memory.
   const next = database.prepare(
     `SELECT rowid AS row, node, ${contentColumns} FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`,
   );

@@ -1,18 +1,15 @@
 /**
- * Dead letters: guaranteed messages that were given up, on disk with the reason.
+ * The dead-letter queue: guaranteed messages that were given up, stored on disk with the reason.
  *
- * A message is never dropped instead: whoever set it aside says why and how often it
- * was tried, it stays until somebody has it tried again or deletes it, and health tells
- * of it. It is written in the transaction that notes it as done with, so it is either
- * here or still in its channel. Beyond the share that its other node has of the room, it is
- * not taken, and holds up its channel.
+ * - A dead letter stays until an operator retries or deletes it, and degrades the node's health.
+ * - It is written in the transaction that removes the message from its channel, so the message is
+ *   always in exactly one of the two.
+ * - If the peer's share of the disk quota is full, the message stays in its channel and blocks it.
  *
- * One that nobody handled is different. Its name may be of a version that is being
- * rolled out, to this node later than to its sender: nothing is wrong with the message,
- * and nobody should have to come and try it again. So it is handled as soon as its name
- * has a handler, and what comes under that name from its sender queues behind it, which
- * keeps their order, while messages of other names go on. Its handler may then fail as often
- * as with a message that never was here.
+ * Messages that had no handler are retried automatically, because during a rolling upgrade the
+ * sender may have a message name before this node does. They are handled as soon as a handler is
+ * registered, with a fresh count of attempts. Later messages with the same sender and name queue
+ * behind them to keep their order. Messages with other names are not blocked.
  */
 import { lanes } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
@@ -34,33 +31,31 @@ import type { DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents } from "./contents.ts";
 import type { DeliveryStore } from "./store.ts";
 
-/** What a letter takes on disk beside its bytes, roughly. */
+/** The approximate disk overhead of a letter, in addition to its body. */
 const overheadBytes = 1024;
-/** The longest reason that is kept, in characters. */
+/** The maximum length of a stored error text, in characters. */
 const maxError = 1000;
-/** When a letter is tried again that found too much being handled, in ms. */
+/** The delay before a letter is retried when the node is too busy to handle it. */
 const busyMs = 1000;
 
-/** A message to set aside. */
+/** A message to dead-letter. */
 interface DeadMessage extends Contents {
   /** The other node. */
   readonly node: string;
-  /** The number of the priority. */
+  /** The index of the priority lane. */
   readonly lane: number;
-  /** Who sent it; undefined for one that this node sent. */
+  /** The sender; undefined for a message that this node sent. */
   readonly from: NodeDescription | undefined;
   readonly reason: DeadReason;
-  /** What it failed with. */
   readonly error: unknown;
   readonly attempts: number;
 }
 
-/** A letter as it is kept. */
+/** A stored dead letter. */
 interface Letter extends DeadMessage {
   readonly id: number;
 }
 
-/** What it works with. */
 interface DeadLettersSetup {
   readonly host: Host;
   readonly store: DeliveryStore;
@@ -68,24 +63,26 @@ interface DeadLettersSetup {
   readonly config: Pick<DeliveryConfig, "deadLetterBytes" | "attempts" | "maxBackoff">;
   /** Aborts when delivery stops. */
   readonly signal: AbortSignal;
-  /** Hands a message up. */
+  /** Passes a message to its handler. */
   receive(message: ArrivedMessage): MessageVerdict;
-  /** Sends a message that this node had given up, in the transaction of this turn. */
+  /** Puts an outgoing letter back into the outbox, in the current transaction. */
   resend(letter: Letter): void;
 }
 
 /** Stores undeliverable guaranteed messages on disk until they are retried or deleted. */
 export class DeadLetters {
-  /** How many there are. */
   count = 0;
   readonly #setup: DeadLettersSetup;
   readonly #shares: Shares;
-  /** Senders and names whose messages queue here for a handler; true while they are being handled. */
+  /**
+   * Queues of letters that wait for a handler, by sender and message name. True while a queue is
+   * being drained.
+   */
   readonly #queues = new Map<string, boolean>();
-  /** The numbers of those that are being handled. */
+  /** The ids of the letters that are being handled. */
   readonly #handling = new Set<number>();
 
-  /** Takes up what an earlier start left. */
+  /** Loads the counts and queues from the database. */
   constructor(setup: DeadLettersSetup) {
     this.#setup = setup;
     this.#shares = new Shares(() => setup.config.deadLetterBytes);
@@ -109,12 +106,15 @@ export class DeadLetters {
     }
   }
 
-  /** True if what a sender sends under a name queues here. */
+  /** Returns true if messages with this sender and name are queued here, waiting for a handler. */
   queues(node: string, type: number, route: string | undefined): boolean {
     return this.#queues.size > 0 && this.#queues.has(queueOf(node, type, route ?? null));
   }
 
-  /** Sets a message aside in the transaction of this turn. False: there is no room for it, or the disk did not take it. */
+  /**
+   * Stores a dead letter in the current transaction. Returns false if the quota is full or the
+   * write fails.
+   */
   add(message: DeadMessage): boolean {
     const { store, host } = this.#setup;
     const { node, lane, type, fields, body, from, reason } = message;
@@ -155,7 +155,7 @@ export class DeadLetters {
     return true;
   }
 
-  /** Up to `limit` letters, the oldest first. */
+  /** Returns up to `limit` letters, oldest first. */
   list(limit: number): DeadLetter[] {
     return this.#read(
       `SELECT id, node, incoming, lane, type, route, reason, error, attempts, at,
@@ -175,12 +175,11 @@ export class DeadLetters {
     }));
   }
 
-  /** The numbers of all letters. */
   ids(): number[] {
     return this.#read("SELECT id FROM dead ORDER BY id").map(({ id }) => id as number);
   }
 
-  /** Deletes a letter. False if there is none. */
+  /** Deletes a letter. Returns false if it does not exist. */
   async delete(id: number): Promise<boolean> {
     const letter = this.#get(id);
     if (letter === undefined) return false;
@@ -189,7 +188,7 @@ export class DeadLetters {
     return true;
   }
 
-  /** Tries a letter again: handles it, or sends it where it was to go. */
+  /** Retries a letter: handles an incoming one, or resends an outgoing one. */
   async retry(id: number): Promise<RetriedLetter> {
     const letter = this.#get(id);
     if (letter === undefined) return { id, ok: false, error: "dead letter not found" };
@@ -212,7 +211,7 @@ export class DeadLetters {
     }
   }
 
-  /** There may be a handler now for what found none. */
+  /** Retries the letters that had no handler. Called when a handler is registered. */
   retryUnhandled(): void {
     for (const [queue, handling] of this.#queues) {
       if (handling) continue;
@@ -225,7 +224,7 @@ export class DeadLetters {
     }
   }
 
-  /** Handles what queues under a name, in order, for as long as the name has a handler. */
+  /** Handles the letters of one queue in order, for as long as their name has a handler. */
   async #handleQueue(queue: string): Promise<void> {
     const { host, signal, config } = this.#setup;
     const [node, type, route] = JSON.parse(queue);
@@ -258,12 +257,15 @@ export class DeadLetters {
           waitMs = backoffMs(backoff, tries++, 0);
         }
       }
-      // Rejects when delivery stops, which ends this.
+      // The sleep rejects when delivery stops, and the loop then ends.
       if (waitMs > 0) await host.sleep(waitMs, signal).catch(() => {});
     }
   }
 
-  /** Has a letter handled. It is gone with what its handler writes in its transaction, or else once that is done. */
+  /**
+   * Passes a letter to its handler. The letter is deleted in the handler's transaction, or after
+   * the handler if it used none.
+   */
   async #handle(letter: Letter, from: NodeDescription): Promise<MessageVerdict> {
     if (this.#handling.has(letter.id)) return "busy";
     this.#handling.add(letter.id);
@@ -309,7 +311,7 @@ export class DeadLetters {
     return "taken";
   }
 
-  /** @param givenUp it is not handled by itself any more. */
+  /** Records a failed retry. @param givenUp True to stop retrying the letter automatically. */
   #failedAgain({ id, attempts }: Letter, error: unknown, givenUp: boolean): void {
     const text = textOf(error).slice(0, maxError);
     this.#setup.store.transaction((database) =>
@@ -320,7 +322,7 @@ export class DeadLetters {
     );
   }
 
-  /** Within a transaction. */
+  /** Must be called inside a transaction. */
   #remove(database: SqlDatabase, { id, node, from, body }: Letter): void {
     if (Number(database.prepare("DELETE FROM dead WHERE id = ?").run(id).changes) === 0) return;
     this.#setup.store.commits.tell((error) => {
@@ -350,7 +352,7 @@ export class DeadLetters {
   }
 }
 
-/** Whoever fills the room: senders with what they sent, and this node with what it sent to others. */
+/** The quota owner. Each peer has separate shares for incoming and outgoing letters. */
 function holderOf(node: string, incoming: boolean): string {
   return incoming ? `from ${node}` : `to ${node}`;
 }
@@ -359,9 +361,9 @@ function queueOf(node: string, type: number, route: string | null): string {
   return JSON.stringify([node, type, route]);
 }
 
-/** The first wait before a message is handled again, in ms. */
+/** The delay before the first retry of a handler. */
 export const firstRetryMs = 100;
-/** Codes that speak of the moment, not of the message. */
+/** Error codes of transient conditions, which say nothing about the message itself. */
 const codes: ReadonlySet<string | undefined> = new Set([
   "unavailable",
   "overloaded",
@@ -374,7 +376,7 @@ const codes: ReadonlySet<string | undefined> = new Set([
   "closed",
 ]);
 
-/** True if a message that failed with this may well be handled later. Such attempts do not count. */
+/** Returns true if the error is transient. Such failures do not count as attempts. */
 export function momentary(error: unknown): boolean {
   return codes.has(codeOf(error));
 }

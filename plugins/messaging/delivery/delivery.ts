@@ -1,13 +1,14 @@
 /**
- * Delivery: messages that are acknowledged, over links that come and go.
+ * Acknowledged message delivery that survives the loss of links.
  *
- *   send -> OutgoingPeer (one a node) -> channel -> window -> the link in order
- *   link -> IncomingMessages -> channel -> the messenger's handlers -> acknowledgement
+ * ```text
+ * send -> OutgoingPeer (one per node) -> channel -> window -> the ordered link
+ * link -> IncomingMessages -> channel -> the messenger's handlers -> acknowledgement
+ * ```
  *
- * This file holds the two halves together: it finds the peer's state, tells it of
- * links, sorts the notices of `link.ack` to the half that they are for, opens the
- * database when the first guaranteed message needs it, and bounds the outbox.
- * What is promised stands in the contract, how it is kept in protocols/delivery.
+ * This file connects the sending and the receiving side. It passes link events and `link.ack`
+ * notices to them, opens the database when the first guaranteed message needs it, and bounds the
+ * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
 import { messageClassOf } from "@mycnet/protocols/frame";
@@ -55,37 +56,36 @@ import {
 import { DeliveryStore, fileName } from "./store.ts";
 import { OutboxRoom, UnheardNodes } from "./waiting.ts";
 
-/** How often messages are looked for that waited too long, in ms. */
+/** How often the outbox is checked for messages older than `maxAge`. */
 const expiryMs = 60_000;
-/** How often it is looked whether all is delivered that a node which drains has sent, in ms. */
+/** How often a draining node checks whether all of its messages are delivered. */
 const lookMs = 20;
-/** How many nodes a reason names. */
+/** The maximum number of nodes listed in a health reason. */
 const mostNamed = 3;
-/** After how long a database that could not be opened is tried again, in ms. */
+/** The delay before another attempt to open the database. */
 const reopenMs = 10_000;
-/** Nodes with state for sending; idle ones are dropped beyond it. */
+/** Above this number of destinations, the state of idle ones is dropped. */
 const maxOutgoing = 4096;
 
-/** What delivery is made with. */
 interface DeliverySetup {
   readonly host: Host;
   /** The id of this node. */
   readonly self: string;
   readonly peers: Peers;
   readonly databases: Databases;
-  /** What others may send. */
+  /** Decides which messages other nodes may send. */
   readonly policy: Policy;
   readonly config: DeliveryConfig;
-  /** What earlier deliveries of this start have taken. Default: there were none. */
+  /** Deduplication state, kept across plugin reloads within one process run. Default: empty. */
   readonly senders?: Senders;
 }
 
-/** Nobody has sent anything yet. What it is bound by, whoever takes with it says. */
+/** Creates empty deduplication state. `IncomingMessages` sets its limits. */
 export function newSenders(): Senders {
   return new Senders(() => 0, () => true);
 }
 
-/** The delivery of one node. */
+/** Implements the `Delivery` contract for one node. */
 export class NodeDelivery implements Delivery, Disposable {
   readonly #setup: DeliverySetup;
   readonly #counters: Counters = new Counters();
@@ -97,16 +97,16 @@ export class NodeDelivery implements Delivery, Disposable {
   readonly #registrations = new DisposableStack();
   #receiver: ((message: ArrivedMessage) => MessageVerdict) | undefined;
   #store: DeliveryStore | undefined;
-  /** Why there is no database, while there should be one. */
+  /** The error from the last attempt to open the database. */
   #storeError: MycnetError | undefined;
-  /** Opens it again then. */
+  /** Schedules the next attempt to open the database. */
   #reopen: Timer | undefined;
   #dead: DeadLetters | undefined;
   #expiry: Timer | undefined;
   readonly #countFailure = () => void this.#counters.failed++;
   readonly #clock: TurnClock;
 
-  /** Sends what an earlier start of this node left in the outbox. */
+  /** Resumes sending the messages that an earlier process run left in the outbox. */
   constructor(setup: DeliverySetup) {
     this.#setup = setup;
     const { host, peers, config, databases } = setup;
@@ -245,12 +245,12 @@ export class NodeDelivery implements Delivery, Disposable {
     while (this.waiting().some(isLinked) && host.now() < untilMs) await host.sleep(lookMs);
   }
 
-  /** Guaranteed messages that were taken and are not handled yet. */
+  /** The number of guaranteed messages that were received and are not handled yet. */
   get held(): number {
     return this.#incoming.held;
   }
 
-  /** What was counted, and what waits. */
+  /** Returns the counters and the queue sizes. */
   metrics(): Readonly<Record<string, number>> {
     const {
       acknowledged,
@@ -282,7 +282,10 @@ export class NodeDelivery implements Delivery, Disposable {
     };
   }
 
-  /** Degraded when there is a database that cannot be used, when messages wait for long, and while there are dead letters. */
+  /**
+   * Reports degraded if the database is unusable, messages are pending for long, or there are dead
+   * letters.
+   */
   health(): HealthReport {
     const { host, config: { slowAfter } } = this.#setup;
     const problem = this.#storeError ?? this.#store?.problem;
@@ -302,11 +305,14 @@ export class NodeDelivery implements Delivery, Disposable {
     return { status: "degraded", reason: reasons.join("; ") + help };
   }
 
-  /** Fails what is not guaranteed, acknowledges what was handled, closes the database. */
+  /**
+   * Fails pending messages that are not guaranteed, acknowledges handled ones, and closes the
+   * database.
+   */
   [Symbol.dispose](): void {
     const closed = new MycnetError("closed", "this node is stopping or reloading");
     this.#registrations.dispose();
-    // What was handled is on disk, and acknowledged, before the links say goodbye.
+    // Commit and acknowledge handled messages before the links close.
     this.#store?.flush();
     this.#incoming[Symbol.dispose]();
     this.#stop.abort(closed);
@@ -377,7 +383,7 @@ export class NodeDelivery implements Delivery, Disposable {
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
       const channel = peer.durable(index, store);
-      // The sender may do with its bytes what it likes once they are on disk.
+      // Copy the body: the sender may reuse its buffer once the message is on disk.
       const body = copyOf(message.body);
       channel.append({ ...message, body }, (error) => {
         if (error !== undefined) {
@@ -390,7 +396,10 @@ export class NodeDelivery implements Delivery, Disposable {
     });
   }
 
-  /** Why a guaranteed message cannot be taken, whatever waits. Opens the database. */
+  /**
+   * Returns the reason why a guaranteed message cannot be accepted, other than a full outbox. Opens
+   * the database.
+   */
   #whyNot(node: string, bytes: number): MycnetError | undefined {
     if (this.#stop.signal.aborted) return this.#stop.signal.reason;
     if (!isNodeId(node)) {
@@ -409,7 +418,9 @@ export class NodeDelivery implements Delivery, Disposable {
     return this.#openStore() === undefined ? this.#storeError : undefined;
   }
 
-  /** The database; undefined while there can be none, which is said once. */
+  /**
+   * Returns the database, or undefined if it cannot be opened. Each distinct error is logged once.
+   */
   #openStore(): DeliveryStore | undefined {
     if (this.#store !== undefined || this.#reopen !== undefined) return this.#store;
     const { host, databases, config } = this.#setup;
@@ -448,7 +459,7 @@ export class NodeDelivery implements Delivery, Disposable {
       receive: (message) => this.#receive(message),
       resend: ({ node, lane, type, fields, body }) => {
         const message = { type, fields, body, ttl: undefined };
-        // Whoever waits for the commit hears of a failure.
+        // The caller awaits the commit and sees any failure there.
         this.#write(store, node, lane, message).catch(() => {});
       },
     });
@@ -459,7 +470,7 @@ export class NodeDelivery implements Delivery, Disposable {
     throw this.#storeError ?? new MycnetError("not_found", "there are no dead letters");
   }
 
-  /** Takes up what an earlier start left. */
+  /** Resumes the channels that have messages in the outbox. */
   #resume(store: DeliveryStore): void {
     for (const { node, lane, first, next } of store.pending()) {
       const peer = this.#peer(node);
@@ -518,7 +529,7 @@ export class NodeDelivery implements Delivery, Disposable {
           this.#outgoing.get(link.peer.id)?.handleNotice(link, notice, lanes.indexOf(notice.lane));
         }
       } catch (error) {
-        // The disk does not do what this asks for. Whoever hears no answer says it again.
+        // A disk operation failed. The peer repeats a notice that gets no answer.
         this.#counters.refused++;
         this.#setup.host.log.error(
           "Failed to process a guaranteed-delivery control message from a node",

@@ -1,4 +1,4 @@
-/** What tests of delivery share: databases in memory, and nodes that only deliver. */
+/** Test fixtures for delivery: in-memory databases, and nodes that run only the delivery plugin. */
 import type { Senders } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
@@ -17,40 +17,39 @@ export function deliveryConfigOf(partial: Record<string, unknown> = {}): Deliver
   return deliveryConfig.parse(partial);
 }
 
-/** Databases in memory that outlive whoever opened them, as files do, and can be looked into. */
+/** In-memory databases that tests can inspect. Like files, they survive being closed. */
 export class MemoryDatabases extends SimDatabases {
   override unavailable: string | undefined = undefined;
   /** Encrypts messages. */
   sealer: Sealer | undefined;
 
-  /** Those of a node that keeps nothing on disk. */
+  /** Returns the databases of a node that has no disk storage. */
   static none(): MemoryDatabases {
     const databases = new MemoryDatabases();
     databases.unavailable = "this node keeps nothing on disk";
     return databases;
   }
 
-  /** The file itself. */
+  /** Returns the underlying SQLite database. */
   file(name = "delivery.db"): DatabaseSync {
     return this.files.get(name)!;
   }
 }
 
-/** How a node is made. */
 interface DeliveryNodeOptions extends FakeNodeOptions {
   readonly databases?: MemoryDatabases;
   readonly delivery?: Record<string, unknown>;
   readonly senders?: Senders;
 }
 
-/** A node that delivers, and writes down what arrives. */
+/** A test node that records the messages that it receives. */
 export class DeliveryNode {
   readonly node: FakeNode;
   readonly delivery: NodeDelivery;
   readonly databases: MemoryDatabases;
-  /** What arrived, as text; `again:` before what was redelivered. */
+  /** The received bodies as strings. Redelivered ones have the prefix `again:`. */
   readonly arrived: string[] = [];
-  /** What becomes of what arrives. */
+  /** Decides the verdict for each received message. */
   answer: (message: ArrivedMessage) => MessageVerdict = () => "taken";
 
   constructor(net: FakeNet, id: string, options: DeliveryNodeOptions = {}) {
@@ -74,7 +73,7 @@ export class DeliveryNode {
     });
   }
 
-  /** Sends a text. */
+  /** Sends a string. */
   send(
     to: string,
     what: string,
@@ -85,18 +84,18 @@ export class DeliveryNode {
     return this.delivery.send(to, level, messageTypes.custom, { route: "test" }, body, options);
   }
 
-  /** What arrived, without its marks. */
+  /** The received bodies without the `again:` prefix. */
   get texts(): string[] {
     return this.arrived.map((it) => it.replace("again:", ""));
   }
 
-  /** Stops in good order. */
+  /** Stops gracefully. */
   async stop(): Promise<void> {
     this.delivery[Symbol.dispose]();
     await this.node.stop();
   }
 
-  /** Dies: nothing is said any more. */
+  /** Stops without sending anything more. */
   async crash(): Promise<void> {
     const crashed = this.node.crash();
     this.delivery[Symbol.dispose]();
@@ -104,7 +103,7 @@ export class DeliveryNode {
   }
 }
 
-/** Waits for a promise in virtual time; gives what it failed with, or undefined. */
+/** Awaits a promise in virtual time. Returns its rejection reason, or undefined. */
 export async function outcome(net: FakeNet, promise: Promise<unknown>): Promise<unknown> {
   let result: { error: unknown } | undefined;
   promise.then(() => result = { error: undefined }, (error) => result = { error });
@@ -112,7 +111,7 @@ export async function outcome(net: FakeNet, promise: Promise<unknown>): Promise<
   return result!.error;
 }
 
-/** Stops nodes in good order and checks that nothing is left behind. Databases are closed. */
+/** Stops the nodes gracefully, checks for leaks, and closes their databases. */
 export async function end(net: FakeNet, ...nodes: DeliveryNode[]): Promise<void> {
   for (const node of nodes) await node.stop();
   net.checkNothingLeft();
@@ -124,17 +123,17 @@ export function hasCode(error: unknown, code: ErrorCode): void {
   assert.equal((error as MycnetError | undefined)?.code, code, String(error));
 }
 
-/** The numbers from one to another, as texts. */
+/** Returns the integers from `from` to `to` inclusive, as strings. */
 export function numbers(from: number, to: number): string[] {
   return Array.from({ length: to - from + 1 }, (_, at) => `${from + at}`);
 }
 
-/** How much a node's outbox holds. */
+/** Returns the number of rows in a node's outbox. */
 export function outbox(node: DeliveryNode): unknown {
   return node.databases.file().prepare("SELECT count(*) AS n FROM outbox").get()!.n;
 }
 
-/** What a receiver wrote into its table `book`, in order. */
+/** Returns the rows that a receiver wrote into its `book` table, in order. */
 export function book(databases: MemoryDatabases): unknown[] {
   const rows = databases.file().prepare("SELECT what FROM book ORDER BY rowid").all();
   return rows.map(({ what }) => what);

@@ -1,24 +1,24 @@
 /**
- * The guaranteed messages of one sender and one priority, on their way to a handler.
+ * The receiving channel for the guaranteed messages of one sender and priority.
  *
- * They are handled one after the other: the next handler is called when the one before
- * is done, which is what lets one number say how far things are. The number is written
- * in the transaction of the turn (store.ts), with what handlers wrote by
- * `context.transaction`, and acknowledged once it is on disk. So whoever is killed when,
- * a message is either handled and noted or neither, as far as the transaction reaches;
- * without one it may have been handled and not noted, and comes again as redelivered.
+ * Messages are handled one at a time, so one sequence number records the progress. That number is
+ * committed in the same transaction (store.ts) as the handler's `context.transaction` writes, and
+ * acknowledged once it is on disk. After a crash, either both are stored or neither is. A handler
+ * that uses no transaction may have run without being recorded, and the message is then
+ * redelivered.
  *
- * A message whose handler fails, or that nobody handles yet, is handled again after a
- * wait that doubles; those behind it wait, for order was promised. It waits no longer than
- * it may help: one that its handler calls invalid is set aside at once (dead_letters.ts),
- * any other after `attempts`, which are counted on disk, over restarts. Failures whose code
- * speaks of the moment do not count, so a handler that needs something that is down says
- * `unavailable`. One whose `ttl` has passed is not handled any more.
+ * A message whose handler fails or is missing is retried with exponential backoff. Later messages
+ * wait, to keep their order.
+ * - A message that its handler rejects as invalid is dead-lettered at once (dead_letters.ts).
+ * - Any other is dead-lettered after `attempts` failures. The count is on disk and survives
+ *   restarts.
+ * - Transient errors do not count, so a handler should throw `unavailable` while a dependency is
+ *   down.
+ * - A message whose `ttl` has passed is not handled.
  *
- * What is taken and
- * not handled is bounded, for each channel and for all, of whose limit each sender has a
- * share. It need not be kept: all of it is on its sender's disk, and what is let go of
- * comes again. So a sender without a link holds nothing here but what is being handled.
+ * Buffered messages are bounded per channel and in total, and each sender has a share of the total.
+ * They can be dropped safely, because the sender has them on disk and retransmits them. For a
+ * sender without a link, only the message that is being handled is kept.
  */
 import { ReceiveChannel } from "@mycnet/protocols/delivery";
 import { type MessageFields, messageTypeName } from "@mycnet/protocols/frame";
@@ -39,13 +39,12 @@ import type { Counters, DeliveryConfig } from "./config.ts";
 import { type DeadLetters, firstRetryMs, momentary } from "./dead_letters.ts";
 import type { DeliveryStore } from "./store.ts";
 
-/** Taken and not handled, by one channel. */
+/** Limits on the messages that one channel buffers. */
 const maxChannelMessages = 2048;
 const maxChannelBytes = 8 * 1024 * 1024;
-/** What a message costs beside its bytes: a bound for many small ones. */
+/** The fixed cost charged per message. It bounds the number of small messages. */
 const overheadBytes = 1024;
 
-/** What a channel works with. */
 interface GuaranteedSetup {
   readonly host: Host;
   readonly config: DeliveryConfig;
@@ -54,40 +53,43 @@ interface GuaranteedSetup {
   /** The bytes that all channels hold, by sender. */
   readonly held: Shares;
   readonly sender: string;
-  /** The number of the priority. */
+  /** The index of the priority lane. */
   readonly index: number;
   readonly epoch: bigint;
   readonly dead: DeadLetters;
-  /** The sequence to handle first. */
+  /** The first sequence number to handle. */
   readonly first: number;
-  /** How often that was handled in vain already. */
+  /** The number of failed attempts at that first message so far. */
   readonly failures: number;
   receive(message: ArrivedMessage): MessageVerdict;
-  /** Something is to be acknowledged on a link. */
+  /** Schedules an acknowledgement on a link. */
   acknowledge(link: PeerLink): void;
-  /** Others may have to give way, so that this sender can hold so many bytes more. */
+  /** May drop other senders' buffered messages, so that this sender can buffer `bytes` more. */
   makeRoom(bytes: number): void;
-  /** Nothing is held any more, and there is no link to say so on. */
+  /** Called when the channel is empty and has no link. */
   idle(): void;
 }
 
-/** A message that was taken. */
+/** A buffered message. */
 interface QueuedMessage {
   readonly from: NodeDescription;
   readonly type: number;
   readonly fields: MessageFields;
   readonly body: Uint8Array;
-  /** When it is of no use any more, in the clock of the host. */
+  /** When the message expires, on the host's monotonic clock. */
   readonly endMs: number;
-  /** How often it was handled in vain since it came. */
+  /** Unsuccessful attempts since the message arrived. */
   tries: number;
 }
 
-/** One attempt at a message. */
+/** One attempt to handle a message. */
 class Attempt implements ArrivedMessage {
   readonly level = "guaranteed";
   over = false;
-  /** Its transaction went through: it is handled, whatever its handler says later. */
+  /**
+   * True once the handler's transaction has succeeded. The message then counts as handled, even if
+   * the handler throws.
+   */
   noted = false;
   readonly from: NodeDescription;
   readonly type: number;
@@ -113,22 +115,22 @@ export class GuaranteedChannel {
   readonly window: ReceiveChannel;
   closed = false;
   readonly #setup: GuaranteedSetup;
-  /** The first of them is being handled, or to be handled next. */
+  /** The first message is being handled, or is next. */
   #queue: QueuedMessage[] = [];
-  /** What they cost. */
+  /** The total cost of the queue. */
   #bytes = 0;
   #attempt: Attempt | undefined;
   #running = false;
   #retry: Timer | undefined;
   #link: PeerLink | undefined;
-  /** Everything below is handled: what the transaction of this turn will say. */
+  /** All lower sequence numbers are handled. The next commit stores this value. */
   #handled: number;
-  /** How often the one after those was handled in vain. */
+  /** The failed attempts at the current message. */
   #failures: number;
-  /** Since when it is tried. */
+  /** When the first attempt at the current message started. */
   #sinceMs: number | undefined;
   #committing = false;
-  /** A handler was registered, which may be that of another name. */
+  /** True during a retry caused by a new handler, which may be for another message name. */
   #prompted = false;
   readonly #note = () => {
     const { store, sender, index } = this.#setup;
@@ -136,7 +138,7 @@ export class GuaranteedChannel {
     store.setHandled(sender, index, this.epoch, handled);
   };
 
-  /** @param generation the latest start of the sender that was heard. */
+  /** @param generation The sender's latest known incarnation. */
   constructor(setup: GuaranteedSetup, public generation: number) {
     this.#setup = setup;
     this.epoch = setup.epoch;
@@ -150,33 +152,38 @@ export class GuaranteedChannel {
     return this.size === 0 && !this.#committing;
   }
 
-  /** Since when the first message is tried, in the clock of the host; undefined if none is. */
+  /**
+   * When the first attempt at the current message started, on the host's clock. Undefined if the
+   * queue is empty.
+   */
   get sinceMs(): number | undefined {
     return this.size === 0 ? undefined : this.#sinceMs;
   }
 
-  /** Messages that are being handled or wait for it. */
+  /** The number of messages that are being handled or waiting. */
   get size(): number {
     return this.#queue.length;
   }
 
-  /** The sender says that it sends over this link from now on, and where it begins. */
+  /**
+   * Handles the sender's announcement that it uses `link` from now on, starting at sequence number
+   * `base`.
+   */
   announced(link: PeerLink, base: number): void {
     this.#link = link;
     if (base <= this.window.expected) return;
-    // It knows of more than we do: what we remembered is lost.
+    // The sender is ahead of this channel, so the local state was lost.
     this.#clear();
     this.window.announced(base);
     this.#handled = base;
     this.#failures = 0;
   }
 
-  /** A link is gone. */
   linkDown(link: PeerLink): void {
     if (link === this.#link) this.#link = undefined;
   }
 
-  /** Takes the next message in. False: there is no room. */
+  /** Buffers the next message. Returns false if a limit is reached. */
   take(from: NodeDescription, type: number, fields: MessageFields, body: Uint8Array): boolean {
     const { held, host, sender, makeRoom } = this.#setup;
     const cost = costOf(body);
@@ -187,14 +194,14 @@ export class GuaranteedChannel {
     if (!held.take(sender, cost)) return false;
     this.window.take();
     this.#bytes += cost;
-    // The shortest time that a frame can say is that nothing is left.
+    // Subtract 1 ms: the smallest deadline that a frame can carry means already expired.
     const endMs = host.now() + (fields.deadlineMs ?? Infinity) - 1;
     this.#queue.push({ from, type, fields, body: copyOf(body), endMs, tries: 0 });
     this.#run();
     return true;
   }
 
-  /** Handles now what was put off: there is a new handler. */
+  /** Retries a postponed message at once. Called when a handler is registered. */
   retry(): void {
     if (this.#retry === undefined) return;
     this.#cancelRetry();
@@ -203,7 +210,7 @@ export class GuaranteedChannel {
     this.#prompted = false;
   }
 
-  /** Lets go of all but the message that is being handled: it comes again. */
+  /** Drops all messages except the one being handled. The sender retransmits them. */
   letGo(): void {
     const dropped = this.#queue.splice(this.#attempt === undefined ? 0 : 1);
     this.window.forget(this.window.expected - dropped.length);
@@ -211,14 +218,14 @@ export class GuaranteedChannel {
     this.#cancelRetry();
   }
 
-  /** Handles no more. What was handled in this turn is still noted. */
+  /** Stops handling. Messages handled in this event loop turn are still committed. */
   close(): void {
     this.closed = true;
     this.#clear();
     this.#link = undefined;
   }
 
-  /** Handles what waits, until one takes its time or fails. */
+  /** Handles queued messages until a handler fails or returns a promise. */
   #run(): void {
     if (this.#running || this.#attempt !== undefined) return;
     this.#running = true;
@@ -241,7 +248,7 @@ export class GuaranteedChannel {
         );
         break;
       }
-      // Its transaction may have failed, and everything been dropped.
+      // The transaction may have failed and cleared the queue.
       if (this.#attempt !== attempt) continue;
       this.#attempt = undefined;
       if (taken === "taken" || taken === "refused") this.#done(attempt);
@@ -261,20 +268,23 @@ export class GuaranteedChannel {
     this.#run();
   }
 
-  /** The first message is handled. */
+  /** Removes the first message, which has been handled. */
   #done(attempt: Attempt): void {
     attempt.over = true;
     this.#release(this.#queue.splice(0, 1));
     if (!attempt.noted) this.#handledOne();
   }
 
-  /** Those before it, of the same name, wait for a handler elsewhere. */
+  /**
+   * Returns true if earlier messages with the same name wait for a handler in the dead-letter
+   * queue.
+   */
   #queues({ type, fields }: QueuedMessage): boolean {
     const { dead, sender } = this.#setup;
     return dead.queues(sender, type, fields.route);
   }
 
-  /** Counts a failure. Says why the message should be set aside; undefined: it is to be tried again. */
+  /** Counts a failure. Returns the reason to dead-letter the message, or undefined to retry it. */
   #judge(waiting: QueuedMessage, why: unknown): DeadReason | undefined {
     if (why === "busy") return undefined;
     if (why === "unhandled" && this.#queues(waiting)) return "unhandled";
@@ -286,7 +296,7 @@ export class GuaranteedChannel {
     return why === "unhandled" ? "unhandled" : "failed";
   }
 
-  /** Sets the first message aside. False: it cannot be, and stays. */
+  /** Dead-letters the first message. Returns false if that fails, and the message stays queued. */
   #setAside(waiting: QueuedMessage, reason: DeadReason, why: unknown): boolean {
     const { type, from, body, fields } = waiting;
     const { dead, sender, index } = this.#setup;
@@ -311,9 +321,10 @@ export class GuaranteedChannel {
     try {
       if (this.#failures > before) store.beforeCommit(this.#note, () => {});
     } catch {
-      // The disk does not take it, which was logged: this attempt may be forgotten.
+      // The store has logged the write error. Losing the count of one attempt is harmless.
     }
-    // Too much being handled passes, as does the end of this node; health tells if it does not.
+    // "busy" (overload or shutdown) is temporary and is not logged. The health check reports it if
+    // it lasts.
     if (waiting.tries++ === 0 && why !== "busy") {
       host.log.warn("Guaranteed message was not handled; it and later messages wait for a retry", {
         name: messageTypeName(waiting.type, waiting.fields.route),
@@ -374,13 +385,13 @@ export class GuaranteedChannel {
       else if (this.idle) this.#setup.idle();
       return;
     }
-    // None of it happened: all that was taken comes again.
+    // The commit was rolled back, so all buffered messages must be retransmitted.
     this.#clear();
     this.#handled = from;
     this.window.forget();
   }
 
-  /** Drops what was taken. */
+  /** Drops all buffered messages. */
   #clear(): void {
     this.#release(this.#queue.splice(0));
     if (this.#attempt !== undefined) this.#attempt.over = true;

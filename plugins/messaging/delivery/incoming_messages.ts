@@ -1,15 +1,15 @@
 /**
- * What other nodes send to this one, acknowledged.
+ * The receiving side of acknowledged delivery.
  *
- * A message counts in the channel that its link announced; without an announcement, or
- * out of sequence, it is refused, and its sender sends it again or gives it up. What is
- * taken is handed to the receiver: `high` at once, `guaranteed` one after the other
- * (guaranteed_channel.ts). Acknowledgements go out once a turn over the link that the
- * messages came by: one number for each channel that moved.
+ * A message belongs to the channel that was announced on its link. A message without an
+ * announcement, or out of sequence, is refused, and its sender retransmits it or gives up. Accepted
+ * `high` messages go to the receiver at once, and `guaranteed` ones go one at a time
+ * (guaranteed_channel.ts). Acknowledgements are sent once per event loop turn on the link that
+ * carried the messages, with one sequence number for each channel that advanced.
  *
- * Memory: a volatile channel is two numbers; senders without a link are forgotten beyond
- * `maxSenders`, the oldest first. Bodies are held for guaranteed messages alone, within
- * the bounds that guaranteed_channel.ts names.
+ * Memory is bounded. A volatile channel is two numbers, and beyond `maxSenders` the oldest senders
+ * without a link are forgotten. Only guaranteed messages are buffered, within the limits in
+ * guaranteed_channel.ts.
  */
 import type { ArrivedMessage, MessageVerdict } from "../../../core/contracts/messenger.ts";
 import type { PeerLink, Peers } from "../../../core/contracts/peers.ts";
@@ -30,38 +30,40 @@ import type { DeadLetters } from "./dead_letters.ts";
 import { GuaranteedChannel } from "./guaranteed_channel.ts";
 import type { DeliveryStore } from "./store.ts";
 
-/** The highest sequence at which a channel may begin: it can never count to the end of what the wire carries. */
+/**
+ * The highest sequence number at which a channel may start, so that it can never overflow the wire
+ * format.
+ */
 const maxFirst = 2 ** 52;
 
-/** The number of a priority. */
+/** Returns the lane index of a priority. */
 export function laneIndex(priority: Priority | undefined): number {
   return priority === undefined ? 2 : lanes.indexOf(priority);
 }
 
-/** What guaranteed messages may cost that were taken and are not handled, those of all senders. */
+/** The limit on buffered guaranteed messages from all senders. */
 const maxHeldBytes = 64 * 1024 * 1024;
 
-/** What it is made with. */
 interface IncomingMessagesSetup {
   readonly host: Host;
   readonly peers: Peers;
   readonly config: DeliveryConfig;
   readonly counters: Counters;
-  /** What was taken of level high, by earlier deliveries of this start too. */
+  /** Deduplication state for `high` messages. It survives plugin reloads. */
   readonly senders: Senders;
-  /** The database, opened if need be; undefined if there can be none. */
+  /** Opens the database if necessary. Returns undefined if it is unavailable. */
   store(): DeliveryStore | undefined;
-  /** Where messages go that are given up; there when the database is. */
+  /** Returns the dead-letter queue. Only valid while the database is open. */
   dead(): DeadLetters;
-  /** Hands a message up. */
+  /** Passes a message to its handler. */
   receive(message: ArrivedMessage): MessageVerdict;
 }
 
-/** What a link announced, and what is to be said on it. */
+/** The channels announced on one link, and the notices waiting to be sent on it. */
 class IncomingLink {
   volatile: SenderChannels | undefined;
   readonly durable: (GuaranteedChannel | undefined)[] = new Array(4).fill(undefined);
-  /** One bit for each channel to acknowledge, the durable ones above. */
+  /** One bit for each channel to acknowledge: bits 0 to 3 are volatile, 4 to 7 durable. */
   dirty = 0;
   readonly said: Notice[] = [];
   scheduled = false;
@@ -73,12 +75,11 @@ export class IncomingMessages implements Disposable {
   readonly #setup: IncomingMessagesSetup;
   readonly #senders: Senders;
   readonly #links = new Map<PeerLink, IncomingLink>();
-  /** By sender, four each; those with neither link nor messages are forgotten. */
+  /** Four channels per sender. A sender that has neither a link nor messages is removed. */
   readonly #guaranteed = new Map<string, (GuaranteedChannel | undefined)[]>();
   readonly #held = new Shares(maxHeldBytes);
   #closed = false;
 
-  /** Knows of nobody. */
   constructor(setup: IncomingMessagesSetup) {
     this.#setup = setup;
     const { senders } = setup;
@@ -87,7 +88,7 @@ export class IncomingMessages implements Disposable {
     this.#senders = senders;
   }
 
-  /** How many guaranteed messages are being handled or wait for it. */
+  /** The number of guaranteed messages that are being handled or waiting. */
   get held(): number {
     let messages = 0;
     for (const byPriority of this.#guaranteed.values()) {
@@ -96,14 +97,14 @@ export class IncomingMessages implements Disposable {
     return messages;
   }
 
-  /** The senders whose first message is tried since a moment or before. */
+  /** Returns the senders whose current message was first tried at or before `sinceMs`. */
   slow(sinceMs: number): string[] {
     return [...this.#guaranteed].filter(([, byPriority]) =>
       byPriority.some((channel) => (channel?.sinceMs ?? Infinity) <= sinceMs)
     ).map(([id]) => id);
   }
 
-  /** A message with a sequence arrived. Never throws. */
+  /** Receives a message that has a sequence number. Never throws. */
   message(link: PeerLink, fields: MessageFields, body: Uint8Array, type: number): void {
     const state = this.#links.get(link);
     const index = laneIndex(fields.priority);
@@ -150,7 +151,7 @@ export class IncomingMessages implements Disposable {
     this.#acknowledge(link, state, 1 << index);
   }
 
-  /** A sender says where a channel begins. */
+  /** Handles a sender's announcement of a channel's first sequence number. */
   announced(link: PeerLink, notice: Notice): void {
     const { id, generation } = link.peer;
     const { space, epoch, sequence } = notice;
@@ -181,7 +182,6 @@ export class IncomingMessages implements Disposable {
     this.#acknowledge(link, state, 16 << index);
   }
 
-  /** A link is gone. */
   linkDown(link: PeerLink): void {
     this.#links.delete(link);
     const { id } = link.peer;
@@ -193,14 +193,14 @@ export class IncomingMessages implements Disposable {
     this.#forgetIdle(id);
   }
 
-  /** Guaranteed messages that were put off are handled now. */
+  /** Retries postponed guaranteed messages at once. */
   retry(): void {
     for (const byPriority of this.#guaranteed.values()) {
       for (const channel of byPriority) channel?.retry();
     }
   }
 
-  /** Says what is to be said, and handles no more. */
+  /** Sends the pending notices and stops handling. */
   [Symbol.dispose](): void {
     for (const [link, state] of this.#links) this.#say(link, state);
     this.#closed = true;
@@ -305,7 +305,10 @@ export class IncomingMessages implements Disposable {
     return channel;
   }
 
-  /** Whoever holds the most gives way to one that would hold less than half of that. */
+  /**
+   * Drops the buffers of the largest sender, if it holds at least twice as much as sender `id`
+   * would.
+   */
   #makeRoom(id: string, bytes: number): void {
     const { greatest } = this.#held;
     if (greatest === undefined) return;
@@ -313,7 +316,7 @@ export class IncomingMessages implements Disposable {
     for (const channel of this.#guaranteed.get(greatest) ?? []) channel?.letGo();
   }
 
-  /** Channels that hold nothing are on disk; those of senders without a link need not be here as well. */
+  /** Removes the idle channels of a sender without a link. Their state is on disk. */
   #forgetIdle(id: string): void {
     const byPriority = this.#guaranteed.get(id);
     if (byPriority === undefined || this.#setup.peers.link(id) !== undefined) return;
@@ -336,7 +339,7 @@ export class IncomingMessages implements Disposable {
     queueMicrotask(() => this.#say(link, state));
   }
 
-  /** Sends what is to be said on a link. */
+  /** Sends a link's pending notices and acknowledgements. */
   #say(link: PeerLink, state: IncomingLink): void {
     state.scheduled = false;
     if (this.#closed) return;

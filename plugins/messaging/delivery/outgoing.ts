@@ -1,14 +1,13 @@
 /**
- * What this node sends to one other, acknowledged.
+ * The sending side of acknowledged delivery, for one destination node.
  *
- * All channels go over one link, the one in which messages stay in order, for as long as
- * it is usable; when it is not, another is looked for or dialled, the channels tell the
- * receiver where they begin, and what is unacknowledged goes first (protocols/delivery).
- * Nothing is sent while the link is full: it waits in its channel. One timer serves all
- * channels; it is set at most once a turn of the event loop.
+ * All channels use the node's ordered link while it is usable. Otherwise another link is found or
+ * dialled, each channel announces its first sequence number, and unacknowledged messages are sent
+ * first (protocols/delivery). While the link is full, messages wait in their channels. One timer
+ * serves all channels, and is set at most once per event loop turn.
  *
- * A dial that fails fails what was never sent, with its reason, and counts as an attempt
- * for what was; guaranteed messages are tried again for ever, ever more seldom.
+ * A failed dial fails the `high` messages that were never sent, and counts as an attempt for the
+ * others. Guaranteed messages are retried indefinitely, with backoff.
  */
 import { encodeNotices, type Notice } from "@mycnet/protocols/delivery";
 import type { PeerLink, Peers } from "../../../core/contracts/peers.ts";
@@ -26,20 +25,19 @@ import {
 } from "./outgoing_channel.ts";
 import type { DeliveryStore } from "./store.ts";
 
-/** What it is made with. */
 interface OutgoingSetup extends ChannelSetup {
   readonly peers: Peers;
   /** Aborts when delivery stops. */
   readonly signal: AbortSignal;
-  /** The time, read once a turn. */
+  /** Returns the time, cached for one event loop turn. */
   turnMs(): number;
 }
 
-/** The messages to one node. */
+/** The outgoing channels to one node. */
 export class OutgoingPeer implements Disposable {
   readonly #setup: OutgoingSetup;
   readonly #epoch: bigint;
-  /** By number; the volatile channel of a priority before the durable one. */
+  /** Two entries per priority lane: the volatile channel, then the durable one. */
   readonly #channels: (OutgoingChannel | undefined)[] = new Array(8).fill(undefined);
   readonly #timer: LazyTimer;
   #link: PeerLink | undefined;
@@ -54,7 +52,6 @@ export class OutgoingPeer implements Disposable {
   #warnedUnable = false;
   readonly #turnEnds = () => this.#endTurn();
 
-  /** Holds nothing at first. */
   constructor(setup: OutgoingSetup) {
     this.#setup = setup;
     const { host } = setup;
@@ -62,24 +59,24 @@ export class OutgoingPeer implements Disposable {
     this.#timer = new LazyTimer(host, () => this.#tick());
   }
 
-  /** The channels there are. */
+  /** The channels that have been created. */
   get channels(): readonly OutgoingChannel[] {
     return this.#channels.filter((channel) => channel !== undefined);
   }
 
-  /** True while it holds nothing and does nothing. */
+  /** True while there are no messages and no dial is in progress or scheduled. */
   get idle(): boolean {
     return !this.#dialling && this.#redial === undefined && !this.#holdsAny();
   }
 
-  /** The channel of level high of a priority. */
+  /** Returns the channel for `high` messages of a priority lane. */
   volatile(index: number): VolatileChannel {
     const channel = this.#channels[index * 2];
     if (channel !== undefined) return channel as VolatileChannel;
     return this.#add(new VolatileChannel(this.#setup, index, this.#epoch), index * 2);
   }
 
-  /** The guaranteed channel of a priority. */
+  /** Returns the channel for guaranteed messages of a priority lane. */
   durable(index: number, store: DeliveryStore, first?: number, next?: number): DurableChannel {
     const channel = this.#channels[index * 2 + 1];
     if (channel !== undefined) return channel as DurableChannel;
@@ -90,7 +87,7 @@ export class OutgoingPeer implements Disposable {
     );
   }
 
-  /** A channel has got something to send. */
+  /** Sends a channel's new messages, or dials if there is no link. */
   send(channel: OutgoingChannel): void {
     const link = this.#usable();
     if (link === undefined) this.#dial();
@@ -98,13 +95,12 @@ export class OutgoingPeer implements Disposable {
     this.#schedule();
   }
 
-  /** Channels may have got something to send; at the end of this turn is soon enough. */
+  /** Sends pending messages at the end of this event loop turn. */
   sendSoon(): void {
     this.#pumpDue = true;
     this.#schedule();
   }
 
-  /** A link to the node came up. */
   linkUp(): void {
     if (this.#holdsAny()) this.sendSoon();
   }
@@ -117,14 +113,13 @@ export class OutgoingPeer implements Disposable {
     if (this.#holdsAny()) this.sendSoon();
   }
 
-  /** A link to the node is gone. */
   linkDown(link: PeerLink): void {
     if (link !== this.#link) return;
     this.#unlink();
     if (this.#holdsAny()) this.sendSoon();
   }
 
-  /** The node says something of what was sent to it. */
+  /** Handles an acknowledgement or a rejection from the node. */
   handleNotice(link: PeerLink, { kind, space, epoch, sequence }: Notice, index: number): void {
     const channel = this.#channels[index * 2 + (space === "durable" ? 1 : 0)];
     if (channel === undefined || channel.epoch !== epoch) {
@@ -151,7 +146,7 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
-  /** The node's policy does not let a message in; it is acknowledged all the same. */
+  /** Handles a message that the receiver's policy denied. The receiver still acknowledges it. */
   #refused(channel: OutgoingChannel, sequence: number): void {
     const { node, counters, host } = this.#setup;
     if (channel instanceof VolatileChannel) return channel.refused(sequence);
@@ -163,7 +158,7 @@ export class OutgoingPeer implements Disposable {
     });
   }
 
-  /** Gives up guaranteed messages that waited too long for a link. */
+  /** Dead-letters guaranteed messages that waited too long for a link. */
   expire(dead: DeadLetters): void {
     if (this.#link !== undefined) return;
     for (const channel of this.channels) {
@@ -171,7 +166,10 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
-  /** Takes out the guaranteed messages that wait; one that has left may arrive. Gives how many that were. */
+  /**
+   * Deletes the pending guaranteed messages and returns their number. A message that was already
+   * transmitted may still arrive.
+   */
   drop(): number {
     let count = 0;
     for (const channel of this.channels) {
@@ -180,7 +178,7 @@ export class OutgoingPeer implements Disposable {
     return count;
   }
 
-  /** Since when the first guaranteed message waits, in wall-clock ms; Infinity if none does. */
+  /** When the oldest guaranteed message was queued, in wall-clock ms. Infinity if there is none. */
   get since(): number {
     let since = Infinity;
     for (const channel of this.#channels) {
@@ -189,7 +187,7 @@ export class OutgoingPeer implements Disposable {
     return since;
   }
 
-  /** Fails what is not guaranteed. */
+  /** Fails the messages that are not guaranteed. */
   close(error: MycnetError): void {
     this.#closed = true;
     for (const channel of this.channels) channel.close(error);
@@ -212,7 +210,7 @@ export class OutgoingPeer implements Disposable {
     return this.#channels.some((channel) => channel !== undefined && channel.size > 0);
   }
 
-  /** The link in use, or the one to use from now on. */
+  /** Returns the current link, and switches to another one if it is unusable. */
   #usable(dialled?: PeerLink): PeerLink | undefined {
     const link = this.#link;
     if (link?.usable) return link;
@@ -267,7 +265,7 @@ export class OutgoingPeer implements Disposable {
     if (window.size > 0) this.#awaitRoom(link);
   }
 
-  /** False: the link takes no more. */
+  /** Returns false if the link accepts no more messages. */
   #transmit(
     link: PeerLink,
     { window, space, priority }: OutgoingChannel,
@@ -304,7 +302,7 @@ export class OutgoingPeer implements Disposable {
         else this.#unlink();
         return false;
       }
-      // The peer takes no message like this one, over whichever link.
+      // The peer does not accept such a message on any link.
       if (space === "volatile" && window.unpoll(true)) {
         fail(message, error as MycnetError, this.#setup.counters);
       }
@@ -314,7 +312,7 @@ export class OutgoingPeer implements Disposable {
     return true;
   }
 
-  /** Tells the receiver where channels begin, where that is not clear to it. */
+  /** Announces the first sequence number of each channel for which the receiver may not know it. */
   #announce(link: PeerLink): void {
     const notices: Notice[] = [];
     for (const channel of this.#channels) {
@@ -403,10 +401,13 @@ export class OutgoingPeer implements Disposable {
   }
 }
 
-/** The longest time left that a frame can carry, in ms. */
+/** The largest deadline that a frame can carry. */
 const maxDeadlineMs = 2 ** 32 - 1;
 
-/** For how long a message is still of use, as its frame says it. One that is of none any more is sent all the same: its place was promised. */
+/**
+ * Returns the remaining lifetime for the frame's deadline field. An expired message is still sent,
+ * because it has a sequence number.
+ */
 function timeLeft({ endMs }: OutgoingMessage, host: Host): number | undefined {
   if (endMs === undefined) return undefined;
   return Math.min(maxDeadlineMs, Math.max(1, Math.floor(endMs - host.now())));

@@ -1,9 +1,9 @@
 /**
- * A channel of messages to one node, and who waits for them.
+ * The sending channels for one destination and priority.
  *
- * The window (protocols/delivery) holds what may be under way. Behind it, messages of
- * level high wait here with their senders, who are as many as they like to be;
- * guaranteed ones wait on disk and are loaded as the window empties.
+ * The window (protocols/delivery) holds the messages that may be in flight. Further `high` messages
+ * wait in memory and block their senders. Further guaranteed messages wait on disk, and are loaded
+ * as the window empties.
  */
 import type { DeliveredFields } from "../../../core/contracts/messenger.ts";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -22,36 +22,35 @@ import { waiterBytes } from "./waiting.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import type { DeliveryStore, OutboxMessage } from "./store.ts";
 
-/** What a message costs beside its bytes: a bound for many small ones. */
+/** The fixed cost charged per message. It bounds the number of small messages. */
 const overheadBytes = 64;
-/** Guaranteed messages that are under way at once. */
+/** The window size for guaranteed messages. */
 const durableMessages = 1024;
 const durableBytes = 4 * 1024 * 1024;
-/** After how long what could not be read from the disk is asked for again, in ms. */
+/** The delay before a failed read from the outbox is retried. */
 const rereadMs = 1000;
 
-/** A message on its way. */
+/** A message in a sending channel. */
 export interface OutgoingMessage {
   readonly type: number;
   readonly fields: DeliveredFields;
   body: Uint8Array;
-  /** Sent by an earlier start of this node, perhaps. */
+  /** True if an earlier process run may have sent it. */
   readonly redelivered: boolean;
-  /** Of a guaranteed one: since when it waits, in the clock of the host. */
+  /** For a guaranteed message: when it was queued, on the host's monotonic clock. */
   readonly sinceMs?: number;
-  /** And until when it is of use; undefined: nobody said. */
+  /** For a guaranteed message with a `ttl`: when it expires, on the same clock. */
   readonly endMs?: number;
-  /** What becomes of it; absent for a guaranteed one. */
+  /** Settle the sender's promise. Undefined for a guaranteed message. */
   readonly resolve: (() => void) | undefined;
   readonly reject: ((error: MycnetError) => void) | undefined;
-  /** Undoes the listening to its sender's signal. */
+  /** Removes the listener from the sender's abort signal. */
   unlisten: (() => void) | undefined;
 }
 
-/** A guaranteed message as it is handed in. */
+/** A guaranteed message before it is written to the outbox. */
 export type NewMessage = Omit<OutboxMessage, "at">;
 
-/** What a channel works with. */
 export interface ChannelSetup {
   readonly node: string;
   readonly host: Host;
@@ -59,14 +58,14 @@ export interface ChannelSetup {
   readonly counters: Counters;
 }
 
-/** Tells the sender of a message that it arrived. */
+/** Resolves the sender's promise. */
 function succeed(message: OutgoingMessage): void {
   message.unlisten?.();
   message.unlisten = undefined;
   message.resolve?.();
 }
 
-/** Tells the sender of a message that it did not. */
+/** Counts the failure and rejects the sender's promise. */
 export function fail(message: OutgoingMessage, error: MycnetError, counters: Counters): void {
   counters.failed++;
   message.unlisten?.();
@@ -74,7 +73,7 @@ export function fail(message: OutgoingMessage, error: MycnetError, counters: Cou
   message.reject?.(error);
 }
 
-/** Gives a message up when its sender does. */
+/** Fails a message when its sender's signal aborts. */
 export function listen(
   signal: AbortSignal,
   channel: VolatileChannel,
@@ -82,7 +81,7 @@ export function listen(
   counters: Counters,
 ): void {
   const abort = () => {
-    // Once it has left it may be sent again; its sender may change the bytes from now on.
+    // A transmitted message may be retransmitted, and the sender may now reuse its buffer.
     if (!channel.withdraw(message)) message.body = copyOf(message.body);
     fail(message, abortedError(signal), counters);
   };
@@ -90,72 +89,68 @@ export function listen(
   message.unlisten = () => signal.removeEventListener("abort", abort);
 }
 
-/** What the volatile and the durable channel have in common. */
+/** The interface shared by the volatile and the durable channel. */
 export interface OutgoingChannel {
   readonly space: SequenceSpace;
-  /** The number of the priority. */
+  /** The index of the priority lane. */
   readonly index: number;
   readonly priority: Priority;
   readonly epoch: bigint;
   readonly window: SendChannel<OutgoingMessage>;
   /**
-   * Messages that are not acknowledged, those being written to disk among them: while there are any,
-   * the channel is needed. Those of level high that have no room yet are not counted.
+   * The number of unacknowledged messages, including those being written to disk. The channel must
+   * be kept while there are any. `high` messages that wait for space in the window are not counted.
    */
   readonly size: number;
-  /** When to see to it again, in the clock of the host; undefined while nothing is due. */
+  /** When the channel's next timer is due, on the host's clock; undefined if there is none. */
   readonly nextTimerMs: number | undefined;
-  /** Moves what waits behind the window into it. */
+  /** Moves waiting messages into the window. */
   refill(): void;
-  /** Everything below is acknowledged. */
+  /** Handles a cumulative acknowledgement of all sequence numbers below `next`. */
   acknowledged(next: number, nowMs: number, current: boolean): void;
-  /** Fails everything. */
+  /** Fails all messages that are not on disk. */
   close(error: MycnetError): void;
 }
 
-/** So many that have gone before are let go of together. */
+/** The queue's array is compacted only after at least this many messages have left it. */
 const goneTogether = 1024;
 
 /**
- * Messages of level high that find no room in the window, in order.
+ * A FIFO queue of `high` messages that wait for space in the window.
  *
- * Their senders wait for them; but a sender need not await what it sends, so there is a bound to
- * what all of them hold.
+ * Waiting blocks a sender only if it awaits its sends, so the queue's total size is bounded too.
  */
 export class WaitingLine<T extends { readonly body: Uint8Array }> {
   readonly #maxBytes: () => number;
   #messages: T[] = [];
-  /** Where the first one is; those before it have gone. */
+  /** The index of the first message. Earlier entries have left the queue. */
   #head = 0;
   #bytes = 0;
 
-  /** Empty. @param maxBytes what all that wait may hold together, read at each use. */
+  /** @param maxBytes The size limit of the queue, read at each use. */
   constructor(maxBytes: () => number) {
     this.#maxBytes = maxBytes;
   }
 
-  /** True if nobody waits. */
   get empty(): boolean {
     return this.#head === this.#messages.length;
   }
 
-  /** Who has waited the longest. */
   get first(): T | undefined {
     return this.#messages[this.#head];
   }
 
-  /** True if a body of so many bytes may wait too. One alone may always. */
+  /** Returns true if a body of this size fits. An empty queue accepts any size. */
   takes(bytes: number): boolean {
     return this.empty || this.#bytes + bytes + waiterBytes <= this.#maxBytes();
   }
 
-  /** Joins the line. */
   push(message: T): void {
     this.#messages.push(message);
     this.#bytes += message.body.length + waiterBytes;
   }
 
-  /** The first one goes. */
+  /** Removes the first message. */
   shift(): void {
     this.#bytes -= this.first!.body.length + waiterBytes;
     this.#head++;
@@ -164,7 +159,7 @@ export class WaitingLine<T extends { readonly body: Uint8Array }> {
     this.#head = 0;
   }
 
-  /** Somebody leaves the line. False: was not in it. */
+  /** Removes a message. Returns false if it was not in the queue. */
   withdraw(message: T): boolean {
     const at = this.#messages.indexOf(message, this.#head);
     if (at < 0) return false;
@@ -173,7 +168,7 @@ export class WaitingLine<T extends { readonly body: Uint8Array }> {
     return true;
   }
 
-  /** Everybody leaves. */
+  /** Removes and returns all messages. */
   clear(): T[] {
     const all = this.#messages.slice(this.#head);
     this.#messages = [];
@@ -182,7 +177,7 @@ export class WaitingLine<T extends { readonly body: Uint8Array }> {
   }
 }
 
-/** Messages of level high. */
+/** The channel for `high` messages, which are kept in memory only. */
 export class VolatileChannel implements OutgoingChannel {
   readonly space = "volatile";
   readonly priority: Priority;
@@ -190,14 +185,15 @@ export class VolatileChannel implements OutgoingChannel {
   readonly #setup: ChannelSetup;
   readonly #line: WaitingLine<OutgoingMessage>;
 
-  /** @param epoch names this count of sequences. */
+  /** @param epoch Identifies this series of sequence numbers. */
   constructor(setup: ChannelSetup, readonly index: number, readonly epoch: bigint) {
     this.#setup = setup;
     this.priority = lanes[index];
     const { host, config, counters, node } = setup;
     this.#line = new WaitingLine(() => config.waitingBytes);
     this.window = new SendChannel({
-      // Not 1: what an earlier count left on a link must not look like this one's.
+      // Start at random, so that frames of an earlier epoch that are still on a link do not match
+      // this one.
       first: 1 + Math.floor(host.random() * 2 ** 40),
       get retries() {
         return config.retries;
@@ -242,12 +238,12 @@ export class VolatileChannel implements OutgoingChannel {
     return !this.#line.empty || !this.window.fits(bytes + overheadBytes);
   }
 
-  /** True if a message may wait, should it have to. */
+  /** Returns true if the wait queue can take a message of this size. */
   mayWait(bytes: number): boolean {
     return this.#line.takes(bytes);
   }
 
-  /** Takes a message, to wait if there is no room. */
+  /** Adds a message to the window, or to the wait queue if the window is full. */
   offer(message: OutgoingMessage): void {
     const { length } = message.body;
     if (this.full(length)) this.#line.push(message);
@@ -268,7 +264,7 @@ export class VolatileChannel implements OutgoingChannel {
     this.refill();
   }
 
-  /** The receiver has nobody for a message. */
+  /** Fails a message for which the receiver has no handler. */
   unhandled(sequence: number): void {
     const { node } = this.#setup;
     this.#fail(
@@ -277,7 +273,7 @@ export class VolatileChannel implements OutgoingChannel {
     );
   }
 
-  /** The receiver's schema or handler says that a message can never be handled. */
+  /** Fails a message that the receiver's schema or handler rejected as invalid. */
   invalid(sequence: number): void {
     const { node } = this.#setup;
     this.#fail(
@@ -290,7 +286,7 @@ export class VolatileChannel implements OutgoingChannel {
     );
   }
 
-  /** The receiver does not let a message in. */
+  /** Fails a message that the receiver's policy denied. */
   refused(sequence: number): void {
     const { node } = this.#setup;
     this.#fail(
@@ -308,12 +304,12 @@ export class VolatileChannel implements OutgoingChannel {
     if (message !== undefined) fail(message, error, this.#setup.counters);
   }
 
-  /** Gives a message up. Returns false if it may have left already. */
+  /** Removes an unsent message. Returns false if it may have been transmitted already. */
   withdraw(message: OutgoingMessage): boolean {
     return this.#line.withdraw(message) || this.window.withdraw(message);
   }
 
-  /** Fails what was never sent. */
+  /** Fails the messages that were never transmitted. */
   failUnsent(error: MycnetError): void {
     const { counters } = this.#setup;
     this.window.dropUnsent((message) => fail(message, error, counters));
@@ -327,34 +323,38 @@ export class VolatileChannel implements OutgoingChannel {
 }
 
 /**
- * Guaranteed messages.
+ * The channel for guaranteed messages, which are kept in the outbox.
  *
- * Each start of a node counts what it is given in an epoch of its own. So a sequence never means two
- * messages to the receiver, also when the database was put back from a copy. What earlier starts
- * left goes out in its own epoch first; the next begins when that is acknowledged.
+ * Each process run numbers its messages in a new epoch. The receiver therefore never sees one
+ * sequence number for two messages, even if the database was restored from a backup. Messages left
+ * by earlier runs are sent first, in their own epoch. The next epoch starts when they are
+ * acknowledged.
  */
 export class DurableChannel implements OutgoingChannel {
   readonly space = "durable";
   readonly priority: Priority;
-  /** That of the messages in the window. */
+  /** The epoch of the messages in the window. */
   epoch: bigint;
   window: SendChannel<OutgoingMessage>;
   readonly #setup: ChannelSetup;
   readonly #store: DeliveryStore;
   /** The next sequence to move from the disk into the window. */
   #loaded: number;
-  /** The end of what is safely on disk. */
+  /** All lower sequence numbers are committed to disk. */
   #committed: number;
-  /** Messages that are being written there. */
+  /** The number of messages that are being written to disk. */
   #writing = 0;
-  /** What an earlier start of this node may have sent. */
+  /** An earlier process run or window may have transmitted the sequence numbers below this one. */
   #old: number;
-  /** When to ask the disk again, if it did not give what it has. */
+  /** When to retry a failed read from the outbox. */
   #rereadMs: number | undefined;
   #acknowledged = 0;
   #acknowledgedBytes = 0;
 
-  /** @param first the first sequence that is not acknowledged; all below `next` are on disk. */
+  /**
+   * @param first The first unacknowledged sequence number.
+   * @param next All lower sequence numbers are on disk.
+   */
   constructor(
     setup: ChannelSetup,
     store: DeliveryStore,
@@ -380,7 +380,7 @@ export class DurableChannel implements OutgoingChannel {
     return this.window.nextTimerMs ?? this.#rereadMs;
   }
 
-  /** Writes a message; `committed` runs when it is on disk or could not be put there. */
+  /** Writes a message to the outbox. `committed` runs when the write is durable or has failed. */
   append(message: NewMessage, committed: (error?: MycnetError) => void): void {
     const kept = { ...message, at: this.#store.clockMs };
     const sequence = this.#store.append(this.#setup.node, this.index, kept, (error) => {
@@ -396,12 +396,12 @@ export class DurableChannel implements OutgoingChannel {
 
   refill(): void {
     this.#rereadMs = undefined;
-    // Half empty first, so that the disk is not asked for every single message.
+    // Wait until the window is half empty, so that messages are read in batches.
     while (this.#loaded < this.#committed && this.window.size <= durableMessages / 2) {
       const limit = Math.min(durableMessages / 2, this.#committed - this.#loaded);
       const kept = this.#store.load(this.#setup.node, this.index, this.#loaded, limit);
       if (kept.length === 0) {
-        // No acknowledgement may come any more that would lead here again.
+        // Set a timer: there may be no further acknowledgement to trigger a refill.
         this.#rereadMs = this.#setup.host.now() + rereadMs;
         return;
       }
@@ -425,7 +425,7 @@ export class DurableChannel implements OutgoingChannel {
     this.refill();
   }
 
-  /** Since when the first message waits, in wall-clock ms; undefined if none does. */
+  /** When the oldest message was queued, in wall-clock ms; undefined if there is none. */
   get since(): number | undefined {
     const sinceMs = this.window.first?.sinceMs;
     if (sinceMs === undefined) return undefined;
@@ -433,7 +433,10 @@ export class DurableChannel implements OutgoingChannel {
     return Math.round(host.wallTime() - (host.now() - sinceMs));
   }
 
-  /** While there is no link: gives up what waited too long, up to the first message that did not. */
+  /**
+   * Removes expired messages, up to the first one that has not expired. Called only while there is
+   * no link.
+   */
   expire(dead: DeadLetters): void {
     const { node, config, counters } = this.#setup;
     const { base } = this.window;
@@ -443,7 +446,7 @@ export class DurableChannel implements OutgoingChannel {
     while (to < fresh) {
       const [kept] = this.#store.load(node, this.index, to, 1);
       if (kept === undefined) break;
-      // One whose sender said for how long it is of use is only counted.
+      // A message whose own `ttl` has passed is counted, and is not dead-lettered.
       if (kept.ttl !== undefined && kept.ttl <= config.maxAge) useless++;
       else if (!this.#setAside(kept, dead)) break;
       to = kept.sequence + 1;
@@ -452,8 +455,8 @@ export class DurableChannel implements OutgoingChannel {
   }
 
   /**
-   * Takes out everything below a sequence; default: everything.
-   * @returns how many messages that were; none if the disk does not take it.
+   * Deletes all messages below a sequence number. Default: all messages.
+   * @returns The number of deleted messages; 0 if the write fails.
    */
   drop(below: number = this.#committed): number {
     const { node } = this.#setup;
@@ -474,7 +477,10 @@ export class DurableChannel implements OutgoingChannel {
 
   close(): void {}
 
-  /** The receiver has more than the window holds: an earlier start sent it, and did not note that it arrived. */
+  /**
+   * Handles an acknowledgement beyond the window: an earlier process run sent those messages, and
+   * did not record their acknowledgement.
+   */
   #beyond(next: number, current: boolean): void {
     const { node, counters } = this.#setup;
     const { base, unacknowledged } = this.window;
@@ -484,7 +490,7 @@ export class DurableChannel implements OutgoingChannel {
       return;
     }
     this.#store.flush();
-    // A copy of the database need not hold all that was sent in the epoch.
+    // A restored backup may lack some messages that were sent in the epoch.
     const end = Math.min(next, this.#store.epochEnd(node, this.index, this.epoch));
     if (end <= base) return;
     const { messages, bytes } = this.#store.size(node, this.index, base, end);
@@ -493,7 +499,7 @@ export class DurableChannel implements OutgoingChannel {
     this.refill();
   }
 
-  /** Goes on at another sequence. The receiver is told. */
+  /** Starts a new window at `first`, which is announced to the receiver. */
   #restart(first: number): void {
     const { hasLink } = this.window;
     this.#loaded = first;
@@ -527,7 +533,10 @@ export class DurableChannel implements OutgoingChannel {
     });
   }
 
-  /** Puts the next message into the window. False: there is no room, or that of another epoch is not empty yet. */
+  /**
+   * Puts the next message into the window. Returns false if the window is full, or still holds
+   * messages of another epoch.
+   */
   #take({ type, fields, body, at, ttl }: OutboxMessage, sequence: number, epoch: bigint): boolean {
     if (epoch !== this.epoch) {
       if (this.window.size > 0) return false;

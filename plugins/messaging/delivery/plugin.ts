@@ -9,7 +9,10 @@ import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { deliveryConfig } from "./config.ts";
 import { newSenders, NodeDelivery } from "./delivery.ts";
 
-/** Messages that are acknowledged, sent again, and handed up once and in order. */
+/**
+ * The plugin that retransmits messages until they are acknowledged, and delivers them once and in
+ * order.
+ */
 const plugin: Plugin<Delivery> = definePlugin({
   name: "delivery",
   summary:
@@ -36,7 +39,8 @@ const plugin: Plugin<Delivery> = definePlugin({
     const config = liveConfig(scope);
     const { peers, databases, identity, policy } = needs;
     const { id: self } = identity.self;
-    // To others a reload is no new start: they send again what was taken and not acknowledged.
+    // Peers do not see a reload as a restart: they retransmit received messages that were not
+    // acknowledged.
     const senders = scope.lasting("senders", newSenders);
     const node = own(
       new NodeDelivery({ host, self, peers, databases, policy, config, senders }),

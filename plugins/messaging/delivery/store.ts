@@ -1,14 +1,15 @@
 /**
- * What delivery keeps on disk: the outbox of guaranteed messages, and how far those
- * of other nodes were handled.
+ * The delivery database: the outbox of guaranteed messages, and the progress in handling those from
+ * other nodes.
  *
- * Everything of one turn of the event loop shares one transaction (plugins/shared/group_commit.ts):
- * whoever wrote is told when it is safe, or that it was not. What was acknowledged is deleted with
- * the next transaction or a little later; a message that a crash brings back is known to its receiver.
+ * All writes of one event loop turn share one transaction (plugins/shared/group_commit.ts), and
+ * each writer is told whether it committed. Acknowledged messages are deleted with the next
+ * transaction, or after a short delay. If a crash brings one back, its receiver discards it as a
+ * duplicate.
  *
- * Messages age by a clock of the database's own. While it is open that goes on as the monotonic
- * clock does, however the wall clock is set; for the time in between it believes the wall clock, up
- * to a day.
+ * Message age is measured by the database's own clock. While the database is open, that clock
+ * follows the monotonic clock and ignores changes to the wall clock. For the time that it was
+ * closed, it advances by the wall clock, but by at most a day.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type {
@@ -29,53 +30,52 @@ import { Shares } from "../../../core/kit/shares.ts";
 import type { OutboxConfig } from "./config.ts";
 import { contentColumns, type Contents, encryptContents, MessageColumns } from "./contents.ts";
 
-/** The name of the file. */
 export const fileName = "delivery.db";
-/** How long deletions wait for a transaction to go with, in ms. */
+/** How long deletions wait to be batched with another transaction. */
 const deleteDelayMs = 50;
-/** How long they wait when that one failed, in ms. */
+/** The delay before deletions are retried after a failed commit. */
 const deleteRetryMs = 1000;
-/** How old the clock on disk may be while messages wait, in ms. */
+/** The maximum age of the stored clock reading while messages are pending. */
 const clockAgeMs = 60_000;
-/** What the clock goes on by at most while the database is closed, in ms: somebody may have set the wall clock. */
+/**
+ * The most that the clock advances while the database is closed. The wall clock may have been
+ * changed.
+ */
 const longestClosedMs = 86_400_000;
-/** New senders after which those of long ago are looked for. */
+/** The inbox table is trimmed after this many new senders. */
 const trimAfter = 1000;
 
-/** What is kept of a message in the outbox. */
+/** A message in the outbox. */
 export interface OutboxMessage extends Contents {
   /** When it was written, by {@linkcode DeliveryStore.clockMs}. */
   readonly at: number;
-  /** For how long it is of use, in ms; undefined: nobody said. */
+  /** The message's lifetime in ms, if the sender set one. */
   readonly ttl?: number;
 }
 
-/** A message of the outbox. */
 interface OutboxRow extends OutboxMessage {
   readonly sequence: number;
-  /** In which that counts. */
+  /** The epoch that the sequence number belongs to. */
   readonly epoch: bigint;
 }
 
-/** How far a sender's lane was handled. */
+/** The progress in handling one sender's lane. */
 interface LaneProgress {
   /** The sequence to handle next. */
   readonly next: number;
-  /** How often that was tried in vain. */
+  /** The failed attempts at that message. */
   readonly failures: number;
 }
 
 /** The database of one node's delivery. */
 export class DeliveryStore implements Disposable {
-  /** Of what was written. */
   readonly commits: GroupCommit;
-  /** Messages in the outbox, by the node that they are for. */
+  /** The number of messages in the outbox, by destination. */
   readonly rows: Shares;
-  /** Their bytes. */
+  /** The bytes in the outbox, by destination. */
   readonly bytes: Shares;
-  /** What the last transaction failed with; undefined if it did not. */
+  /** The error of the last transaction; undefined if it succeeded. */
   problem: MycnetError | undefined;
-  /** How messages stand in it. */
   readonly columns: MessageColumns;
   readonly #host: Host;
   readonly #freed: () => void;
@@ -87,18 +87,18 @@ export class DeliveryStore implements Disposable {
   readonly #deletes = new Map<string, { node: string; lane: number; below: number }>();
   readonly #before = new Set<() => void>();
   #newSenders = 0;
-  /** Deletes what was acknowledged, if no transaction does before. */
+  /** Deletes acknowledged messages unless another transaction does so first. */
   #deletion: Timer | undefined;
-  /** What the clock is ahead of the monotonic one, in ms. */
+  /** The offset of the database's clock from the monotonic clock. */
   readonly #clockAheadMs: number;
   #clockNotedMs = -Infinity;
-  /** Names the sequences that are given from now on. */
+  /** The epoch of the sequence numbers that this instance assigns. */
   readonly epoch: bigint;
 
   /**
-   * Opens it, made if it is not there.
-   * @param limits of the outbox; whoever appends sees to them.
-   * @param freed runs when there is less in the outbox than before.
+   * Opens or creates the database.
+   * @param limits The outbox limits. Callers of `append` must enforce them.
+   * @param freed Runs when the outbox has shrunk.
    * @throws `unavailable`.
    */
   constructor(databases: Databases, host: Host, limits: OutboxConfig, freed: () => void) {
@@ -138,7 +138,6 @@ export class DeliveryStore implements Disposable {
     }
   }
 
-  /** Where it is. */
   get path(): string {
     return this.#opened.path;
   }
@@ -148,18 +147,20 @@ export class DeliveryStore implements Disposable {
     return Math.floor(this.#clockAheadMs + this.#host.now());
   }
 
-  /** To be called now and then, and at the end: notes the clock if something waits. */
+  /** Stores the clock reading if messages are pending. Call it periodically and before closing. */
   noteClock(): void {
     if (this.rows.total === 0) return;
     this.#clockNotedMs = -Infinity;
     try {
       this.commits.begin();
     } catch {
-      // It was logged; what waits seems a little younger after the next start.
+      // Already logged. Pending messages will seem slightly younger after the next start.
     }
   }
 
-  /** The nodes and lanes for which something waits, with the first sequence of each. */
+  /**
+   * Returns the nodes and lanes that have pending messages, with their ranges of sequence numbers.
+   */
   pending(): { node: string; lane: number; first: number; next: number }[] {
     return this.#statements.pending.all() as {
       node: string;
@@ -169,7 +170,7 @@ export class DeliveryStore implements Disposable {
     }[];
   }
 
-  /** The sequence that the next message to a node and lane gets. */
+  /** Returns the next sequence number for a node and lane. */
   next(node: string, lane: number): number {
     const key = keyOf(node, lane);
     let next = this.#next.get(key);
@@ -181,7 +182,10 @@ export class DeliveryStore implements Disposable {
     return next;
   }
 
-  /** Puts a message into the outbox; `committed` runs when it is safe there. @throws `unavailable`. */
+  /**
+   * Adds a message to the outbox. `committed` runs when the write is durable or has failed. @throws
+   * `unavailable`.
+   */
   append(
     node: string,
     lane: number,
@@ -196,7 +200,7 @@ export class DeliveryStore implements Disposable {
       this.#statements.append.run(...counts, ...this.columns.of(node, message));
       this.#statements.setNext.run(node, lane, sequence + 1);
     } catch (cause) {
-      // One that does not fit takes the others of its turn with it: so does SQLite.
+      // A failed write rolls back all writes of this turn, as SQLite does when the disk is full.
       const error = this.#failed(cause);
       this.#rollback();
       this.commits.end(error);
@@ -214,7 +218,10 @@ export class DeliveryStore implements Disposable {
     return sequence;
   }
 
-  /** Up to `limit` messages of a lane from a sequence on; none, which is logged, where they cannot be read. */
+  /**
+   * Returns up to `limit` messages of a lane, starting at `from`. On a read error, logs it and
+   * returns none.
+   */
   load(node: string, lane: number, from: number, limit: number): OutboxRow[] {
     try {
       return this.#statements.load.all(node, lane, from, limit).map((row) => ({
@@ -233,12 +240,12 @@ export class DeliveryStore implements Disposable {
     }
   }
 
-  /** What a lane holds from one sequence to another. */
+  /** Returns the size of a lane's messages from `from` up to, but not including, `to`. */
   size(node: string, lane: number, from: number, to: number): { messages: number; bytes: number } {
     return this.#statements.size.get(node, lane, from, to) as { messages: number; bytes: number };
   }
 
-  /** A message was acknowledged: it and those before it are deleted soon. */
+  /** Schedules the deletion of the acknowledged messages below `below`. */
   done(node: string, lane: number, below: number, messages: number, bytes: number): void {
     this.#gone(node, messages, bytes);
     this.#deletes.set(keyOf(node, lane), { node, lane, below });
@@ -246,13 +253,19 @@ export class DeliveryStore implements Disposable {
     this.#freed();
   }
 
-  /** The first sequence below `end` that is still to be sent: neither its own time nor `maxAge` has passed. */
+  /**
+   * Returns the first sequence number below `end` for which neither `ttl` nor `maxAge` has passed,
+   * or else `end`.
+   */
   fresh(node: string, lane: number, end: number, maxAge: number): number {
     const row = this.#statements.fresh.get(node, lane, end, maxAge, maxAge, this.clockMs);
     return row?.sequence as number | null ?? end;
   }
 
-  /** Takes the messages of a lane from its first to below another out of the outbox, with what else this turn wrote. False: the disk did not take that. */
+  /**
+   * Deletes a lane's messages from its first one, `from`, up to `below`, and commits at once.
+   * Returns false if the write fails.
+   */
   drop(node: string, lane: number, from: number, below: number): boolean {
     const { messages, bytes } = this.size(node, lane, from, below);
     let dropped = false;
@@ -260,7 +273,7 @@ export class DeliveryStore implements Disposable {
       this.transaction(() => this.#statements.delete.run(node, lane, below));
       this.commits.tell((error) => void (dropped = error === undefined));
     } catch {
-      return false; // It was logged.
+      return false; // Already logged.
     }
     this.flush();
     if (!dropped) return false;
@@ -269,12 +282,15 @@ export class DeliveryStore implements Disposable {
     return true;
   }
 
-  /** The sequence behind the last message that waits in a lane and counts in an epoch; 0 if none does. */
+  /**
+   * Returns the sequence number after a lane's last pending message of an epoch; 0 if there is
+   * none.
+   */
   epochEnd(node: string, lane: number, epoch: bigint): number {
     return this.#statements.epochEnd.get(node, lane, fromEpoch(epoch))!.next as number | null ?? 0;
   }
 
-  /** How far a sender's lane was handled, if it is known in this epoch. */
+  /** Returns the progress of a sender's lane, if it is known for this epoch. */
   handled(node: string, lane: number, epoch: bigint): LaneProgress | undefined {
     const row = this.#statements.handled.get(node, lane) as
       | LaneProgress & { epoch: Uint8Array }
@@ -283,24 +299,30 @@ export class DeliveryStore implements Disposable {
     return row === undefined || toEpoch(row.epoch) !== epoch ? undefined : row;
   }
 
-  /** Notes how far a sender's lane was handled. To be called by what `beforeCommit` runs. */
+  /** Stores the progress of a sender's lane. Must be called from a `beforeCommit` callback. */
   setHandled(node: string, lane: number, epoch: bigint, { next, failures }: LaneProgress): void {
     const now = Math.floor(this.#host.wallTime());
     this.#statements.setHandled.run(node, lane, fromEpoch(epoch), next, now, failures);
   }
 
-  /** Sees to a commit of this turn's work: `before` runs within the transaction, at its end, once however often it is asked for. */
+  /**
+   * Schedules a commit. `before` runs at the end of the transaction, once even if it is passed
+   * several times.
+   */
   beforeCommit(before: () => void, committed: CommitCallback): void {
     this.commits.tell(committed);
     this.#before.add(before);
   }
 
-  /** The rows that a statement gives. */
+  /** Runs a query and returns its rows. */
   read(sql: string, ...values: SqlValue[]): SqlRow[] {
     return this.#database.prepare(sql).all(...values);
   }
 
-  /** Runs work that is undone if it throws, within the transaction of this turn. Messages that the work sent are undone with it, and their senders told. */
+  /**
+   * Runs `work` in a savepoint of the current transaction. If it throws, its writes are rolled
+   * back, and the messages that it sent fail.
+   */
   transaction<T>(work: (database: SqlDatabase) => T): T {
     this.commits.begin();
     const { waiting } = this.commits;
@@ -318,7 +340,7 @@ export class DeliveryStore implements Disposable {
       this.#database.exec("RELEASE handler");
       return result;
     } catch (error) {
-      // If the work ended the transaction itself, there is nothing left to go back to.
+      // If `work` ended the transaction itself, the savepoint is gone.
       if (this.#database.isTransaction) {
         this.#database.exec("ROLLBACK TO handler; RELEASE handler");
         this.#next.clear();
@@ -332,17 +354,17 @@ export class DeliveryStore implements Disposable {
     }
   }
 
-  /** Commits what is open, and deletes what was acknowledged, now. */
+  /** Commits the open transaction and the pending deletions at once. */
   flush(): void {
     try {
       if (this.#deletes.size > 0) this.commits.begin();
     } catch {
-      // It was logged; what was to be deleted is deleted with the next transaction.
+      // Already logged. The next transaction does the deletions.
     }
     this.commits.flush();
   }
 
-  /** Commits what is open and closes the file. */
+  /** Commits the open transaction and closes the file. */
   [Symbol.dispose](): void {
     this.noteClock();
     this.flush();
@@ -351,7 +373,7 @@ export class DeliveryStore implements Disposable {
     this.#opened[Symbol.dispose]();
   }
 
-  /** The clock as it stands when the database is opened. */
+  /** Returns the database's clock at the time of opening. */
   #readClock(): number {
     const wall = this.#host.wallTime();
     const noted = this.#statements.clock.get() as { clock: number; wall: number } | undefined;
@@ -374,7 +396,7 @@ export class DeliveryStore implements Disposable {
     this.#deletion = undefined;
   }
 
-  /** Ends the transaction with what belongs to its end. */
+  /** Runs the `beforeCommit` callbacks and the pending deletions, then commits. */
   #commit(): void {
     const nowMs = this.#host.now();
     try {
@@ -399,7 +421,6 @@ export class DeliveryStore implements Disposable {
     }
   }
 
-  /** Nothing remains of the transaction. */
   #rollback(): void {
     this.#before.clear();
     this.#next.clear();
@@ -441,26 +462,26 @@ function fromEpoch(epoch: bigint): Uint8Array {
   return bytes;
 }
 
-// The tables of the delivery database, and the statements over them.
+// The tables of the delivery database:
 //
-//   meta     the floor: where lanes begin that are not in `outgoing`; the clock by which
-//            messages age, and the wall clock's time when that was noted, in ms; the key with
-//            which messages are encrypted (contents.ts)
-//   outgoing the next sequence for each node and lane
-//   outbox   what is not acknowledged yet, each with the epoch in which its sequence counts: 64
-//            random bits that each opening of the database draws anew
-//   inbox    for each sender and lane, the epoch, the next sequence to handle, and how often that
-//            was tried in vain
-//   dead     messages that were given up (dead_letters.ts)
+// - meta: the floor, which is the first sequence number of lanes that are not in `outgoing`; the
+//   database's clock and the wall-clock time at which it was stored, in ms; the id of the
+//   encryption key (contents.ts).
+// - outgoing: the next sequence number for each node and lane.
+// - outbox: unacknowledged messages, each with its epoch: 64 random bits that are drawn each time
+//   the database is opened.
+// - inbox: for each sender and lane, the epoch, the next sequence number to handle, and the failed
+//   attempts at that message.
+// - dead: dead letters (dead_letters.ts).
 //
-// Whatever handlers write in their transactions stands beside them, in tables of other names.
+// Handlers write to tables of their own in the same database.
 
-/** Nodes and lanes whose next sequence is kept although nothing waits for them. */
+/** The maximum number of lanes whose next sequence number is kept while they have no messages. */
 const maxIdleLanes = 20_000;
-/** Senders and lanes remembered; the one that was quiet longest is forgotten first. */
+/** The maximum number of rows in `inbox`. The least recently active lane is removed first. */
 const maxInbox = 100_000;
 
-/** What each version added to the one before. */
+/** The schema migrations, one per version. */
 const versions = [
   `
   CREATE TABLE meta (key TEXT PRIMARY KEY, value ANY) STRICT, WITHOUT ROWID;
@@ -513,14 +534,14 @@ function prepareTables({ database, path }: OpenedDatabase, host: Host): void {
     if (version === 0) {
       database.exec("INSERT INTO meta VALUES ('floor', 1)");
     }
-    // What an earlier version wrote counts from now on.
+    // Rows from a schema without timestamps start to age now.
     database.prepare("UPDATE outbox SET at = ? WHERE at = 0").run(Math.floor(host.wallTime()));
     database.exec(`PRAGMA user_version = ${versions.length}; COMMIT`);
   }
   trim(database);
 }
 
-/** Forgets nodes of long ago. A lane that begins again begins above all that was. */
+/** Removes idle lanes. Raising the floor ensures that a lane never reuses a sequence number. */
 function trim(database: SqlDatabase): void {
   const { lanes } = database.prepare("SELECT count(*) AS lanes FROM outgoing").get() as {
     lanes: number;
@@ -535,13 +556,12 @@ function trim(database: SqlDatabase): void {
   trimInbox(database);
 }
 
-/** Forgets senders of long ago, beyond as many as are remembered. */
+/** Removes the least recently active senders beyond `maxInbox`. */
 function trimInbox(database: SqlDatabase): void {
   database.exec(`DELETE FROM inbox WHERE (node, lane) IN
     (SELECT node, lane FROM inbox ORDER BY at DESC LIMIT -1 OFFSET ${maxInbox})`);
 }
 
-/** The statements by name. */
 type StatementName =
   | "clock"
   | "noteClock"
@@ -559,7 +579,6 @@ type StatementName =
   | "setHandled"
   | "fresh";
 
-/** Prepares all of them. */
 function prepareStatements(database: SqlDatabase): Record<StatementName, SqlStatement> {
   const sql: Record<StatementName, string> = {
     clock: `SELECT clock.value AS clock, wall.value AS wall FROM meta AS clock, meta AS wall
@@ -593,11 +612,12 @@ function prepareStatements(database: SqlDatabase): Record<StatementName, SqlStat
 }
 
 /**
- * The database as handlers of guaranteed messages get it: theirs while a transaction's work runs.
+ * The database as handlers of guaranteed messages see it: usable only inside a transaction
+ * callback.
  *
- * What a handler keeps of it, and work that goes on after it returned, would write outside of the
- * transaction, or into that of another message. So between transactions it refuses everything, and so
- * do its statements; those may be kept and used in the next one.
+ * A handler that kept a reference, or continued after it returned, would write outside its
+ * transaction or into that of another message. So the database and its statements throw between
+ * transactions. Statements may be kept for the next transaction.
  */
 class HandlerDatabase implements SqlDatabase {
   readonly #database: SqlDatabase;
@@ -607,7 +627,7 @@ class HandlerDatabase implements SqlDatabase {
     this.#database = database;
   }
 
-  /** Runs work that may use it until it returns. */
+  /** Runs `work`, which may use the database until it returns. */
   lend<T>(work: (database: SqlDatabase) => T): T {
     const before = this.#usable;
     this.#usable = true;

@@ -1,10 +1,10 @@
 /**
- * Who waits before a guaranteed message is written: for word of its receiver, and for room.
+ * The two waits before a guaranteed message is written: for its receiver to become known, and for
+ * space in the outbox.
  *
- * Each node that messages are for has a share of the outbox, so
- * one that is gone for long stops nobody from sending to the others. For one node, first
- * come is first served: they are let go one at a time as room is made, and each takes its
- * room before the next is looked at.
+ * Each destination has a share of the outbox, so a node that is down for long does not block
+ * messages to the others. Senders to one destination are served in FIFO order, and each takes its
+ * space before the next is considered.
  */
 import type { Peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -15,10 +15,13 @@ import { abortedError } from "../../../core/kit/within.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
 
-/** What a message that waits weighs besides its body: it, its promise, its place. */
+/**
+ * The memory charged for a waiting message in addition to its body: its object, promise and queue
+ * entry.
+ */
 export const waiterBytes = 512;
 
-/** What fills the room, by node. */
+/** The outbox usage, by destination. */
 interface OutboxSize {
   readonly rows: Shares;
   readonly bytes: Shares;
@@ -30,30 +33,32 @@ interface Waiter {
   reject(error: MycnetError): void;
 }
 
-/** The room of one outbox. */
+/** Queues senders until the outbox has space for their messages. */
 export class OutboxRoom {
   readonly #config: Pick<DeliveryConfig, "waitingBytes">;
-  /** By the node that they want to send to. */
+  /** By destination. */
   readonly #waiters = new Map<string, Set<Waiter>>();
   #waitingBytes = 0;
 
-  /** Empty. */
   constructor(config: Pick<DeliveryConfig, "waitingBytes">) {
     this.#config = config;
   }
 
-  /** True if a message of so many bytes may go in before all who wait. */
+  /** Returns true if a message of this size fits and no other sender to `node` is waiting. */
   has(size: OutboxSize, node: string, bytes: number): boolean {
     return !this.#waiters.has(node) && fits(size, node, bytes);
   }
 
-  /** True if a sender with so many bytes may wait. One alone may always. */
+  /** Returns true if a sender with a message of this size may wait. The first sender always may. */
   mayWait(bytes: number): boolean {
     return this.#waiters.size === 0 ||
       this.#waitingBytes + bytes + waiterBytes <= this.#config.waitingBytes;
   }
 
-  /** Runs `take` when there is room, and gives what it gives. Rejects as `close` says, or with `aborted`. */
+  /**
+   * Runs `take` when there is space, and returns its result. Rejects with the error passed to
+   * `close`, or with `aborted`.
+   */
   wait(
     node: string,
     bytes: number,
@@ -90,7 +95,7 @@ export class OutboxRoom {
     });
   }
 
-  /** There may be room now. */
+  /** Resumes the waiting senders whose messages fit. */
   made(size: OutboxSize): void {
     for (const [node, waiters] of this.#waiters) {
       for (const waiter of waiters) {
@@ -100,7 +105,7 @@ export class OutboxRoom {
     }
   }
 
-  /** Fails all who wait. */
+  /** Fails all waiting senders. */
   close(error: MycnetError): void {
     for (const waiters of this.#waiters.values()) {
       for (const waiter of waiters) waiter.reject(error);
@@ -108,43 +113,44 @@ export class OutboxRoom {
   }
 }
 
-/** A message may be larger than all the room if it is alone. */
+/** An empty outbox accepts a message of any size. */
 function fits({ rows, bytes }: OutboxSize, node: string, more: number): boolean {
   return rows.total === 0 || rows.fits(node) && bytes.fits(node, more);
 }
 
-/** How long an id may take to become known, in ms. */
+/** How long a sender waits for an unknown node id to become known. */
 const patienceMs = 3000;
-/** How often it is looked for, in ms. */
 const lookMs = 100;
-/** Messages that may wait for that. */
+/** The maximum number of messages that wait for unknown nodes. */
 const mostWaiting = 1000;
 
 /**
- * Guaranteed messages for nodes that nobody here has heard of.
+ * Holds guaranteed messages to unknown node ids.
  *
- * An id may be misspelt, and what is promised to it would lie on the disk for days. But
- * it may as well be news that has not come yet: just after the start, members become
- * known within moments of the first link. So whoever sends to such an id waits a little,
- * and is told then. A node without any link knows nobody it could ask, and takes the word
- * of its program.
+ * A message to a misspelt id would stay on disk for days. But the id may also be correct and not
+ * known yet, because members become known only shortly after the first link is up. So the sender
+ * waits briefly, and then gets an error. A node without any link cannot check, and accepts every
+ * id.
  */
 export class UnheardNodes {
   readonly #host: Host;
   readonly #peers: Peers;
   readonly #stop: AbortSignal;
-  /** One wait for all who send to the same id, which keeps their order. */
+  /** One promise per id, which keeps its senders in order. */
   readonly #waits = new Map<string, Promise<void>>();
   #waiting = 0;
 
-  /** @param stop aborts when delivery stops. */
+  /** @param stop Aborts when delivery stops. */
   constructor(host: Host, peers: Peers, stop: AbortSignal) {
     this.#host = host;
     this.#peers = peers;
     this.#stop = stop;
   }
 
-  /** Undefined for a node that may be sent to. Else resolves once it may, and rejects with `unknown_peer` if that takes too long. */
+  /**
+   * Returns undefined if the node is known. Otherwise returns a promise that resolves when it is,
+   * or rejects with `unknown_peer` after the timeout.
+   */
   of(node: string, store: DeliveryStore): Promise<void> | undefined {
     let wait = this.#waits.get(node);
     if (wait === undefined) {

@@ -1,4 +1,4 @@
-/** Nodes with messengers, for the tests of this room. */
+/** Test fixture: a cluster of nodes with messengers. */
 import type { NodeType } from "@mycnet/protocols/identity";
 import { FakeNet, FakeNode } from "../../shared/net_fakes.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
@@ -17,14 +17,14 @@ export class Cluster extends FakeNet implements AsyncDisposable {
     this.addAll(ids, () => undefined);
   }
 
-  /** Those of which `tracing` knows something trace with it. */
+  /** Creates a cluster in which `tracing` supplies each node's tracing, if any. */
   static traced(ids: string[], tracing: (id: string) => Tracing | undefined): Cluster {
     const cluster = new Cluster();
     cluster.addAll(ids, tracing);
     return cluster;
   }
 
-  /** Nodes of several types. */
+  /** Creates a cluster of nodes with the given types. */
   static typed(types: Readonly<Record<string, NodeType>>): Cluster {
     const cluster = new Cluster();
     cluster.addAll(Object.keys(types), () => undefined, (id) => types[id]);

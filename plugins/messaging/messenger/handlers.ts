@@ -1,14 +1,15 @@
 /**
- * The way in: which names this node handles, and what is being handled.
+ * The receiving side of the messenger: the registered handlers and their running invocations.
  *
- * Handlers are found by frame type and route, as they stand in the frame, so
- * that no name is put together for each message. What is being handled is bounded by sender, and
- * counts until its handler is done: one that was given up holds its bytes all the same.
+ * Handlers are looked up by frame type and route, so no name is built per message. Invocations are
+ * bounded per sender. Each counts until its handler returns, because a cancelled one still holds
+ * its bytes.
  *
- * Before the program that embeds the node goes, or is registered anew, what is being handled is
- * finished (`pause`). Guaranteed messages wait on their senders' disks from the beginning. All
- * others are still handled until what ran at the beginning is done, which may depend on them, or
- * half of the time is over: so whatever is begun has time to end.
+ * `pause` drains the invocations before the embedding program stops or registers its handlers
+ * again. Guaranteed messages are refused from the start, and wait on their senders' disks. Other
+ * messages are still accepted, because running handlers may depend on them. That ends when those
+ * handlers are done or half of the time has passed, so that every handler that starts has time to
+ * finish.
  */
 import { type MessageFields, messageTypeName, type ResolvedType } from "@mycnet/protocols/frame";
 import type {
@@ -38,12 +39,15 @@ import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed } from "./keyed_request.ts";
 
 /**
- * Messages and requests of one sender that may be in their handlers at once, and half of those of all
- * senders. More requests are refused, more messages dropped and counted, or not taken, where they are
- * acknowledged, so that they come again.
+ * The maximum concurrent invocations per sender. The total for all senders is twice this. Beyond
+ * it, requests are refused, best-effort messages are dropped and counted, and acknowledged messages
+ * are left for their sender to retransmit.
  */
 const maxHandled = 10_000;
-/** A larger message takes the place of several: a small frame may have been compressed. */
+/**
+ * A message takes one slot of the quota per this many bytes, because a small compressed frame can
+ * expand to a large body.
+ */
 const placeBytes = 32 * 1024;
 
 /** Raft goes on during a pause: a draining voter still counts for the quorum, and hands over. */
@@ -56,7 +60,7 @@ interface HandlerEntry {
   readonly handler: NamedHandler;
 }
 
-/** The handlers of one frame type by route; "" is that of messages without one. */
+/** The handlers of one frame type, by route. Messages without a route use "". */
 interface TypeHandlers {
   readonly byRoute: Map<string, HandlerEntry>;
   readonly registration: Disposable;
@@ -64,9 +68,9 @@ interface TypeHandlers {
 
 /** The handlers of one node. */
 export class Handlers implements Disposable {
-  /** Messages without an answer that nobody handled, or that were too many. */
+  /** One-way messages that had no handler or exceeded the quota. */
   dropped = 0;
-  /** Messages without an answer whose handler failed, and that do not come again. */
+  /** One-way messages whose handler failed, and that will not be redelivered. */
   lost = 0;
   readonly #peers: Peers;
   readonly #host: Pick<Host, "now">;
@@ -76,13 +80,12 @@ export class Handlers implements Disposable {
   readonly #delivery: Delivery;
   readonly #keyed: KeyedRequests;
   readonly #receiving: Disposable;
-  /** What is in its handler, by sender. */
+  /** The slots taken by running handlers, by sender. */
   readonly #handled = new Shares(2 * maxHandled);
   #disposed = false;
-  /** What is begun: all; all but guaranteed messages; nothing. */
+  /** Which messages may start: all, all except guaranteed ones, or none. */
   #begins: "all" | "unkept" | "nothing" = "all";
 
-  /** Handles nothing at first. */
   constructor(
     peers: Peers,
     delivery: Delivery,
@@ -132,7 +135,9 @@ export class Handlers implements Disposable {
     };
   }
 
-  /** Resolves when what is being handled is done, or after `drainMs`. Begins nothing afterwards. */
+  /**
+   * Resolves when the running handlers are done, or after `drainMs`. No handler starts afterwards.
+   */
   async pause(drainMs: number): Promise<void> {
     if (this.#begins === "nothing") return;
     const after = (ms: number) => {
@@ -148,14 +153,14 @@ export class Handlers implements Disposable {
     }
   }
 
-  /** Begins everything again. */
+  /** Accepts all messages again after `pause`. */
   resume(): void {
     if (this.#begins === "all") return;
     this.#begins = "all";
     this.#delivery.retryUnhandled();
   }
 
-  /** Aborts what is being handled, handles no more. */
+  /** Aborts the running invocations and unregisters all handlers. */
   [Symbol.dispose](): void {
     this.#disposed = true;
     this.#receiving[Symbol.dispose]();
@@ -207,14 +212,14 @@ export class Handlers implements Disposable {
     if (!invocation.over) this.#keep(invocation);
   }
 
-  /** Keeps what its handler is not done with: those that answer at once never get here. */
+  /** Tracks an invocation whose handler is still running. Synchronous handlers skip this. */
   #keep(invocation: Invocation): void {
     if (this.#disposed) return invocation.stop();
     this.#invocations.add(invocation);
     invocation.kept();
   }
 
-  /** A message that is acknowledged. */
+  /** Handles a `high` or guaranteed message. */
   #acknowledged(message: ArrivedMessage): MessageVerdict {
     const { type, fields, from, level, body } = message;
     if (this.#begins === "nothing") return "busy";
@@ -283,7 +288,7 @@ export class Handlers implements Disposable {
     });
   }
 
-  /** Runs the handler of a request that has taken its places. */
+  /** Runs the handler of a request that has taken its slots of the quota. */
   #start(
     { name, handler }: HandlerEntry,
     exchange: IncomingExchange,

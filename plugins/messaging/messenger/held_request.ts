@@ -3,7 +3,7 @@ import type { IncomingHandlers } from "../../../core/contracts/peers.ts";
 
 /**
  * Starts a request once its link has caught up, and forwards the events of its exchange.
- * @param start told whether the exchange was closed in the meantime.
+ * @param start Its argument is true if the exchange was closed in the meantime.
  */
 export function holdRequest(
   caughtUp: Promise<void>,

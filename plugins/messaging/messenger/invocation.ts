@@ -31,28 +31,27 @@ import type { Deadline, Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/tracing.ts";
 
 export const nothing = new Uint8Array(0);
-/** What a caller is told whose request this node does not answer any more. */
+/** The reset message for requests that are refused because this node is stopping. */
 export const stopping = "the serving node is stopping or reloading";
 
-/** What handling a message works with. */
 export interface InvocationSetup {
   readonly log: Logger;
   readonly rareLog: RareLog;
   readonly deadlines: Deadlines;
   readonly tracing: Tracing;
-  /** How long the handler of a guaranteed message may take, in ms. */
+  /** The timeout for the handler of a guaranteed message. */
   longestMs(): number;
-  /** It is over, whichever way. */
+  /** Called when the invocation has ended, for any reason. */
   done(invocation: Invocation): void;
-  /** The handler of a message failed, which nobody else is told. */
+  /** Called when a handler fails and no sender will learn of it. */
   lost(): void;
-  /** Its handler is done, which may be long after that. */
+  /** Called when the handler returns, which may be long after `done`. */
   handled(invocation: Invocation): void;
 }
 
 /**
- * One message or request being handled. The ways that need closures are methods of their own: V8
- * allocates what a closure captures on entering its function, whichever way is taken.
+ * The handling of one message or request. Code paths that need closures are separate methods,
+ * because V8 allocates a closure's context on entering the function, whichever path is taken.
  */
 export class Invocation implements MessageContext, IncomingHandlers, Member {
   static {
@@ -60,7 +59,7 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
   }
 
   place = -1;
-  /** How many of its sender's places it takes until its handler is done. */
+  /** The slots of its sender's quota that it holds until the handler returns. */
   places = 1;
   readonly from: Principal;
   readonly name: string;
@@ -70,25 +69,28 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
   readonly timeLeftMs: number | undefined;
   readonly reliability: ReliabilityLevel;
   readonly redelivered: boolean;
-  /** What it came to nothing with, once it did. */
+  /** The error, once the invocation has failed. */
   failure: unknown;
   readonly #setup: InvocationSetup;
   readonly #arrived: ArrivedMessage | undefined;
   #finished: PromiseWithResolvers<void> | undefined;
   readonly #exchange: IncomingExchange | undefined;
   #deadline: Deadline | undefined;
-  /** Made when the handler asks for its signal: most never do. */
+  /** Created on the first use of `signal`. Most handlers never use it. */
   #abort: AbortController | undefined;
   #ended: MycnetError | undefined;
   #over = false;
-  /** Its transaction went through: it does not come again, whatever its handler says later. */
+  /**
+   * True once the handler's transaction has succeeded. The message is then not redelivered, even if
+   * the handler throws.
+   */
   #noted = false;
   readonly #trace: TraceContext | undefined;
   #span: Span | undefined;
 
   /**
-   * @param exchange absent for a message that wants no answer.
-   * @param arrived present for one that is acknowledged.
+   * @param exchange Undefined for a one-way message.
+   * @param arrived Set for an acknowledged message.
    */
   constructor(
     setup: InvocationSetup,
@@ -134,12 +136,12 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
     );
   }
 
-  /** True once it was answered, failed or given up. */
+  /** True once the invocation has responded, failed or been cancelled. */
   get over(): boolean {
     return this.#over;
   }
 
-  /** Settles once it is over, with what it failed with. */
+  /** Resolves when the invocation ends, or rejects with its error. */
   finished(): Promise<void> {
     this.#finished ??= Promise.withResolvers();
     return this.#finished.promise;
@@ -154,7 +156,7 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
   #handleTraced(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {
     const { tracing } = this.#setup;
     const trace = this.#trace;
-    // A message that wants no answer is a span only where it belongs to a trace: there may be many.
+    // One-way messages can be numerous, so they get a span only as part of an existing trace.
     if (this.#exchange !== undefined || trace !== undefined) {
       const kind = this.#exchange === undefined ? "consumer" : "server";
       const work = { service: "messenger", method: this.name, peer: this.from.id };
@@ -187,11 +189,12 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
     });
   }
 
-  /** Its handler is still at work: from now on its deadline ends it. */
+  /** Starts the deadline timer. Called if the handler did not finish synchronously. */
   kept(): void {
     if (this.reliability === "guaranteed") {
       this.#deadline = this.#setup.deadlines.add(this.#setup.longestMs(), () => {
-        // A code that counts as a failure of the message, unlike those that speak of the moment.
+        // `internal` counts as a failed attempt, which a transient code such as `timeout` would
+        // not.
         const why = "the handler exceeded plugins.messenger.handlerTimeout";
         this.#end(new MycnetError("internal", why));
       });
@@ -201,14 +204,15 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
     this.#deadline = this.#setup.deadlines.add(this.timeLeftMs, () => this.#expire());
   }
 
-  /** This node stops. */
+  /** Aborts the invocation because this node is stopping. */
   stop(): void {
     this.#exchange?.reset("shutting_down", stopping);
     this.#end(new MycnetError("closed", "this node is stopping or reloading"));
   }
 
   item(body: Uint8Array): void {
-    // Requests here have no items; giving the credit back lets a sender that differs finish.
+    // These requests have no items. Returning the credit lets a sender that uploads some anyway
+    // finish.
     this.#exchange?.grant(body.length);
   }
   end(): void {}
@@ -234,8 +238,8 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
   }
 
   /**
-   * The answer waits here, not in the link: it is what a peer that does not read costs, and the
-   * bound of exchanges bounds it.
+   * Holds the response until the link is writable. The limit on exchanges thereby bounds the memory
+   * used for a peer that does not read.
    */
   #waitForRoom(link: PeerLink, answer: Uint8Array | void): void {
     link.writable(undefined, answer?.length).then(
@@ -244,7 +248,7 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
     );
   }
 
-  /** The link is gone, which the exchange hears as well, or holds as many answers as it may. */
+  /** The link is closed, which the exchange also reports, or has too many queued responses. */
   #noRoom(error: unknown): void {
     if (this.#over || codeOf(error) !== "overloaded") return;
     this.#exchange?.reset("overloaded", "too many unread responses are queued");
@@ -261,7 +265,8 @@ export class Invocation implements MessageContext, IncomingHandlers, Member {
     if (this.#over) return;
     const code = codeOf(error);
     const known = code !== undefined && Object.hasOwn(errorCodes, code);
-    // Who tries again says so, once; and who asked is told, but for what is nobody else's business.
+    // Log only errors that are not reported elsewhere. Delivery logs those that it retries, and a
+    // requester receives those with a known code.
     const isLost = this.#exchange === undefined &&
       (this.reliability !== "guaranteed" || this.#noted);
     if (isLost) this.#setup.lost();

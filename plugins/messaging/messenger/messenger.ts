@@ -1,19 +1,19 @@
 /**
- * Messages by name between nodes.
+ * The sending side of the messenger: named messages and requests between nodes.
  *
- * A name resolves to a frame type and, for `custom.` names, a route. Sending
- * finds the best link to the node, or has one dialled; when the link is full the
- * sender waits for room (or fails with `overloaded`), so that backpressure
- * reaches whoever causes it. A request is an exchange of the link with a
- * deadline of its own; answer, failure, reset, lost link, deadline and the
- * caller's signal each end it, the first one wins; a request is never sent twice.
+ * A name resolves to a frame type and, for `custom.` names, a route. Sending uses the best link to
+ * the node, or dials one. If the link is full, the sender waits or fails with `overloaded`, so that
+ * backpressure reaches the source.
  *
- * A message without an answer is handed to the link, or, where it is to be acknowledged
- * (so asked, or in force on the link), to the delivery, which sees it through.
+ * A request is an exchange with its own deadline, and is never sent twice. It ends with the first
+ * of: a response, a failure, a reset, the loss of the link, the deadline, or the caller's signal.
  *
- * On the way in (handlers.ts) a handler runs once a message. What it
- * throws becomes a failure: with its code if it has one of the table, else as
- * `internal`, the details staying in this node's log.
+ * A one-way message is written to the link. If the sender or the link's profile asks for
+ * acknowledgements, it goes to the delivery plugin instead.
+ *
+ * The receiver (handlers.ts) runs a handler once per message. An error with a known code is
+ * returned with that code. Any other is returned as `internal`, and its details stay in the
+ * receiver's log.
  */
 import {
   type MessageFields,
@@ -48,32 +48,35 @@ import { LinkFinder } from "../../shared/link_finder.ts";
 import { checkRelation } from "../../shared/relation.ts";
 import { Handlers } from "./handlers.ts";
 
-/** The longest time left that a frame can carry, in ms. */
+/** The largest deadline that a frame can carry. */
 const maxDeadlineMs = 2 ** 32 - 1;
-/** Types below are the link's own. */
+/** Lower frame types belong to the link protocol. */
 const firstMessageType = 0x0100;
-/** Names whose meaning is remembered. */
+/** The size limit of the cache of resolved names. */
 const maxNames = 1000;
 const noOptions: RequestOptions = Object.freeze({});
-/** What a message that was handed over at once resolves with. */
+/** Returned for messages that were written to the link at once. */
 const sent = Promise.resolve();
 
-/** How long handlers may take, in ms. */
+/** Timeouts for handlers, in ms. */
 interface HandlingTimes {
-  /** When the node stops or reloads. Default 5 s. */
+  /** How long to wait for handlers when the node stops or reloads. Default 5 s. */
   readonly drainTimeout: number;
-  /** With a guaranteed message, those behind which wait. Default 30 minutes. */
+  /**
+   * The limit for the handler of a guaranteed message, which blocks later messages. Default 30
+   * minutes.
+   */
   readonly handlerTimeout: number;
 }
 
 const defaultTimes: HandlingTimes = { drainTimeout: 5000, handlerTimeout: 1_800_000 };
 
-/** A quorum that was not reached, with what did arrive. */
+/** The error for a quorum that was not reached. It carries the replies that arrived. */
 export class NoQuorumError extends MycnetError {
-  /** The replies until then, good and bad. */
+  /** The successful and failed replies received before the quorum became impossible. */
   readonly replies: readonly Reply[];
 
-  /** Makes one. */
+  /** Creates the error with the code `no_quorum`. */
   constructor(message: string, replies: readonly Reply[]) {
     super("no_quorum", message);
     this.replies = replies;
@@ -90,7 +93,7 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #peers: Peers;
   readonly #delivery: Delivery;
   readonly #tracing: Tracing;
-  /** What is in force on links. */
+  /** Caches the reliability level in force on each link. */
   readonly #levels = new WeakMap<PeerLink, ReliabilityLevel>();
   readonly #deadlines: Deadlines;
   readonly #finder: LinkFinder;
@@ -101,7 +104,6 @@ export class NodeMessenger implements Messenger, Disposable {
   #failed = 0;
   readonly #countFailure = () => void this.#failed++;
 
-  /** Handles nothing at first. */
   constructor(
     host: Host,
     peers: Peers,
@@ -142,7 +144,8 @@ export class NodeMessenger implements Messenger, Disposable {
       this.#finder.check(options.signal);
       const link = this.#peers.link(node);
       const level = options.reliability ?? (link === undefined ? undefined : this.#levelOf(link));
-      // Of those that wait for room none overtakes another.
+      // A critical message bypasses a full link only if it would not wait, so waiting messages stay
+      // in order.
       const isFull = link?.full &&
         !(options.priority === "critical" && options.wait === false && link.takesCritical);
       if (level === undefined || level === "best-effort" && (link === undefined || isFull)) {
@@ -157,7 +160,7 @@ export class NodeMessenger implements Messenger, Disposable {
     }
   }
 
-  // Not async: what a healthy cluster does needs no promise but the answer's.
+  // Not async, so that the common path allocates only the response's promise.
   request(
     node: string,
     name: string,
@@ -220,7 +223,7 @@ export class NodeMessenger implements Messenger, Disposable {
         ),
       );
     } finally {
-      // Whoever breaks out of the loop wants none of the others.
+      // Cancel the remaining requests if the caller leaves the loop early.
       rest.abort();
     }
   }
@@ -269,20 +272,22 @@ export class NodeMessenger implements Messenger, Disposable {
     this.#handlers.resume();
   }
 
-  /** Requests that were made and failed, and messages that could not be sent or handled. */
+  /**
+   * Returns the counts of failed sends and requests, and of messages that were dropped or failed.
+   */
   metrics(): Readonly<Record<string, number>> {
     const { dropped, lost } = this.#handlers;
     return { failed_sends: this.#failed, messages_dropped: dropped, messages_failed: lost };
   }
 
-  /** Fails what waits, aborts what is being handled, handles no more. */
+  /** Fails waiting senders, aborts running handlers and unregisters them. */
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#handlers[Symbol.dispose]();
     this.#deadlines[Symbol.dispose]();
   }
 
-  /** Sends once there is a link, and room where the message is not acknowledged. */
+  /** Waits for a link, and for buffer space if the message is best-effort, then sends. */
   async #sendLater(
     node: string,
     resolved: ResolvedType,
@@ -302,7 +307,7 @@ export class NodeMessenger implements Messenger, Disposable {
     return await this.#deliver(node, level, resolved, bytes, options);
   }
 
-  /** Hands a message to the link: all that best effort means. */
+  /** Writes a best-effort message to the link. */
   #post(
     link: PeerLink,
     { type, route }: ResolvedType,
@@ -396,7 +401,7 @@ export class NodeMessenger implements Messenger, Disposable {
     }
   }
 
-  /** What a name means on the wire; remembered, since the same few are used all the time. */
+  /** Returns the frame type and route of a name. Cached, because programs use few names. */
   #resolve(name: string): ResolvedType {
     const known = this.#names.get(name);
     if (known !== undefined) return known;
@@ -412,7 +417,7 @@ export class NodeMessenger implements Messenger, Disposable {
   }
 }
 
-/** Any error as one that has a code. */
+/** Returns the error if it has a known code, and otherwise wraps it as `internal`. */
 function withCode(error: unknown): Error & { readonly code: ErrorCode } {
   const code = codeOf(error);
   if (code !== undefined && Object.hasOwn(errorCodes, code) && error instanceof Error) {
@@ -428,10 +433,10 @@ function checkBytes(bytes: Uint8Array): void {
 
 const handlerSaysSo = "The remote handler returned this error; see its message for the cause.";
 
-/** A request under way; settles its promise exactly once. */
+/** An in-flight request. Settles its promise exactly once. */
 class PendingRequest implements ExchangeHandlers {
   readonly answer: Promise<Uint8Array<ArrayBuffer>>;
-  /** What was asked of whom, for errors; put into words only when one happens. */
+  /** For error messages, which are built only on failure. */
   readonly #name: string;
   readonly #node: string;
   #resolve!: (bytes: Uint8Array<ArrayBuffer>) => void;
@@ -445,8 +450,8 @@ class PendingRequest implements ExchangeHandlers {
   #aborted: (() => void) | undefined;
 
   /**
-   * @param failed runs once when it comes to nothing, before `answer` rejects.
-   * @param span ends with it.
+   * @param failed Runs once on failure, before `answer` rejects.
+   * @param span Ends when the request does.
    */
   constructor(
     name: string,
@@ -468,13 +473,13 @@ class PendingRequest implements ExchangeHandlers {
     return `"${this.#name}" to node "${this.#node}"`;
   }
 
-  /** The exchange is open: from now on the deadline ends it. */
+  /** Sets the open exchange and its deadline. */
   opened(exchange: Exchange, deadline: Deadline): void {
     this.#exchange = exchange;
     this.#deadline = deadline;
   }
 
-  /** So does a signal. */
+  /** Cancels the request when the signal aborts. */
   heed(signal: AbortSignal): void {
     this.#signal = signal;
     this.#aborted = () => {
@@ -484,7 +489,6 @@ class PendingRequest implements ExchangeHandlers {
     signal.addEventListener("abort", this.#aborted, { once: true });
   }
 
-  /** The deadline passed. */
   expire(): void {
     this.#giveUp(
       "deadline_exceeded",
@@ -505,7 +509,7 @@ class PendingRequest implements ExchangeHandlers {
   failure(_fields: MessageFields, body: Uint8Array): void {
     if (!this.#settle()) return;
     const { code, message } = decodeFailure(body);
-    // What helps against a code of ours is advice about the runtime, and this is a handler's own word.
+    // A code's default remedy is about the runtime, and does not apply to a handler's own error.
     const remedy = code === "internal" ? undefined : handlerSaysSo;
     this.#fail(new MycnetError(code, `${this.#what} failed: ${message}`, { remedy }));
   }
@@ -536,8 +540,8 @@ class PendingRequest implements ExchangeHandlers {
 }
 
 /**
- * Yields the value of each promise as it comes. None of them may reject:
- * make failures values first. Leaving the loop early leaves the rest alone.
+ * Yields the values of promises in the order in which they resolve. No promise may reject. Leaving
+ * the loop early does not cancel the rest.
  */
 async function* completions<T>(promises: readonly Promise<T>[]): AsyncIterable<T> {
   const arrived: T[] = [];
@@ -553,7 +557,7 @@ async function* completions<T>(promises: readonly Promise<T>[]): AsyncIterable<T
       await wake.promise;
       wake = Promise.withResolvers<void>();
     }
-    // Whatever arrives while the consumer works is found by the next pass.
+    // Values that arrive while the consumer is busy are yielded in the next pass.
     for (const value of arrived.splice(0)) {
       yielded++;
       yield value;

@@ -1,4 +1,4 @@
-/** The `messenger` plugin: messages by name over the node's links. */
+/** The `messenger` plugin: named messages over the node's links. */
 import { z } from "zod";
 import { delivery, type Messenger, messenger } from "../../../core/contracts/messenger.ts";
 import { peers } from "../../../core/contracts/peers.ts";
@@ -9,7 +9,9 @@ import { defaultResultLimits, KeyedRequests } from "../../shared/keyed.ts";
 import { Tracing } from "../../shared/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";
 
-/** Messages by name: send, request, broadcast, scatter, quorum, handle. */
+/**
+ * The plugin that provides named messages: send, request, broadcast, scatter, quorum and handle.
+ */
 const plugin: Plugin<Messenger> = definePlugin({
   name: "messenger",
   summary: "Named messages between nodes: send, request, broadcast, scatter and quorum.",

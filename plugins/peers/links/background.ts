@@ -1,4 +1,7 @@
-/** Tells the runtime's periodic messages from traffic, so that they do not speed up health checks. */
+/**
+ * Distinguishes the runtime's periodic messages from application traffic, so that they do not speed
+ * up health checks.
+ */
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 
 const serviceCall = messageTypes["service.call"];

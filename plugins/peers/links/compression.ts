@@ -3,20 +3,20 @@
  *
  * The zstd level comes from the profile (low 1, medium 3, high 9), and a renegotiation may change
  * it. If the peer cannot renegotiate, a profile that adapts by bandwidth or latency chooses the
- * level locally, from what the link does: bytes that pile up say that the network is the
- * slower part and more work is worth it; an empty queue says that the processor is, and less is.
- * A step takes a run of equal observations and a second since the last one, so that it does not
- * swing. (The zstd command's --adapt goes by the same signs.)
+ * level locally. A growing send queue means that the network is the bottleneck, and raises the
+ * level. An empty queue means that the CPU is, and lowers it. To prevent oscillation, a step needs
+ * a run of equal observations and one second since the last step. (`zstd --adapt` uses the same
+ * signals.)
  *
- * What does not shrink is left alone: a body that saves less than an eighth goes out as it was, and
- * after a few of them in a row bodies of that message type are not tried for a while, then one is,
- * by a sample first. The while doubles up to a bound and ends with the first success.
+ * A body that shrinks by less than an eighth is sent uncompressed. After a few such bodies in a
+ * row, their message type is skipped for a number of bodies, and then tried again on a sample. That
+ * number doubles up to a limit, and is reset by the first success.
  *
- * Everything happens at once on the caller's turn: one body of 64 KiB costs 0.1 ms at level 1 and
- * 0.6 ms at level 9, one of 256 KiB 0.4 and 0.5 ms (level 9 is for bodies up to 64 KiB; above, level
- * 3 saves as much in a quarter of the time). A Worker was measured: to hand it 64 KiB and have them
- * back takes a copy, some 20 µs of this thread to post alone, and about 0.2 ms by the clock, in which
- * whatever follows in the lane would have to be held back. That is no gain over 0.1 ms; so there is none.
+ * Compression is synchronous. A 64 KiB body costs 0.1 ms at level 1 and 0.6 ms at level 9, and a
+ * 256 KiB body 0.4 and 0.5 ms. (Above 64 KiB, level 3 replaces level 9: it saves as much in a
+ * quarter of the time.) A Worker would gain nothing. A round trip of 64 KiB to one takes a copy,
+ * about 20 µs of this thread to post, and about 0.2 ms in total, during which the rest of the lane
+ * would have to wait.
  */
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -31,11 +31,14 @@ const stepOf: Readonly<Record<Exclude<CompressionLevel, "none">, number>> = {
   medium: 1,
   high: 2,
 };
-/** The largest body, as the link machine sends them, and so the largest window that a frame may ask for. */
+/**
+ * Log2 of the largest body that the link machine compresses, and so of the largest window that a
+ * zstd frame may request.
+ */
 const windowLog = 18;
-/** Above this size level 9 takes milliseconds, which critical messages would wait. */
+/** Above this size, level 9 takes milliseconds, and would delay critical messages. */
 const bestEffortBytes = 64 * 1024;
-/** A body must shrink below this part of its size, as blocks must in ZFS and RocksDB. */
+/** A body must shrink below this fraction of its size, as blocks must in ZFS and RocksDB. */
 const worthwhile = 7 / 8;
 /**
  * Shard batches below this size are compressed only between datacenters or at the highest level,
@@ -43,21 +46,21 @@ const worthwhile = 7 / 8;
  */
 const smallBatchBytes = 32 * 1024;
 const shardBatch = messageTypes["shards.batch"];
-/** Failures in a row after which bodies of a type are left alone. */
+/** Consecutive failures to shrink after which a message type is skipped. */
 const patience = 4;
-/** A body is large from here on: more than one usual slice. */
+/** A body above this size, one default slice, is charged to the input budget as expensive. */
 const largeBytes = 64 * 1024;
-/** How many bodies are left alone at first, and at most. */
+/** The initial and the maximum number of bodies that are skipped. */
 const firstRest = 16;
 const longestRest = 1024;
-/** What is tried of a large body after a rest. */
+/** The size of the sample on which a large body is tried after a failure. */
 const sampleBytes = 4096;
-/** Message types that are told apart; the rest share one place. */
+/** The number of message types tracked separately. Further types share one entry. */
 const maxTypes = 64;
-/** Queued bytes from which on the network counts as the slower part, and below which the processor does. */
+/** Queue sizes above which the network counts as the bottleneck, and below which the CPU does. */
 const backlogBytes = 256 * 1024;
 const idleBytes = 16 * 1024;
-/** Equal observations, and time between steps, that a step takes. */
+/** A level change needs this many equal observations, and this much time since the last change. */
 const run = 32;
 const stepMs = 1000;
 
@@ -72,46 +75,45 @@ export const availableCompressions: readonly string[] = [
   "none",
 ];
 
-/** What compression has come to. Shared by all links of a node, or of one link. */
+/** Compression counters, for one link or for all links of a node. */
 export interface CompressionCounters {
-  /** Bytes of bodies before they were compressed, of those that were. */
+  /** The original size of the bodies that were sent compressed. */
   bytesBefore: number;
-  /** The same after. */
+  /** Their compressed size. */
   bytesAfter: number;
-  /** Bytes of compressed bodies that arrived. */
+  /** The size of the compressed bodies received. */
   bytesReceived: number;
-  /** The same after decompression. */
+  /** Their size after decompression. */
   bytesExpanded: number;
-  /** Bodies over the threshold that were sent as they were. */
+  /** The number of bodies over the threshold that were sent uncompressed. */
   leftAlone: number;
 }
 
-/** All at zero. */
 export function newCompressionCounters(): CompressionCounters {
   return { bytesBefore: 0, bytesAfter: 0, bytesReceived: 0, bytesExpanded: 0, leftAlone: 0 };
 }
 
-/** What a compressor and its link tell each other: an adaptive level goes by the first two. */
+/** The compressor's view of its link. An adaptive level uses `now` and `backlog`. */
 export interface CompressionLoad {
   /** Monotonic time in ms. */
   now(): number;
   /** Bytes that wait to be written. */
   backlog(): number;
-  /** Told of each body that becomes a large one. */
+  /** Called before a body is decompressed to a large size. */
   expands(): void;
 }
 
-/** What is known of the bodies of one message type. */
+/** The recent compression results for one message type. */
 interface Experience {
-  /** Failures in a row. */
+  /** Consecutive bodies that did not shrink. */
   failures: number;
-  /** Bodies still to be left alone. */
+  /** The number of bodies still to skip. */
   resting: number;
-  /** How many the next rest lasts. */
+  /** The number of bodies to skip next time. */
   rest: number;
 }
 
-/** How hard one link compresses. */
+/** The zstd level of one link, fixed or adapted to the link's backlog. */
 class Effort {
   #step: number;
   readonly #highest: number;
@@ -130,7 +132,7 @@ class Effort {
     return steps[this.#step];
   }
 
-  /** The level for a body, after a look at the link. */
+  /** Samples the link's backlog, and returns the level for a body of this size. */
   levelFor(size: number): number {
     if (this.#load !== undefined) this.#observe(this.#load);
     return size > bestEffortBytes ? Math.min(this.level, 3) : this.level;
@@ -156,7 +158,7 @@ class Effort {
 
 /** The compressor of one link. */
 export class LinkCompressor implements LinkCompression {
-  /** What this link has come to. */
+  /** The counters of this link alone. */
   readonly counters: CompressionCounters = newCompressionCounters();
   /** Time spent compressing and decompressing, in ms. Measured only if the link renegotiates. */
   cpuMs = 0;
@@ -170,8 +172,8 @@ export class LinkCompressor implements LinkCompression {
   readonly #load: CompressionLoad | undefined;
 
   /**
-   * @param level as the profile has it.
-   * @param highest the most that an adaptive level may become; undefined: the level stays.
+   * @param level The profile's level.
+   * @param highest The maximum for an adaptive level. If undefined, the level is fixed.
    */
   constructor(
     level: Exclude<CompressionLevel, "none">,
@@ -201,7 +203,7 @@ export class LinkCompressor implements LinkCompression {
     if (level !== "none") this.#effort = new Effort(stepOf[level], stepOf[level], undefined);
   }
 
-  /** What a link shows of it. */
+  /** The statistics shown in the link's info. */
   get info(): {
     readonly level: number;
     readonly bytesBefore: number;
@@ -211,7 +213,7 @@ export class LinkCompressor implements LinkCompression {
     return { level: this.level, bytesBefore, bytesAfter };
   }
 
-  /** The body compressed, or undefined if that is not worth it. */
+  /** Returns the compressed body, or undefined if compression is not worthwhile. */
   compress(bytes: Uint8Array, type: number = 0): Uint8Array | undefined {
     const known = this.#experience(type);
     if (known.resting > 0) {
@@ -221,7 +223,7 @@ export class LinkCompressor implements LinkCompression {
     const level = this.#effort.levelFor(bytes.length);
     const isSmallBatch = type === shardBatch && bytes.length < smallBatchBytes;
     if (isSmallBatch && !this.isWan && level < steps[2]) return this.#leave();
-    // After failures, a part tells as much as the whole.
+    // After a failure, try a sample first.
     if (known.failures > 0 && bytes.length > 4 * sampleBytes) {
       const sample = bytes.subarray(0, sampleBytes);
       if (!pays(this.#deflate(sample, steps[0]), sample)) return this.#failed(known);
@@ -237,7 +239,10 @@ export class LinkCompressor implements LinkCompression {
     return smaller;
   }
 
-  /** What was compressed; throws, or gives another number of bytes, for what is not `size` bytes. */
+  /**
+   * Decompresses a body. If it does not expand to `size` bytes, this throws or returns a different
+   * length.
+   */
   decompress(bytes: Uint8Array, size: number, algorithm: string = "zstd"): Uint8Array {
     if (size > largeBytes) this.#load?.expands();
     const startMs = this.#clock?.now() ?? 0;
@@ -274,7 +279,7 @@ export class LinkCompressor implements LinkCompression {
   #failed(known: Experience): undefined {
     known.failures++;
     if (known.failures >= patience) {
-      // One more failure after the rest begins the next.
+      // A single further failure starts the next skip period.
       known.failures = patience - 1;
       known.resting = known.rest;
       known.rest = Math.min(longestRest, known.rest * 2);
@@ -290,8 +295,8 @@ export class LinkCompressor implements LinkCompression {
 }
 
 /**
- * The compressor that a profile calls for; undefined where it has none in force.
- * @param shared where all links of a node count together.
+ * Returns the compressor for a negotiated profile, or undefined if it has no compression.
+ * @param shared The counters for all links of the node.
  */
 export function compressionOf(
   { wanted, inForce }: NegotiatedProfile,
@@ -307,7 +312,7 @@ export function compressionOf(
     case "bandwidth-based":
       return new LinkCompressor(wanted.compression, shared, load, "high");
     case "latency-based":
-      // Level 9 buys bytes with time, which is what such a link is short of.
+      // Level 9 trades time for size, which is wrong for a latency-sensitive link.
       return new LinkCompressor(
         wanted.compression === "high" ? "medium" : wanted.compression,
         shared,
@@ -321,7 +326,7 @@ export function compressionOf(
 
 function deflate(bytes: Uint8Array, level: number): Uint8Array {
   const options = {
-    // Told the size, zstd makes its tables no larger than that takes.
+    // Given the size, zstd allocates smaller tables.
     pledgedSrcSize: bytes.length,
     params: {
       [constants.ZSTD_c_compressionLevel]: level,
@@ -338,7 +343,10 @@ function inflate(bytes: Uint8Array, size: number): Uint8Array {
   }));
 }
 
-/** Without what Node adds: `slice` of a Buffer shares memory, where whoever gets a body expects a copy. */
+/**
+ * Converts a Buffer to a plain Uint8Array. `Buffer.slice` shares memory, but users of a body expect
+ * `slice` to copy.
+ */
 function plain({ buffer, byteOffset, length }: Uint8Array): Uint8Array {
   return new Uint8Array(buffer, byteOffset, length);
 }

@@ -1,10 +1,11 @@
 /**
- * The exchanges of a link, its requests and streams, as objects.
+ * The object that represents one request or stream on a link.
  *
- * The machine speaks in stream numbers, its users in objects, which it carries for them. What an
- * exchange is asked for goes straight to the machine's `streams`; what those tell of it comes to its
- * handlers (receiver.ts). It is over after exactly one of: response, failure, reset, the link's end;
- * from then on its methods do nothing, so that neither side needs to look before it speaks.
+ * The link machine identifies exchanges by stream number, and stores this object with each. Method
+ * calls go straight to the machine's `streams`, and the machine's events reach the exchange's
+ * handlers through receiver.ts. An exchange ends with exactly one of: a response, a failure, a
+ * reset, or the end of the link. After that its methods do nothing, so callers need not check
+ * first.
  */
 import { type MessageFields, noFields, type ResetCode } from "@mycnet/protocols/frame";
 import type { Streams } from "@mycnet/protocols/link";
@@ -18,29 +19,27 @@ import type {
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 
-/** A link as its exchanges know it. */
+/** The part of a link that its exchanges use. */
 export interface Carrier extends PeerLink {
-  /** The machine's part that sends. */
+  /** The sending half of the link machine. */
   readonly streams: Streams<LinkExchange>;
-  /** Sends what was queued. False: the link is full. */
+  /** Schedules a write of the queued output. Returns false if the link is full. */
   wrote(): boolean;
 }
 
 /** One exchange, opened by either side. */
 export class LinkExchange implements IncomingExchange {
   readonly link: Carrier;
-  /** Its number within the link. */
+  /** The stream number within the link. */
   stream = 0;
-  /** What answers to it. */
   handlers: ExchangeHandlers | IncomingHandlers | undefined;
-  /** Its frame type, where this side opened it. */
+  /** The frame type, if this side opened the exchange. */
   readonly type: number;
-  /** Monotonic time in ms of the turn in which this side asked for one answer; -1 where the wait for it means nothing. */
+  /** The monotonic time at which this side sent a unary request; -1 if latency is not measured. */
   askedMs: number;
-  /** True once it is over. */
   over = false;
 
-  /** Made by the link alone. */
+  /** Only the link creates exchanges. */
   constructor(link: Carrier, handlers?: ExchangeHandlers, type = 0, askedMs = -1) {
     this.link = link;
     this.handlers = handlers;
@@ -115,7 +114,7 @@ export class LinkExchange implements IncomingExchange {
     this.link.wrote();
   }
 
-  /** What the link cannot carry becomes a reset that says so. */
+  /** Resets the exchange when the link cannot carry its response. */
   #cannotAnswer(error: unknown): void {
     const { code, message } = translate(error);
     const reset = code === "too_large" || code === "overloaded" ? code : "internal";
@@ -124,8 +123,8 @@ export class LinkExchange implements IncomingExchange {
 }
 
 /**
- * A body that the machine may refer to for as long as it likes: one of `referencedBytes` and
- * more is copied, unless it was given away. Smaller ones the machine copies itself, at once.
+ * Returns a body that the machine may keep a reference to. A body of at least `referencedBytes` is
+ * copied, unless the caller gave up ownership. The machine copies smaller ones itself.
  */
 export function kept(
   body: Uint8Array,
@@ -135,7 +134,7 @@ export function kept(
   return given || body.length < referencedBytes ? body : copyOf(body);
 }
 
-/** The machine's errors under the codes of the runtime. */
+/** Converts an error of the link machine to a `MycnetError`. */
 export function translate(error: unknown): MycnetError {
   const message = textOf(error);
   switch (codeOf(error)) {

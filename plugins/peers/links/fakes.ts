@@ -1,4 +1,4 @@
-/** What the tests of links share: two ends of one link over a connection in memory. */
+/** Test fixture: the two ends of one link over an in-memory connection. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import type { ExchangeHandlers, MessageHandler } from "../../../core/contracts/peers.ts";
@@ -12,10 +12,9 @@ import { NodePolicy } from "../../identity/policy.ts";
 
 /** The frame type that the tests use. */
 export const type = 0x03ff;
-/** No body. */
 export const empty = new Uint8Array(0);
 
-/** One end of a link, with what it was told. */
+/** One end of a link, with a record of its events. */
 export class End {
   readonly handlers = new Map<number, MessageHandler>();
   readonly events: string[] = [];
@@ -98,7 +97,7 @@ export async function linked(
   };
 }
 
-/** Handlers that note what they are told. */
+/** Returns exchange handlers that record their calls in `notes`. */
 export function noting(notes: string[], more: Partial<ExchangeHandlers> = {}): ExchangeHandlers {
   return {
     item: (body) => void notes.push(`item ${text(body)}`),

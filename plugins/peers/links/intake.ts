@@ -1,25 +1,27 @@
 /**
- * The way into a link: what its connection brings goes on at once while its peer's part of this
- * process's time lasts (plugins/shared/input_budget.ts), and waits here when that is used up.
+ * The input side of a link. Received bytes are processed at once while the peer's share of CPU time
+ * lasts (plugins/shared/input_budget.ts), and are queued here when it is used up.
  *
- * What waits is little, since the connection reads no more: the rest of one chunk, and what the
- * transport had read already. The end of a connection waits behind it, or the last words of a
- * peer that left would be lost.
+ * The queue stays small because the connection is paused: it holds the rest of one chunk, and
+ * whatever the transport had already read. The connection's close event waits behind the queue, so
+ * that a departing peer's last messages are not lost.
  */
 import type { Connection } from "../../../core/contracts/transport.ts";
 import type { InputBudget, InputReader, PeerInput } from "../../shared/input_budget.ts";
 import { longest, stagedOf } from "../../../core/kit/slab.ts";
 
-/** What an intake is made of. */
 interface IntakeSetup {
   readonly connection: Connection;
   readonly budget: InputBudget;
-  /** Of what the link has read. */
+  /** The link's counters. */
   readonly counters: { readonly messagesReceived: number };
   readonly now: () => number;
-  /** Handles bytes, and returns how many: fewer than all where `enough` said so between two messages. */
+  /**
+   * Processes bytes, and returns how many it consumed. It stops early, between two messages, if
+   * `enough` returns true.
+   */
   read(bytes: Uint8Array, nowMs: number): number;
-  /** The connection is gone, and all that it brought is read. */
+  /** Called when the connection has closed and all of its bytes are processed. */
   closed(error: Error | undefined): void;
 }
 
@@ -31,19 +33,18 @@ export class Intake implements InputReader {
   #waiting: Uint8Array[] = [];
   #closed: { readonly error: Error | undefined } | undefined;
 
-  /** Reads nothing yet. */
   constructor(setup: IntakeSetup) {
     this.#setup = setup;
     this.#stage = new Stage(setup.counters);
     this.#input = setup.budget.join(peerOf(setup.connection));
   }
 
-  /** True while something that arrived is not read. */
+  /** True while received bytes are queued. */
   get waits(): boolean {
     return this.#waiting.length > 0;
   }
 
-  /** Begins to read. */
+  /** Starts reading. */
   open(): void {
     this.#setup.connection.open({
       data: (bytes) => this.#data(bytes),
@@ -54,22 +55,22 @@ export class Intake implements InputReader {
     });
   }
 
-  /** Asked between two messages. */
+  /** Returns true if the peer's time is used up. Called between two messages. */
   enough(): boolean {
     return this.#input.enough();
   }
 
-  /** A message that is being read costs much more than its bytes say. */
+  /** Reports that the current message costs much more than its size suggests. */
   heavy(): void {
     this.#input.heavy();
   }
 
-  /** Forgets what waits: nobody wants it any more. */
+  /** Discards the queued bytes. */
   drop(): void {
     this.#waiting = [];
   }
 
-  /** Called by the budget. */
+  /** Processes queued bytes. Called by the budget. */
   readOn(): void {
     const { read, now, connection } = this.#setup;
     for (let bytes = this.#waiting[0]; bytes !== undefined; bytes = this.#waiting[0]) {
@@ -80,7 +81,7 @@ export class Intake implements InputReader {
       }
       this.#waiting.shift();
     }
-    // What that brings at once is not part of this reading.
+    // Resume in a microtask, so that data delivered synchronously is not charged to this read.
     if (this.#closed === undefined) queueMicrotask(() => this.waits || connection.resume());
     else this.#end(this.#closed.error);
   }
@@ -108,36 +109,36 @@ export class Intake implements InputReader {
   }
 }
 
-/** Whose input it is: the node that its certificate names, else everybody at its address. */
+/** The key of a connection's budget: the node id in its certificate, or else its remote host. */
 function peerOf({ authentication, remoteAddress }: Connection): string {
   return authentication.kind === "verified"
     ? authentication.principal.id
     : remoteAddress.replace(/:\d+$/, "");
 }
 
-// Which chunks of a link's input are copied as a whole, to where their messages may stay.
+// Staging copies a whole input chunk to memory in which its messages may stay.
 //
-// A chunk of many small messages is: its one copy is what a copy of each would cost in
-// views alone. One of large messages is not: those who want them copy each once. What a
-// chunk holds is not known before it is read, so the one before decides; but a short one, such
-// as the last bytes of a large message, tells nothing of a chunk that is many times as long.
+// A chunk of many small messages is staged: one copy of it costs about as much as the views alone
+// for a copy of each message. A chunk of large messages is not, because their users copy each once
+// anyway. A chunk's content is unknown until it is parsed, so the previous chunk is the predictor.
+// A short chunk, such as the tail of a large message, does not predict a much longer one.
 
-/** How many times as long a chunk may be as the one that decides over it. */
+/** A chunk predicts only chunks of up to this many times its length. */
 const tellsOf = 16;
 
-/** Stages the chunks of one link. */
+/** Decides which input chunks of one link are staged. */
 export class Stage {
   readonly #counters: { readonly messagesReceived: number };
   #messages = 0;
-  // Nothing came yet: the first chunk is read where it is.
+  // The first chunk is never staged.
   #bytes = Infinity;
 
-  /** @param counters of what the link has read out of its chunks. */
+  /** @param counters The link's counters, which show how many messages the previous chunk held. */
   constructor(counters: { readonly messagesReceived: number }) {
     this.#counters = counters;
   }
 
-  /** Where a chunk that arrived is to be read. */
+  /** Returns the chunk, or its staged copy. */
   place(chunk: Uint8Array): Uint8Array {
     const { messagesReceived } = this.#counters;
     const small = this.#bytes <= longest * Math.max(1, messagesReceived - this.#messages) &&

@@ -1,17 +1,15 @@
 /**
- * A link: the pure link machine (protocols/link) driven over a connection.
+ * A link: runs the pure link state machine (protocols/link) over a connection.
  *
- * Bytes that arrive go to the machine, which calls back with messages,
- * requests and their answers; those are handed to whoever registered for the
- * frame type, or to the exchange they belong to. What the machine queues is
- * written once per turn, and senders that found no room wait (writer.ts). Nothing a handler throws gets out
- * of here: it is logged, and answered with a reset.
+ * Received bytes go to the machine, and its messages, requests and responses go to their handlers
+ * (receiver.ts). A handler's exception is logged and answered with a reset. Queued output is
+ * written once per event loop turn (writer.ts).
  *
- * A link ends twice. It is *down* once the machine is closed: every exchange has
- * been told, nobody may send. It is *gone* once the connection is closed too.
- * Queued output is bounded: whoever sends waits for room above the high-water
- * mark, and past the machine's `maxOutputBytes` (its users did not wait, its peer
- * does not read) the machine takes no more and gives the peer up.
+ * A link ends in two steps. It is *down* once the machine is closed: all exchanges have been
+ * notified, and nothing can be sent. It is *gone* once the connection is closed too.
+ *
+ * Queued output is bounded. Senders wait above the high-water mark. If they do not wait and the
+ * peer does not read, the machine closes the link at `maxOutputBytes`.
  */
 import type { MessageFields } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
@@ -44,27 +42,29 @@ import { Intake } from "./intake.ts";
 import { type Batch, LinkWriter, Room } from "./writer.ts";
 import { privateSlot, Receiver, type ReceiverSetup } from "./receiver.ts";
 
-/** What happens to a link as a whole. None of these may throw. */
+/** The lifecycle events of a link. None of these callbacks may throw. */
 export interface LinkEvents {
-  /** The handshake is done: it takes messages. */
+  /** The handshake is done, and the link accepts messages. */
   up(link: Link, hello: Hello): void;
-  /** It takes no more messages: one side said goodbye. Not called when it breaks at once. */
+  /** One side said goodbye, and the link accepts no new messages. Not called if the link breaks. */
   draining(link: Link, code: string, message: string, by: "us" | "peer"): void;
-  /** Its health changed. */
+  /** The link's health changed. */
   health(link: Link): void;
-  /** A check of it was answered after so many ms; undefined: it was not, in its time. */
+  /** A health check completed. `tookMs` is undefined if it timed out. */
   checked(link: Link, tookMs: number | undefined): void;
-  /** Bytes arrived on a dormant link, which takes them in place of a check. At most twice a second. */
+  /**
+   * Bytes arrived on a dormant link, which counts them as a health check. Called at most twice a
+   * second.
+   */
   heard?(link: Link): void;
   /** The peer acknowledged messages. */
   ack(link: Link, payload: Uint8Array): void;
-  /** It is over; `up` may never have been called. Exactly once. */
+  /** The link has ended, possibly without ever being up. Called exactly once. */
   down(link: Link, reason: LinkCloseReason): void;
-  /** Its connection is closed, after `down`. Exactly once. */
+  /** The connection is closed. Called exactly once, after `down`. */
   gone(link: Link): void;
 }
 
-/** What a link is made of. */
 export interface LinkSetup extends ReceiverSetup {
   /** Unique within the process. */
   readonly id: string;
@@ -72,36 +72,39 @@ export interface LinkSetup extends ReceiverSetup {
   readonly connection: Connection;
   /** Signs for this node, and verifies signatures. Absent: the link cannot sign. */
   readonly identity?: Identity | undefined;
-  /** For the machine. */
+  /** The options of the link machine. */
   readonly options: LinkOptions;
-  /** Where all links of a node count what compression comes to. Absent: this link does not compress. */
+  /** The compression counters for all links of the node. If absent, this link does not compress. */
   readonly compression?: CompressionCounters;
-  /** When what is queued is written. Default: at the end of each turn. */
+  /** Write batching. Default: write at the end of each event loop turn. */
   readonly batch?: Partial<Batch>;
-  /** The time of this process, of which the peer's input gets a part. Default: one for this link alone. */
+  /** Divides CPU time among the peers' input. Default: a budget for this link alone. */
   readonly budget?: InputBudget;
   readonly events: LinkEvents;
 }
 
-/** How long a closed link may take to write its rest before its connection is destroyed, in ms. */
+/** How long a closed link may take to flush its output before its connection is destroyed. */
 const closeTimeoutMs = 2000;
-/** What an exchange under way weighs beside bytes that wait. */
+/** The load of one open exchange, in equivalent queued bytes. */
 const exchangeLoad = 256;
 /** The shortest time between two `heard` events, in ms. */
 const heardEveryMs = 500;
 
-/** One link. Made by {@linkcode Link.start}. */
+/** One link. Create it with {@linkcode Link.start}. */
 export class Link implements Carrier {
   readonly id: string;
   readonly connection: Connection;
   readonly direction: "dialled" | "accepted";
-  /** Which of the links to the peer it is, as its dialler says; on an accepted one known once the peer's hello is. */
+  /**
+   * The link's number among the links to its peer, chosen by the dialler. The acceptor learns it
+   * from the hello.
+   */
   slot: number;
   /** Resolves once the connection is closed. */
   readonly gone: Promise<void>;
-  /** Why it is down, once it is. */
+  /** The close reason, once the link is down. */
   ended: LinkCloseReason | undefined;
-  /** The goodbye code, once one side said it. */
+  /** The goodbye code, once either side has sent one. */
   goodbyeSaid: { readonly code: string; readonly by: "us" | "peer" } | undefined;
   /** Monotonic time at which the handshake was done; undefined before. */
   upAtMs: number | undefined;
@@ -134,11 +137,11 @@ export class Link implements Carrier {
   #idleCount = 0;
   #idleSinceMs: number;
   #lastUse: { readonly count: number; readonly atMs: number } | undefined;
-  /** All that it tells the machine is that there is traffic. */
+  /** A cached clock is precise enough: the machine uses this time only to detect traffic. */
   readonly #clock: TurnClock;
 
   private constructor(setup: LinkSetup) {
-    // What closures refer to is kept as long as the link: these, and not the setup as a whole.
+    // Destructure, so that long-lived closures do not retain the whole setup object.
     const { host, connection, options, compression } = setup;
     this.id = setup.id;
     this.connection = connection;
@@ -148,7 +151,8 @@ export class Link implements Carrier {
     this.#events = setup.events;
     this.heardAtMs = this.#idleSinceMs = host.now();
     this.#clock = new TurnClock(host, () => {
-      // Requests may have moved the next check nearer; once a turn is often enough to look.
+      // Requests may have brought the next health check forward. Once per turn is often enough to
+      // check.
       if (this.ended === undefined) this.#timer.by(this.#machine.nextTimerMs);
     });
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -195,7 +199,7 @@ export class Link implements Carrier {
     this.#room = new Room(() => this.streams.full, maxOutputBytes);
   }
 
-  /** Takes a connection over and begins the handshake. */
+  /** Takes over a connection and starts the handshake. */
   static start(setup: LinkSetup): Link {
     const link = new Link(setup);
     link.#intake.open();
@@ -203,7 +207,7 @@ export class Link implements Carrier {
     return link;
   }
 
-  /** The node at the other end. Before the handshake is done, there is none. */
+  /** The node at the other end. Throws before the handshake is done. */
   get peer(): NodeDescription {
     const peer = this.#machine.peer;
     if (peer === undefined) throw new MycnetError("internal", `link ${this.id} is not up yet`);
@@ -251,12 +255,12 @@ export class Link implements Carrier {
     return { silenceMs: this.#silenceMs, done };
   }
 
-  /** How much it has to do, for comparison with another: bytes that wait, and something for each exchange. */
+  /** The link's relative load: its queued bytes, plus a fixed amount per open exchange. */
   get load(): number {
     return this.#machine.outputBytes + exchangeLoad * this.streams.size;
   }
 
-  /** Messages and bytes so far, both ways. */
+  /** The counts of messages and bytes in both directions. */
   get counters(): LinkMachine["counters"] {
     return this.#machine.counters;
   }
@@ -287,7 +291,10 @@ export class Link implements Carrier {
     };
   }
 
-  /** @throws {MycnetError} `too_large`, `unavailable` when it is closed, `overloaded` when nobody waited for room. */
+  /**
+   * @throws {MycnetError} `too_large`, `unavailable` if the link is closed, or `overloaded` if
+   * senders ignored backpressure.
+   */
   send(type: number, fields: MessageFields, body: Uint8Array, given = false): boolean {
     try {
       this.streams.send(type, fields, kept(body, given, this.streams));
@@ -327,7 +334,7 @@ export class Link implements Carrier {
     try {
       this.#machine.ack(payload);
     } catch (error) {
-      // The link is closing or full: whoever counts says it again.
+      // The link is closing or full. Delivery repeats lost acknowledgements.
       this.log.debug("Failed to send an acknowledgement on a link.", errorFields(error));
     }
     this.wrote();
@@ -338,8 +345,8 @@ export class Link implements Carrier {
   }
 
   /**
-   * Says goodbye, finishes what is under way, closes. Resolves when gone.
-   * @param limited as for the machine. One that drains without a limit may so be given one.
+   * Says goodbye, lets in-flight exchanges finish, and closes. Resolves when the link is gone.
+   * @param limited Passed to the machine. It can add a time limit to a drain that has none.
    */
   goodbye(code: GoodbyeCode, message: string, limited?: boolean): Promise<void> {
     if (this.ended === undefined) {
@@ -358,7 +365,7 @@ export class Link implements Carrier {
     this.#acted();
   }
 
-  /** Ends it at once: nothing more is written. Resolves when gone. */
+  /** Closes the link at once, without writing anything more. Resolves when the link is gone. */
   destroy(message: string): Promise<void> {
     if (!this.#isGone) {
       this.#writer.stop();
@@ -369,7 +376,10 @@ export class Link implements Carrier {
     return this.gone;
   }
 
-  /** Milliseconds since it last carried a message, as of the calls to this method. 0 while an exchange or a part of a message is under way. */
+  /**
+   * Returns the time since the link last carried a message, as observed by calls to this method. 0
+   * while an exchange is open or a message is partly transferred.
+   */
   idleMs(): number {
     const { streams, outputBytes, inputBytes, counters } = this.#machine;
     const { messagesSent, messagesReceived } = counters;
@@ -391,9 +401,11 @@ export class Link implements Carrier {
     return now - this.#lastUse.atMs;
   }
 
-  // What arrives.
+  // Input.
 
-  /** Handles what arrived, or as much of it as there is time for; returns how many bytes that were. */
+  /**
+   * Processes received bytes for as long as the input budget lasts. Returns the number consumed.
+   */
   #read(bytes: Uint8Array, nowMs: number): number {
     const gapMs = nowMs - this.heardAtMs;
     // On a dormant link, the first read after a partition may bring only a ping.
@@ -405,7 +417,7 @@ export class Link implements Carrier {
     try {
       read = this.#machine.handleBytes(bytes, nowMs);
     } catch (error) {
-      // The machine answers bad input itself: what it throws is a mistake of ours, and costs this link alone.
+      // The machine handles invalid input itself. An exception is a bug, and closes only this link.
       this.log.error("Link failed while processing input.", errorFields(error));
       this.destroy("internal error");
     }
@@ -439,7 +451,7 @@ export class Link implements Carrier {
     this.#acted();
   }
 
-  /** After anything that may have queued output or moved the machine's times. */
+  /** Schedules a write and resets the timer. Call it after any operation on the machine. */
   #acted(): void {
     if (this.#isGone) return;
     if (this.ended === undefined) {
@@ -452,9 +464,9 @@ export class Link implements Carrier {
     }
   }
 
-  // What its exchanges and its receiver need of it.
+  // Methods for the link's exchanges and receiver.
 
-  /** Made when there is something to tell: of most links there never is. */
+  /** Created on demand, because most links never log. */
   get log(): Logger {
     return this.#host.log.with({ link: this.id });
   }
@@ -491,7 +503,6 @@ export class Link implements Carrier {
     this.#events.ack(this, payload);
   }
 
-  /** Its health is another one. */
   healthChanged(): void {
     this.#events.health(this);
   }
@@ -509,7 +520,7 @@ export class Link implements Carrier {
     this.#events.draining(this, code, message, "peer");
   }
 
-  /** The machine is closed. */
+  /** Handles the closing of the machine. */
   down(reason: LinkCloseReason): void {
     if (this.ended !== undefined) return;
     this.ended = reason;
@@ -517,7 +528,7 @@ export class Link implements Carrier {
     this.#caughtUp?.resolve();
     this.#room.close(`the link closed: ${reason.message}`);
     this.#events.down(this, reason);
-    // The rest (a goodbye, a refusal) still goes out, if the peer reads it in time.
+    // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());
     this.#writer.finish();
   }

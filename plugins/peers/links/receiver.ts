@@ -15,20 +15,19 @@ import type { LatencyMeter } from "../../shared/latency.ts";
 import { sporeGossip } from "./background.ts";
 import { type Carrier, LinkExchange } from "./exchange.ts";
 
-/** The slot of private links, of which there may be many. They are in no table of peers. */
+/** The slot of private links. A node may have many, and they are not in the peer table. */
 export const privateSlot = 63;
 
-/** What those who receive for a link work with. */
 export interface ReceiverSetup {
-  /** Who handles which frame type; read at each message. */
+  /** The handlers by frame type, looked up for each message. */
   readonly handlers: ReadonlyMap<number, MessageHandler>;
-  /** What the peer may send. */
+  /** Decides which messages the peer may send. */
   readonly policy: Policy;
-  /** Where the times of requests are recorded, for all links of a node together. */
+  /** Records request latency for all links of the node. */
   readonly latency: LatencyMeter;
 }
 
-/** The link for which a receiver works. */
+/** The part of a link that its receiver uses. */
 interface ReceivingLink extends Carrier {
   readonly slot: number;
   readonly heardAtMs: number;
@@ -46,35 +45,39 @@ interface ReceivingLink extends Carrier {
 
 type EndReason = Parameters<ExchangeHandlers["closed"]>[0];
 
-/** Classes of messages whose admission is remembered; messages of others are nobody's here. */
+/**
+ * Policy decisions are cached for message classes below this number. No higher class is handled
+ * here.
+ */
 const maxClass = 31;
 
 /**
- * Hears what the machine of one link tells, and tells those whom it concerns.
+ * Dispatches the events of one link's machine.
  *
- * An exchange is told of its end exactly once, and whether a byte of it can have left where it is
- * lost with the link. What a handler throws goes no further than a log line and a reset. How many
- * exchanges there are is bounded by the machine (`maxExchanges`, `maxStreams`, each way).
+ * An exchange is notified of its end exactly once. If it is lost with the link, it also learns
+ * whether any of its bytes may have been sent. A handler's exception causes only a log line and a
+ * reset. The machine bounds the number of exchanges in each direction (`maxExchanges`,
+ * `maxStreams`).
  */
 export class Receiver implements LinkHandler<LinkExchange> {
   readonly #link: ReceivingLink;
   readonly #handlers: ReadonlyMap<number, MessageHandler>;
   readonly #policy: Policy;
   readonly #latency: LatencyMeter;
-  /** The request whose handler is at work: the machine does not have its object yet. */
+  /** The request whose handler is running. The machine does not have its object yet. */
   #serving: LinkExchange | undefined;
-  /** How that one ended meanwhile. */
+  /** Set if that request ended while its handler was running. */
   #servingEnded: EndReason | undefined;
-  // The policy is asked for every message, so its word on each class is remembered for as long as
-  // it holds: one bit for each that is let in.
+  // Every message needs a policy decision, so decisions are cached until the policy changes: one
+  // bit per admitted class.
   #admitted = 0;
   #policyRevision = -1;
-  // Answers of this read that have not been told: nearly all are to one turn's requests of one type.
+  // Responses in this read whose latency is not recorded yet. Nearly all share one type and request
+  // time, so they are recorded together.
   #answers = 0;
   #answersType = 0;
   #answersAskedMs = 0;
 
-  /** Has heard nothing. */
   constructor(link: ReceivingLink, { handlers, policy, latency }: ReceiverSetup) {
     this.#link = link;
     this.#handlers = handlers;
@@ -99,7 +102,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
       if (refusal === undefined && handler?.message !== undefined) {
         handler.message(this.#link, fields, body, type);
       } else if (this.#link.slot === privateSlot) {
-        // Its owner counts what arrives, and would take the next message for this one.
+        // A private link's owner counts messages, and would mistake the next one for this one.
         void this.#link.destroy(refusal ?? `this node has no handler for messages of type ${type}`);
       }
     } catch (error) {
@@ -131,7 +134,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     try {
       exchange.handlers = handler.request(exchange, fields, body, upload);
       if (this.#servingEnded !== undefined) this.#closed(exchange, this.#servingEnded);
-      // Most are answered by now, and there is nothing to be told any more.
+      // Most requests have been answered by now, and need no further events.
       if (exchange.over) return undefined;
       if (exchange.handlers === undefined) {
         throw new Error("the handler neither responded nor returned exchange handlers");
@@ -146,7 +149,8 @@ export class Receiver implements LinkHandler<LinkExchange> {
     }
   }
 
-  // Written out, since a closure for each would be garbage for each message.
+  // The try/catch is repeated in each method, because a shared helper would allocate a closure per
+  // message.
 
   response(
     _stream: number,
@@ -173,7 +177,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
 
   item(_stream: number, body: Uint8Array, exchange: LinkExchange): void {
     try {
-      exchange.askedMs = -1; // A stream lasts as long as it likes.
+      exchange.askedMs = -1; // A stream's duration is not a latency.
       exchange.handlers?.item(body);
     } catch (error) {
       this.#threw(exchange, error);
@@ -204,7 +208,9 @@ export class Receiver implements LinkHandler<LinkExchange> {
     }
   }
 
-  /** @param exchange undefined for the one whose handler is at work; so for `lost`. */
+  /**
+   * @param exchange Undefined for the request whose handler is running. The same applies to `lost`.
+   */
   reset(
     _stream: number,
     code: ResetCode,
@@ -251,10 +257,10 @@ export class Receiver implements LinkHandler<LinkExchange> {
     this.#link.down(reason);
   }
 
-  /** All that was read is handled: records how long its answers took. */
+  /** Records the latency of the responses in the read that has just been processed. */
   tellAnswers(): void {
     if (this.#answers === 0) return;
-    // Both times were read for a whole turn and a whole read anyway: a clock for each costs more.
+    // Both times are cached, per turn and per read. Reading the clock per response would cost more.
     const { heardAtMs } = this.#link;
     const tookMs = heardAtMs - this.#answersAskedMs;
     this.#latency.record(this.#answersType, tookMs, heardAtMs, this.#answers);
@@ -273,7 +279,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     this.#answers++;
   }
 
-  /** Why a message of this type is not let in; undefined: it is. */
+  /** Returns why the policy denies messages of this type, or undefined if it allows them. */
   #refusal(type: number): string | undefined {
     const policy = this.#policy;
     if (this.#policyRevision !== policy.revision) {
@@ -291,7 +297,10 @@ export class Receiver implements LinkHandler<LinkExchange> {
     return reason;
   }
 
-  /** @param exchange undefined for the one whose handler is at work, which is told afterwards. */
+  /**
+   * @param exchange Undefined for the request whose handler is running, which is notified
+   * afterwards.
+   */
   #over(exchange: LinkExchange | undefined, reason: EndReason): void {
     if (exchange !== undefined) {
       exchange.over = true;
@@ -320,7 +329,10 @@ export class Receiver implements LinkHandler<LinkExchange> {
   }
 }
 
-/** The handlers of an exchange that this side opened: the machine reports answers for those alone. */
+/**
+ * Returns the handlers of an exchange that this side opened. The machine reports responses only for
+ * those.
+ */
 function asker(exchange: LinkExchange): ExchangeHandlers {
   return exchange.handlers as ExchangeHandlers;
 }

@@ -1,48 +1,49 @@
 /**
- * The way out of a link: what the machine queued goes to the connection once
- * per turn of the event loop, or as soon as a batch is full.
+ * The output side of a link: writes the machine's queued bytes to the connection once per event
+ * loop turn, or as soon as a batch is full.
  *
- * Everything queued within one turn coalesces in the machine; a microtask takes it,
- * a slice at a time, and hands it to the connection, which allows one write at a
- * time. Meanwhile the machine fills other buffers, and gets each one back when it
- * was written. So a busy link writes large chunks without waiting for them, and an
- * idle one writes at once. With a delay, whoever sends little waits a little longer
- * for company; what is critical never does.
+ * Output of one turn coalesces in the machine. A microtask passes it to the connection one slice at
+ * a time, with one write outstanding. Meanwhile the machine fills other buffers, and gets each back
+ * once it is written. A busy link therefore writes large chunks, and an idle one writes at once.
+ * With a batching delay, small output waits for more, but critical messages never wait.
  *
- * A socket with room takes a write at once, and tells so within the same turn. So after
- * a few writes in a row the loop gets its turn, or compressing a large message slice by
- * slice would hold it up as long as compressing it whole. The end of a frame that the last
- * write left over (protocols/frame/writer.ts) goes with what this turn still queues.
+ * A socket with free buffer space completes a write within the same turn. The writer therefore
+ * yields to the event loop after a few consecutive writes. Otherwise, compressing a large message
+ * slice by slice would block for as long as compressing it whole. The tail of a frame left over
+ * from the last write (protocols/frame/writer.ts) is sent with the rest of the turn's output.
  *
- * Both ends of a busy link would take turns at working, each waiting for all that the
- * other has to say: a read brings 256 requests, a write their answers. So after a read one
- * write may go early, and the peer works meanwhile. Once a flow is cut in two like that, its
- * batches are too small to be cut again. With a core for each end this is a third more calls
- * a second; where both share one it brings nothing, and may cost a sixth of their processor time.
+ * The two ends of a busy link tend to alternate: one reads 256 requests and writes all their
+ * responses while the other waits. So after a read, one write may go out early, and both ends work
+ * in parallel. The halved batches are then too small to be split again. With one core per end, this
+ * gives a third more calls per second. On a shared core it gains nothing, and may cost a sixth of
+ * the CPU time.
  */
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 
-/** Where bytes to write come from: the part of the link machine that the writer needs. */
+/** The part of the link machine that the writer uses. */
 export interface OutputSource {
   /** How many bytes are queued. */
   readonly outputBytes: number;
-  /** True if something critical is among them. */
+  /** True if a critical message is queued. */
   readonly urgent: boolean;
-  /** True if nothing is queued but the end of a frame, which may wait for company. */
+  /** True if only the tail of a frame is queued. It may wait for more output. */
   readonly lingers: boolean;
-  /** What to write next, as one buffer that is the caller's until given back. */
+  /** Returns the next bytes to write. The caller owns the buffer until it calls `giveBack`. */
   takeOutput(): Uint8Array | undefined;
   /** Returns a buffer for reuse. */
   giveBack(buffer: Uint8Array): void;
 }
 
-/** When what is queued is written. */
+/** The settings for write batching. */
 export interface Batch {
-  /** Queued bytes at which nothing is waited for, not even the end of the turn. Default 64 KiB. */
+  /** The number of queued bytes that triggers an immediate write. Default 64 KiB. */
   readonly maxBytes: number;
-  /** How long less than that waits for company, in ms; 0 for the end of this turn. Default 0. */
+  /**
+   * How long a smaller batch waits for more output. Default 0: until the end of the event loop
+   * turn.
+   */
   readonly delayMs: number;
 }
 
@@ -52,25 +53,30 @@ export const defaultBatch: Batch = Object.freeze({ maxBytes: 64 * 1024, delayMs:
 /** Between datacenters, messages wait for this share of the round trip to be batched. */
 const wanDelay = { share: 1 / 80, maxMs: 4 } as const;
 
-/** Queued bytes at which what a read brought is answered before all of it is. */
+/** The number of queued bytes that triggers the early write after a read. */
 const earlyBytes = 12 * 1024;
 
-/** Writes in a row, each a slice, after which everything else has its turn. */
+/** The number of consecutive writes after which the writer yields to the event loop. */
 const writesInARow = 8;
 
-/** Microtasks that a waiter gets to act in: an await, one within an async function, and one to spare. */
+/**
+ * The microtasks that a resumed sender gets to queue its message: one await, one inside an async
+ * function, and one spare.
+ */
 const turnsPerWaiter = 3;
 
-/** So many may wait, whatever they hold: senders that do not await what they send would else have no bound. */
+/**
+ * The maximum number of waiting senders, whatever their size. It bounds senders that do not await
+ * their sends.
+ */
 const maxWaiters = 65_536;
 
-/** What a writer is made of. */
 export interface WriterSetup {
   readonly source: OutputSource;
   readonly connection: Connection;
   readonly host: Pick<Host, "after" | "barrier">;
   readonly batch?: Partial<Batch>;
-  /** Runs after each buffer taken: there is room in the source now. */
+  /** Runs after each buffer is taken, which frees space in the source. */
   took(): void;
 }
 
@@ -114,7 +120,6 @@ export class LinkWriter {
     if (!this.#scheduled) this.flush();
   };
 
-  /** Writes nothing until something is scheduled. */
   constructor(setup: WriterSetup) {
     this.#setup = setup;
     this.#source = setup.source;
@@ -141,19 +146,22 @@ export class LinkWriter {
     this.#batch = { ...configured, delayMs };
   }
 
-  /** What is left of the last write goes with what is queued in this turn of the event loop, or after it. */
+  /**
+   * Holds the tail of the last write until more output is queued, or this event loop turn has
+   * ended.
+   */
   #linger(): void {
     if (this.#lingering) return;
     this.#lingering = true;
     this.#setup.host.barrier().then(this.#lingered);
   }
 
-  /** Something was read: what comes of it may go out in two parts, unless it waits for company. */
+  /** Reports a read. One early write is then allowed, unless there is a batching delay. */
   heard(): void {
     this.#mayBeEarly = this.#batch.delayMs === 0;
   }
 
-  /** Sees to it that what is queued goes out: by the end of this turn, or after the batch's delay. */
+  /** Schedules a write at the end of this turn, or after the batching delay. */
   schedule(): void {
     if (this.#writing !== undefined || this.#stopped) return;
     const { maxBytes } = this.#batch;
@@ -175,7 +183,7 @@ export class LinkWriter {
     });
   }
 
-  /** Writes what is queued now, unless a write is outstanding. */
+  /** Writes the queued output at once, unless a write is outstanding. */
   flush(): void {
     if (this.#writing !== undefined || this.#stopped) return;
     this.#delay?.[Symbol.dispose]();
@@ -191,7 +199,10 @@ export class LinkWriter {
     }
   }
 
-  /** Writes the rest, then closes the connection; not within this call, since the machine may still be queuing. */
+  /**
+   * Writes the remaining output, then closes the connection. Asynchronous, because the machine may
+   * still be queuing.
+   */
   finish(): void {
     this.#finishing = true;
     if (this.#scheduled || this.#writing !== undefined || this.#stopped) return;
@@ -199,7 +210,7 @@ export class LinkWriter {
     queueMicrotask(this.#flush);
   }
 
-  /** The connection is gone: nothing more is written, nothing is given back. */
+  /** Stops writing because the connection is gone. The outstanding buffer is not returned. */
   stop(): void {
     this.#stopped = true;
     this.#writing = undefined;
@@ -214,11 +225,11 @@ interface Waiter {
 }
 
 /**
- * Who waits for room on a link, in order.
+ * A FIFO queue of senders that wait for space in the link's send buffer.
  *
- * Waiters are let go one at a time, with a few microtasks in between for each
- * to queue what it waited to queue: letting all go at once would have a
- * thousand senders find room for one and queue a thousand messages.
+ * Senders are resumed one at a time, with a few microtasks in between for each to queue its
+ * message. If all were resumed at once, a thousand senders would see space for one message and
+ * queue a thousand.
  */
 export class Room {
   readonly #full: () => boolean;
@@ -229,23 +240,22 @@ export class Room {
   #closed: MycnetError | undefined;
 
   /**
-   * @param full tells whether there is no room now.
-   * @param maxHeldBytes what all that wait may hold together.
+   * @param full Returns true while the send buffer is full.
+   * @param maxHeldBytes The limit on the bytes held by all waiting senders.
    */
   constructor(full: () => boolean, maxHeldBytes: number) {
     this.#full = full;
     this.#maxHeldBytes = maxHeldBytes;
   }
 
-  /** How many wait. */
   get size(): number {
     return this.#waiters.size;
   }
 
   /**
-   * Resolves when there is room, first come first served.
-   * Rejects with the signal's reason, with `unavailable` when the link closes, and with
-   * `overloaded` when `heldBytes` would be more than all that wait may hold, or 65,536 wait already.
+   * Resolves when there is space, in FIFO order. Rejects with the signal's reason, with
+   * `unavailable` when the link closes, or with `overloaded` if `maxHeldBytes` or `maxWaiters`
+   * would be exceeded.
    */
   wait(signal?: AbortSignal, heldBytes = 0): Promise<void> {
     if (this.#closed !== undefined) return Promise.reject(this.#closed);
@@ -276,14 +286,14 @@ export class Room {
     });
   }
 
-  /** There may be room now: lets waiters go until there is none. */
+  /** Resumes waiting senders until the buffer is full again. */
   made(): void {
     if (this.#releasing || this.#waiters.size === 0 || this.#full()) return;
     this.#releasing = true;
     this.#release();
   }
 
-  /** Rejects everybody who waits, and whoever comes later. */
+  /** Rejects all current and future waiters. */
   close(reason: string): void {
     if (this.#closed !== undefined) return;
     this.#closed = new MycnetError("unavailable", reason);

@@ -33,7 +33,7 @@ export class AcceptedPaths implements Disposable {
     this.group = new LinkGroup(context.host, context.config);
   }
 
-  /** Takes over an admitted channel. Returns the reason if there is no room for it. */
+  /** Takes over an admitted channel. Returns the reason if the limit on channels is reached. */
   join(channel: Channel, ackBytes: number): string | undefined {
     const { group } = this;
     const { host } = this.#context;

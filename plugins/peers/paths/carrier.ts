@@ -50,7 +50,7 @@ export class Carrier {
     this.connection.write(bytes, this.#written);
   }
 
-  /** Destroys the connection and fences it: its user hears nothing more. */
+  /** Destroys the connection. Its user gets no further events. */
   discard(): void {
     this.user = nobody;
     this.connection.destroy();

@@ -13,12 +13,12 @@ import { networksOf, pathKeyOf } from "./networks.ts";
 import { Path } from "./path.ts";
 import { RelayTrials } from "./relays.ts";
 
-/** The time between looks for new networks, and between reports to the acceptor, in ms. */
+/** The time between searches for new networks, and between reports to the acceptor. */
 const discoverMs = 30_000;
 const reportMs = 1000;
 const retry = { initial: 100, cap: 30_000, least: 0.5 };
 
-/** Where a link is, and whether it is moving. */
+/** The path that a link is on, and its move in progress, if any. */
 interface Placement {
   path: string;
   move?: { readonly to: Path; readonly cancel: AbortController } | undefined;

@@ -1,4 +1,4 @@
-/** What both ends keep for the links that one node has dialled to another. */
+/** The state that both ends keep for the links that one node has dialled to another. */
 import type { ChannelMessage, MoveCause, ReceivedCounts } from "@mycnet/protocols/resume";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { Link } from "../links/link.ts";
