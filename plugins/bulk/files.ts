@@ -1,14 +1,16 @@
 /**
- * Files between nodes: what `mycnet cp` goes through.
+ * Copies files between nodes, for `mycnet cp`.
  *
- * Every node that has it can copy to and from others for its own operator, by routes of the admin
- * endpoint. Other nodes get at files here only where a folder is declared:
+ * A node with this plugin copies to and from other nodes through its admin routes. Other nodes can
+ * access its files only if it configures a shared folder:
  *
- *     "files": { "root": "shared", "write": true, "allow": { "types": ["sclerotia"] } }
+ * ```json
+ * "files": { "root": "shared", "write": true, "allow": { "types": ["sclerotia"] } }
+ * ```
  *
- * Then whoever is allowed (default: every node of the cluster, which mutual TLS knows) may read
- * below that folder and, with `write`, put files there. See files/protocol.ts for what is said,
- * files/folder.ts for what keeps it inside and what is never shared.
+ * The allowed nodes (default: every node that mutual TLS authenticates) may read below that folder
+ * and, with `write`, write there. See files/protocol.ts for the messages, and files/folder.ts for
+ * path confinement and private files.
  */
 import { resolve } from "node:path";
 import { z } from "zod";
@@ -40,9 +42,9 @@ import {
   written,
 } from "./files/protocol.ts";
 
-/** What the plugin provides: the folder that it serves, if any. */
+/** The capability of the files plugin. */
 export interface Files {
-  /** Absolute; undefined: none. */
+  /** The absolute path of the shared folder, or undefined if nothing is shared. */
   readonly root: string | undefined;
 }
 
@@ -73,10 +75,13 @@ const config = z.strictObject({
     .describe("How long the partial file of an unfinished transfer is kept."),
 });
 
-/** Questions of one node at once, and half of those of all: each may hold a file open and read all of it. */
+/**
+ * Maximum concurrent requests per node; the total is twice this. Each may open and read a whole
+ * file.
+ */
 const maxQuestions = 64;
 
-/** Questions that write. */
+/** The operations that need write access. */
 const writes: ReadonlySet<Question["op"]> = new Set(["have", "commit", "make", "finish"]);
 
 type Config = z.output<typeof config>;
@@ -124,7 +129,7 @@ const plugin: Plugin<Files> = definePlugin({
     const listing = new FolderReader(folder);
     const have = async (question: Question<"have">): Promise<Answer<"have">> => {
       const { bytes, ...more } = await receiver.have(question);
-      // What is in place is for those to know who may read it.
+      // Only nodes with read access may learn the size of the existing file.
       return config.read ? { bytes, ...more } : { bytes };
     };
     const answer = (question: Question, from: Principal): Promise<object | void> => {

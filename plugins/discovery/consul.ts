@@ -1,12 +1,11 @@
 /**
- * Discovery by Consul: each node is an instance of one service, and all follow those
- * that pass their check.
+ * Discovery by Consul: each node registers as an instance of one service, and watches the instances
+ * that pass their health check.
  *
- * The check is one by time: the node says that it lives, three times as often as it
- * must. What it says of itself stands in the instance's metadata; an instance that
- * somebody declared by hand counts as well, with its address and port. Lists come by
- * blocking queries, whose index is a hint and no more: it may go back, and then the
- * next question starts from nothing.
+ * The check is a TTL check, refreshed three times per TTL. A node's description is in its
+ * instance's metadata. Manually registered instances are used too, with their address and port. The
+ * list is watched with blocking queries. Their index may go backwards, in which case the next query
+ * starts from 0.
  */
 import { resolve } from "node:path";
 import { z } from "zod";
@@ -29,11 +28,13 @@ import {
 import { type Entry, NodeSource, readRegistration } from "../shared/node_source.ts";
 import { Visibility } from "./consul/visibility.ts";
 
-/** How long one answer may take, in ms. */
+/** The timeout of a request. */
 const timeoutMs = 5000;
-/** How long a question waits for a change, in ms: a silent connection may be a dead one. */
+/**
+ * How long a blocking query waits for a change. Bounded, because a silent connection may be dead.
+ */
 const waitMs = 30_000;
-/** The least time between two questions, in ms: the index may change with what is not ours. */
+/** Minimum time between queries, because unrelated changes can advance the index. */
 const pauseMs = 200;
 /** The longest value of an instance's metadata, in bytes. */
 const maxValue = 512;
@@ -57,7 +58,7 @@ const config = z.strictObject({
   ),
 }).extend(tlsFields);
 
-/** The plugin. */
+/** The Consul discovery plugin. */
 const plugin: Plugin<Discovery> = definePlugin({
   name: "consul",
   summary: "Discovers nodes through Consul, where each registers as a service instance.",
@@ -119,12 +120,12 @@ const plugin: Plugin<Discovery> = definePlugin({
 });
 export default plugin;
 
-/** A node as an instance of the service. */
+/** Builds a node's service registration. */
 function instanceOf(
   self: DiscoveredNode,
   { id, service, cluster, ttl }: { id: string; service: string; cluster: string; ttl: number },
 ) {
-  // As many as fit: the others are learnt from the node itself.
+  // Only as many addresses as fit. The rest are learnt from the node itself.
   const addresses = self.addresses.filter((_, i, all) =>
     all.slice(0, i + 1).join(" ").length <= maxValue
   );
@@ -144,7 +145,7 @@ function instanceOf(
   };
 }
 
-/** An instance as a node; undefined for one that makes no sense. */
+/** Converts an instance to a node. Returns undefined if it is malformed. */
 function entryOf(value: unknown): Entry | undefined {
   const { Service: service, Node: machine } = Object(value);
   const { ID, Address, Port, Meta, Weights, CreateIndex } = Object(service);
@@ -159,7 +160,7 @@ function entryOf(value: unknown): Entry | undefined {
   return { node: { addresses: [formatHostPort(host, Number(Port))] }, ...more };
 }
 
-/** What this plugin asks an agent. */
+/** A client of the Consul agent's HTTP API. */
 class Agent {
   readonly origin: string;
   readonly #host: Host;
@@ -178,7 +179,7 @@ class Agent {
     this.#token = token;
   }
 
-  /** Asks, and throws for any answer that is not a good one. */
+  /** Sends a request. Throws for any status other than 200. */
   async ask(
     method: "GET" | "PUT",
     path: string,
@@ -212,7 +213,7 @@ class Agent {
     );
   }
 
-  /** Tells of all instances that pass, now and at every change. */
+  /** Calls `found` with all passing instances, initially and at every change. */
   async follow(
     service: string,
     cluster: string,
@@ -245,8 +246,8 @@ class Agent {
   }
 
   /**
-   * Says that an instance lives. A failure counts once the check must have run out.
-   * @returns when that was last said.
+   * Refreshes an instance's TTL check. An unreachable agent is tolerated until the TTL has expired.
+   * @returns The time of the last successful refresh.
    */
   async pass(id: string, lastMs: number, ttlMs: number, signal: AbortSignal): Promise<number> {
     const nowMs = this.#host.now();
@@ -261,7 +262,7 @@ class Agent {
     }
   }
 
-  /** Takes an instance back. It ends by itself if this fails. */
+  /** Deregisters an instance. If this fails, the instance expires by itself. */
   async leave(id: string): Promise<void> {
     const patience = new AbortController();
     using _timer = this.#host.after(2000, () => patience.abort());

@@ -1,14 +1,13 @@
 /**
- * Discovery by DNS: nodes are where a name leads.
+ * Discovery by DNS: the nodes are the addresses that a name resolves to.
  *
- * A name whose first part begins with `_` is that of a service, and its SRV records
- * say hosts and ports (RFC 2782); any other has addresses, and all nodes take links at
- * one port. Headless services of Kubernetes are both. Names are asked again when their
- * answer has run out, so who changes an address is followed within its TTL. Nodes do
- * not enter themselves: whoever keeps the zone does.
+ * A name that starts with `_` is resolved to SRV records, which give hosts and ports (RFC 2782).
+ * Any other name is resolved to addresses, and all nodes use one port. Kubernetes headless Services
+ * support both. A name is resolved again when its TTL expires. Nodes do not register; the zone's
+ * operator maintains the records.
  *
- * The hosts of SRV records are looked up here, too, rather than dialled by name: a name
- * that the chosen server knows need mean nothing to the system.
+ * SRV targets are resolved here instead of being dialled by name, because the system resolver may
+ * not know a name that the configured server knows.
  */
 import { type DnsRecord, isDnsName } from "@mycnet/protocols/dns";
 import { textOf } from "@mycnet/protocols/text";
@@ -25,12 +24,12 @@ import { ask, parseResolvConf, searchDomains, type SystemResolver } from "./dns/
 import { readText } from "../../core/kit/text_input.ts";
 
 const resolvConf = "/etc/resolv.conf";
-/** The longest time between two questions, in ms: what a TTL says beyond that is not believed. */
+/** Maximum time between queries. Longer TTLs are capped. */
 const longestMs = 3_600_000;
-/** Hosts of SRV records that are looked up, and how many at a time. */
+/** Maximum SRV targets resolved, and how many are resolved concurrently. */
 const maxHosts = 1000;
 const atOnce = 16;
-/** Addresses of one such host: many services may be at one that has many. */
+/** Maximum addresses per SRV target, since many records may share a target with many addresses. */
 const maxAddresses = 16;
 
 const server = z.string().regex(
@@ -57,7 +56,7 @@ const config = z.strictObject({
 });
 type Config = z.output<typeof config>;
 
-/** The plugin. */
+/** The DNS discovery plugin. */
 const plugin: Plugin<Discovery> = definePlugin({
   name: "dns",
   summary: "Discovers nodes through DNS A, AAAA or SRV records.",
@@ -78,7 +77,7 @@ const plugin: Plugin<Discovery> = definePlugin({
           while (true) {
             const { entries, ttlMs } = await lookUp(host, config, signal);
             found(entries);
-            // Not all at once, though their answers run out together.
+            // Jitter, because the TTL expires on all nodes together.
             const waitMs = Math.max(config.minInterval, Math.min(ttlMs, longestMs));
             await host.sleep(waitMs * (1 + host.random() / 10), signal);
           }
@@ -91,7 +90,7 @@ const plugin: Plugin<Discovery> = definePlugin({
 });
 export default plugin;
 
-/** The nodes behind a name now, and for how long that holds. */
+/** Resolves the configured name to nodes and their smallest TTL. */
 async function lookUp(
   host: Host,
   config: Config,
@@ -121,7 +120,7 @@ async function lookUp(
   );
 }
 
-/** The servers to ask. */
+/** The resolver settings, from the configuration or from /etc/resolv.conf. */
 async function systemOf({ servers }: Config): Promise<SystemResolver> {
   if (servers !== undefined) {
     const parsed = servers.map((it) => parseHostPort(/\]$|^[^:]*$/.test(it) ? `${it}:53` : it));
@@ -147,7 +146,9 @@ async function systemOf({ servers }: Config): Promise<SystemResolver> {
 type AddressRecord = Extract<DnsRecord, { address: string }>;
 const isAddress = (it: DnsRecord): it is AddressRecord => it.type !== "SRV";
 
-/** The addresses of a name in both families. Some servers know nothing of IPv6 and fail when they are asked: then IPv4 is all there is. */
+/**
+ * Resolves A and AAAA records. One failure is tolerated, because some servers fail AAAA queries.
+ */
 async function addresses(
   host: Host,
   servers: readonly HostPort[],
@@ -164,7 +165,7 @@ async function addresses(
   return found;
 }
 
-/** The nodes that SRV records name. A host whose addresses cannot be had is left out for now. */
+/** Resolves SRV records to nodes. Targets that cannot be resolved are left out. */
 async function services(
   host: Host,
   servers: readonly HostPort[],

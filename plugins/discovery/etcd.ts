@@ -1,10 +1,10 @@
 /**
- * Discovery by etcd: each node writes a key, and all follow the keys.
+ * Discovery by etcd: each node writes a key and watches the keys of all nodes.
  *
- * A key stands under a lease of its writer and goes with it, at a clean stop at once,
- * else when the lease ends. It is `<prefix><cluster>/<node>/<lease>`, so two processes
- * with one id do not write over each other: the latest is the node. A key that somebody
- * else deleted is written again.
+ * A key is attached to its writer's lease. It disappears at once on a clean stop, and otherwise
+ * when the lease expires. The key is `<prefix><cluster>/<node>/<lease>`, so two processes with one
+ * id do not overwrite each other; the latest key wins. A key that is deleted externally is written
+ * again.
  */
 import { z } from "zod";
 import { type Discovery, discovery } from "../../core/contracts/discovery.ts";
@@ -32,7 +32,7 @@ const config = z.strictObject({
     .describe("Lease TTL: a crashed node is no longer listed after this time."),
 });
 
-/** The plugin. */
+/** The etcd discovery plugin. */
 const plugin: Plugin<Discovery> = definePlugin({
   name: "etcd",
   summary: "Discovers nodes through etcd, where each registers itself.",
@@ -52,13 +52,13 @@ const plugin: Plugin<Discovery> = definePlugin({
     ].map((range) => new EtcdMirror(client, range));
     const mirrorOf = (key: string): EtcdMirror => mirrors[key < `${prefix}coordination0` ? 0 : 1]!;
     const known = new WeakMap<EtcdEntry, readonly Entry[]>();
-    /** What a key says, read once: there may be thousands, of which one changes. */
+    /** Parses an entry once and caches it, because one change among thousands of keys is common. */
     const read = (entry: EtcdEntry): readonly Entry[] => {
       let entries = known.get(entry);
       if (entries === undefined) known.set(entry, entries = entriesOf(entry, prefix));
       return entries;
     };
-    /** The keys of this node, with the revision since which they are there. */
+    /** This node's keys, with the revision at which each was written. */
     const own = new Map<string, { readonly revision: number; readonly gone: () => void }>();
 
     const source = scope.own(
@@ -89,7 +89,8 @@ const plugin: Plugin<Discovery> = definePlugin({
               known();
             }, ended);
           } finally {
-            deleted.abort(); // A signal made of several is kept until one of them aborts.
+            // A signal from `AbortSignal.any` is retained until one of its sources aborts.
+            deleted.abort();
             own.delete(key);
           }
         },
@@ -119,10 +120,10 @@ async function followAll(
   throw failed.signal.reason;
 }
 
-/** The node that a key is of; none if it makes no sense. */
+/** Parses the node in an entry. Returns an empty list if it is malformed. */
 function entriesOf({ key, value, createRevision }: EtcdEntry, prefix: string): readonly Entry[] {
   const node = readRegistration(jsonOr(value, undefined));
-  // The id stands in the key, too, for whom etcd lets write some keys only.
+  // The id must match the key, so that etcd's per-key write permissions apply to it.
   const fits = node !== undefined && key.startsWith(`${prefix}${node.id}/`);
   return fits ? [{ node, revision: createRevision }] : [];
 }

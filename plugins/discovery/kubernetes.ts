@@ -18,7 +18,7 @@ import { NodeSource } from "../shared/node_source.ts";
 import { config, type KubernetesConfig, zoneVariable } from "./kubernetes/config.ts";
 import { nodesOf, portOf } from "./kubernetes/endpoints.ts";
 
-/** The plugin. */
+/** The Kubernetes discovery plugin. */
 const plugin: Plugin<Discovery> = definePlugin({
   name: "kubernetes",
   summary: "Discovers nodes through the EndpointSlices of a Kubernetes Service.",

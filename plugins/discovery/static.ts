@@ -1,9 +1,8 @@
 /**
- * Static discovery: the seeds that the configuration names.
+ * Static discovery: the nodes are the seeds in the configuration.
  *
- * The list is what the file says, so it changes only when the file does: a
- * changed list is taken over without a restart, and whoever watches gets the
- * new list whole. A node may list itself; the peers leave itself out.
+ * A changed list is reloaded without a restart, and watchers get the whole new list. A node may
+ * list itself; the peers plugin skips that entry.
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { z } from "zod";
@@ -33,7 +32,7 @@ const toNode = (entry: z.output<typeof seed>): DiscoveredNode =>
     ? { addresses: [entry] }
     : { addresses: [entry.address], ...(entry.id === undefined ? {} : { id: entry.id }) };
 
-/** The plugin. */
+/** The static discovery plugin. */
 const plugin: Plugin<Discovery> = definePlugin({
   name: "static",
   summary: "Discovers nodes from a static list of seed addresses.",

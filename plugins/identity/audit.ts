@@ -1,10 +1,10 @@
 /**
- * The audit log of a node: what was refused to whom, on its disk.
+ * The node's audit log of denied actions.
  *
- * Each line of `audit.log` in the node's folder is a JSON object: `at` (ISO 8601), `node`, `type`,
- * `act`, `what`, `reason`, and `count`, how often that was within a few seconds. So everything that is
- * refused is in it, and whoever tries without end costs a line now and then. A full file becomes
- * `audit.log.1`, in the place of the one before.
+ * Each line of `audit.log` in the node's folder is a JSON object with `at` (ISO 8601), `node`,
+ * `type`, `act`, `what`, `reason` and `count`. Repeats within a few seconds share one line, so
+ * every denial is counted but a flood adds few lines. A full file is rotated to `audit.log.1`,
+ * replacing the previous one.
  */
 import type { Act } from "@mycnet/protocols/policy";
 import { textOf } from "@mycnet/protocols/text";
@@ -12,7 +12,7 @@ import type { Host, Timer } from "../../core/kernel/host.ts";
 import { type Slot, slot } from "../../core/kernel/plugin.ts";
 import { privateMode } from "../shared/state_files.ts";
 
-/** Something that was refused. */
+/** A denied action. */
 export interface Refusal {
   /** The node's id. */
   readonly node: string;
@@ -25,16 +25,16 @@ export interface Refusal {
 /** The node's audit log, for the other identity plugins. Empty if the node has no folder. */
 export const auditLogs: Slot<Pick<AuditLog, "note">> = slot("policy.audit_logs");
 
-/** Refusals are written together after so long, in ms. */
+/** How long denials are batched before they are written. */
 const everyMs = 2000;
-/** Matters that are told apart in that time; of more, only their number is written. */
+/** Maximum distinct denials per batch. Further ones are only counted. */
 const maxMatters = 200;
-/** The size at which a file is put aside, in bytes. */
+/** The size at which the file is rotated. */
 const maxFileBytes = 4 * 1024 * 1024;
 
 /** Records policy denials in the node's `audit.log`, one JSON object per line. */
 export class AuditLog implements AsyncDisposable {
-  /** Why nothing could be written last time; undefined: it could. */
+  /** Why the last write failed, or undefined if it succeeded. */
   problem: string | undefined;
   readonly #path: string;
   readonly #host: Host;
@@ -47,7 +47,7 @@ export class AuditLog implements AsyncDisposable {
     this.#host = host;
   }
 
-  /** Notes a refusal. */
+  /** Records a denial. */
   note(refused: Refusal): void {
     const { node, act, what } = refused;
     const rest = {

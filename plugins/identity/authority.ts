@@ -1,13 +1,13 @@
 /**
- * Makes a cluster's identity on this machine: what `mycnet init` does.
+ * Creates a cluster's CA and node certificates on this machine, for `mycnet init`.
  *
- * A state folder holds the cluster's root authority and one folder a node. It is
- * changed under a file lock, and in an order that leaves no half: the authority's
- * files first, then `cluster.json`, which says that there is a cluster; each
- * node's folder is filled aside and renamed into place as a whole. Nothing that
- * exists is overwritten: a second call adds the nodes that are new, `renew` and
- * `renewAuthority` issue new certificates for the same keys. Nothing is issued by
- * an authority that is not valid now, since no node would accept it.
+ * A state folder holds the cluster's root CA and one folder per node. It is changed under a file
+ * lock, in a crash-safe order: the CA's files first, then `cluster.json`, which marks the cluster
+ * as existing. Each node's folder is written under a temporary name and then renamed.
+ *
+ * No key is overwritten. A second call adds the new nodes, and `renew` and `renewAuthority` issue
+ * new certificates for the same keys. A CA that is not currently valid issues nothing, since no
+ * node would accept the result.
  */
 import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { isAbsolute, join } from "node:path";
@@ -49,75 +49,88 @@ import {
 import { checkFolderFormats } from "./folder_formats.ts";
 import { generatePrivateKey, publicKeyOf } from "./keys.ts";
 
-/** A node to make an identity for. */
+/** A node to create an identity for. */
 export interface NewNode {
-  /** 1 to 63 of `a-z 0-9 . _ -`. */
+  /** 1 to 63 characters from `a-z 0-9 . _ -`. */
   readonly id: string;
-  /** Default: what it was, for one that is renewed; else `"sclerotia"`. */
+  /** Default: the current type when renewing, otherwise `"sclerotia"`. */
   readonly type?: NodeType | undefined;
-  /** DNS names and IP addresses for its certificate, beside `localhost` and loopback. Default none. */
+  /**
+   * DNS names and IP addresses for the certificate, besides `localhost` and loopback. Default:
+   * none.
+   */
   readonly names?: readonly string[];
-  /** Labels that its certificate vouches for, at most 16. Default: what it has, for one that is renewed; else none. */
+  /**
+   * Up to 16 tags that the certificate attests. Default: the current tags when renewing, otherwise
+   * none.
+   */
   readonly tags?: Readonly<Record<string, string>>;
 }
 
-/** What {@linkcode initCluster} is asked. */
+/** Options of {@linkcode initCluster}. */
 export interface InitOptions {
-  /** The state folder, absolute. Made if it does not exist. */
+  /** The absolute path of the state folder. It is created if it does not exist. */
   readonly stateDir: string;
-  /** The cluster's id. Default: that of the folder, else `mycnet-` and eight random digits. */
+  /**
+   * The cluster's id. Default: the folder's existing id, or `mycnet-` and eight random hex digits.
+   */
   readonly cluster?: string;
-  /** The nodes to make. May be empty. */
+  /** The nodes to create. May be empty. */
   readonly nodes: readonly NewNode[];
-  /** The clock and the randomness. */
+  /** The source of time and randomness. */
   readonly host: IssuingHost;
   /** How long a new root is valid, in days. Default 3650. */
   readonly authorityDays?: number;
   /** How long nodes' certificates are valid, in days. Default 365. */
   readonly nodeDays?: number;
-  /** How long full nodes' intermediate authorities are valid, in days. Default 1095. */
+  /** How long the intermediate CAs of full nodes are valid, in days. Default 1095. */
   readonly intermediateDays?: number;
-  /** Issue certificates anew for named nodes that exist; their keys and tokens stay. Default false: that is an error. */
+  /**
+   * Reissue the certificates of nodes that exist, keeping their keys and tokens. By default an
+   * existing node is an error.
+   */
   readonly renew?: boolean;
   /**
-   * Issue the root anew for its key, for `authorityDays` from now. What it certified stays as valid
-   * as it was, for nodes with the old file and for nodes with the new one. Default false.
+   * Reissue the root CA's certificate for the same key, valid for `authorityDays` from now.
+   * Certificates that it issued stay valid under both the old and the new file. Default false.
    */
   readonly renewAuthority?: boolean;
 }
 
-/** A node as {@linkcode initCluster} leaves it. */
+/** A node that {@linkcode initCluster} created or renewed. */
 export interface IssuedNode {
   readonly id: string;
   readonly type: NodeType;
-  /** Its folder. */
+  /** The node's folder. */
   readonly dir: string;
   readonly certPath: string;
   readonly keyPath: string;
   readonly adminTokenPath: string;
   /** When the certificate expires, in ms since the epoch. */
   readonly expiresAt: number;
-  /** False: it existed, and only its certificate is new. */
+  /** False if the node existed and only its certificate is new. */
   readonly created: boolean;
 }
 
-/** What {@linkcode initCluster} did. */
+/** The result of {@linkcode initCluster}. */
 export interface InitResult {
   readonly cluster: string;
   readonly stateDir: string;
-  /** False: the cluster existed already. */
+  /** False if the cluster already existed. */
   readonly created: boolean;
   readonly caPath: string;
   /** SHA-256 of the root's certificate (DER), lower-case hexadecimal. */
   readonly caFingerprint: string;
-  /** When the root expires, in ms since the epoch. No certificate by it lasts longer. */
+  /**
+   * When the root CA expires, in ms since the epoch. No certificate that it issues lasts longer.
+   */
   readonly caExpiresAt: number;
-  /** The keys of gossip; readable by their owner alone. */
+  /** The path of the gossip keyring, which only its owner can read. */
   readonly gossipKeyringPath: string;
   readonly nodes: readonly IssuedNode[];
 }
 
-/** A node with all that its certificate is to say. */
+/** A node with all the fields of its certificate filled in. */
 interface NodeToIssue extends Required<NewNode> {
   readonly claim: number;
 }
@@ -125,20 +138,20 @@ interface NodeToIssue extends Required<NewNode> {
 const dayMs = 86_400_000;
 /** How long a root is valid by default, in days. */
 export const usualAuthorityDays = 3650;
-/** How long an intermediate authority is valid, in days, unless it is said. */
+/** How long an intermediate CA is valid by default, in days. */
 export const usualIntermediateDays = 1095;
-/** The most nodes that one call makes. */
+/** Maximum nodes created by one call. */
 const maxNodes = 10_000;
 /** Random bytes in an admin token; written in hexadecimal. */
 const tokenBytes = 32;
 /** Bytes of a gossip key: AES-256. */
 export const gossipKeyBytes = 32;
 
-/** The root authority of a folder, PEM. */
+/** The root CA of a state folder, in PEM. */
 export interface Authority {
   readonly certificate: string;
   readonly privateKey: string;
-  /** What stands in its file beside it: authorities that the cluster trusts as well. */
+  /** The other CAs in the same file, which the cluster also trusts. */
   readonly others: readonly string[];
 }
 
@@ -156,7 +169,7 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
   using _lock = await lockFolder(paths.lock);
   await checkFolderFormats(stateDir, options.nodes.map(({ id }) => id));
   await sweep(stateDir);
-  // Where the root is kept, no node need ever start.
+  // Done here because no node may ever start on the machine that keeps the root key.
   await sealSecrets([paths.authorityKey, paths.gossipKeyring], host);
   const existing = await readClusterId(stateDir);
   if (existing === undefined && options.renewAuthority) {
@@ -244,10 +257,16 @@ function check(options: InitOptions): void {
   }
 }
 
-/** What writes certificates. Its library takes longer to load than a node, which only reads them, takes to start. */
+/**
+ * Loaded lazily: the X.509 library takes longer to load than a node, which only reads certificates,
+ * takes to start.
+ */
 const certificates = () => import("./certificates.ts");
 
-/** Holds off other calls on the same folder, in this process and in others, even if one is killed. */
+/**
+ * Locks a state folder against this and other processes. The lock is released even if the process
+ * is killed.
+ */
 export async function lockFolder(path: string): Promise<Disposable> {
   const file = await Deno.open(path, { write: true, create: true, mode: privateMode });
   try {
@@ -259,7 +278,7 @@ export async function lockFolder(path: string): Promise<Disposable> {
   return file;
 }
 
-/** Removes what an interrupted call left aside. */
+/** Removes the temporary files of an interrupted call. */
 export async function sweep(stateDir: string): Promise<void> {
   const left: string[] = [];
   for await (const { name } of Deno.readDir(stateDir)) {
@@ -268,7 +287,10 @@ export async function sweep(stateDir: string): Promise<void> {
   for (const name of left) await Deno.remove(join(stateDir, name), { recursive: true });
 }
 
-/** The cluster of a state folder; undefined if there is none. @throws `identity_invalid` if its file is damaged. */
+/**
+ * The id of a state folder's cluster, or undefined if it has none. @throws `identity_invalid` if
+ * the file is damaged.
+ */
 export async function readClusterId(stateDir: string): Promise<string | undefined> {
   const paths = clusterPaths(stateDir);
   const text = await readIfThere(paths.cluster);
@@ -288,8 +310,8 @@ async function createAuthority(
   cluster: string,
   { host, authorityDays = usualAuthorityDays }: InitOptions,
 ): Promise<void> {
-  // A key without cluster.json is what an interrupted first call left, and signed nothing; a folder
-  // with nodes is something else.
+  // A key without cluster.json is left by an interrupted first call, and has signed nothing. If
+  // nodes exist, the key is in use and must not be replaced.
   for await (const entry of Deno.readDir(paths.nodes)) {
     throw new MycnetError(
       "identity_invalid",
@@ -311,14 +333,19 @@ async function createAuthority(
   await writeWhole(paths.cluster, clusterJson(cluster), publicMode, suffix);
 }
 
-/** A cluster has one gossip key from its beginning; one that was made before there were any gets it now. */
+/**
+ * Creates the gossip key if it is missing, as in a new cluster or one that predates gossip keys.
+ */
 async function keepGossipKey(paths: ClusterPaths, host: IssuingHost): Promise<void> {
   if (await readIfThere(paths.gossipKeyring) !== undefined) return;
   const key = host.randomBytes(gossipKeyBytes).toBase64();
   await writeSecret(paths.gossipKeyring, json([key]), host);
 }
 
-/** Reads the root with its key. @throws `identity_missing` where the key is not at hand, `identity_invalid`. */
+/**
+ * Reads the root CA with its key. @throws `identity_missing` if a file is absent,
+ * `identity_invalid`.
+ */
 export async function readAuthority(paths: ClusterPaths): Promise<Authority> {
   const certificate = await readIfThere(paths.authority);
   const privateKey = await readSecret(paths.authorityKey);
@@ -350,7 +377,9 @@ export async function readAuthority(paths: ClusterPaths): Promise<Authority> {
   return { certificate: own.toString(), privateKey, others };
 }
 
-/** Whether a private key is that of a certificate. @throws `identity_invalid` if it is no key. */
+/**
+ * Whether a private key matches a certificate. @throws `identity_invalid` if it cannot be parsed.
+ */
 function belongs(certificate: X509Certificate, privateKey: string, path: string): boolean {
   let key: KeyObject;
   try {
@@ -364,7 +393,7 @@ function belongs(certificate: X509Certificate, privateKey: string, path: string)
   return certificate.checkPrivateKey(key);
 }
 
-/** @throws `identity_invalid` if nodes would not accept now what the root issues now. */
+/** @throws `identity_invalid` if the root CA is not currently valid. */
 function checkDates(root: X509Certificate, { authority }: ClusterPaths, nowMs: number): void {
   const problem = dateProblem(root, nowMs);
   if (problem === undefined) return;
@@ -379,7 +408,7 @@ function checkDates(root: X509Certificate, { authority }: ClusterPaths, nowMs: n
   );
 }
 
-/** Issues the root anew for the key that it has. */
+/** Reissues the root CA's certificate for its existing key. */
 async function renewRoot(
   paths: ClusterPaths,
   cluster: string,
@@ -407,7 +436,7 @@ async function renewRoot(
   return { ...old, certificate };
 }
 
-/** What a node that exists is. */
+/** Reads the type of an existing node. */
 async function typeOf(stateDir: string, id: string): Promise<NodeType> {
   const path = nodePaths(stateDir, id).node;
   const { type } = jsonFields(await readIfThere(path) ?? "");
@@ -421,7 +450,7 @@ async function typeOf(stateDir: string, id: string): Promise<NodeType> {
   );
 }
 
-/** A node with what its certificate is to say that was left out: as the present one has it, if it is renewed. */
+/** Fills in a node's omitted fields, from its current certificate if it is being renewed. */
 async function whole(
   { id, type, names = [], tags }: NewNode,
   renewed: boolean,
@@ -437,14 +466,14 @@ async function whole(
   };
 }
 
-/** The certificate of a node that exists, as far as it is there. */
+/** The current certificate of an existing node, if the file exists. */
 async function presentLeaf(stateDir: string, id: string): Promise<X509Certificate | undefined> {
   const path = nodePaths(stateDir, id).certificate;
   const text = await readIfThere(path);
   return text === undefined ? undefined : parsePem(text, path)[0];
 }
 
-/** A certificate for a node's key, PEM. */
+/** Issues a certificate for a node's key, in PEM. */
 async function issueFor(
   { id, type, names, tags, claim }: NodeToIssue,
   privateKey: string,
@@ -465,7 +494,7 @@ async function issueFor(
   });
 }
 
-/** An intermediate authority for a full node, by the root, PEM. */
+/** Issues a full node's intermediate CA from the root CA, in PEM. */
 async function issueAuthorityFor(
   { id, type }: NodeToIssue,
   privateKey: string,
@@ -484,10 +513,10 @@ async function issueAuthorityFor(
 }
 
 /**
- * Signs what a full node asks for where the root is not at hand: see `mycnet certs request`.
- * @returns the authority's certificate, PEM, and whose it is.
- * @throws {MycnetError} `invalid_argument` for another cluster's or no such request, and as
- * {@linkcode initCluster} does for a root that cannot sign.
+ * Signs a full node's request for an intermediate CA, as created by `mycnet certs request`.
+ * @returns The node's id and the CA certificate in PEM.
+ * @throws {MycnetError} `invalid_argument` if the request is malformed or from another cluster, and
+ * like {@linkcode initCluster} if the root CA cannot sign.
  */
 export async function signRequest(
   stateDir: string,
@@ -533,7 +562,7 @@ async function createNode(
   return issued(stateDir, id, type, certificate, true);
 }
 
-/** What a node's folder holds, PEM. */
+/** The keys and certificates in a node's folder, in PEM. */
 export interface NodeFiles {
   readonly privateKey: string;
   readonly certificate: string;
@@ -547,7 +576,7 @@ export async function allWritten(writes: readonly (Promise<void> | false)[]): Pr
   await Promise.all(writes);
 }
 
-/** Fills a new node's folder aside, and renames it into place as a whole. */
+/** Creates a node's folder atomically, by writing a temporary folder and renaming it. */
 export async function placeNode(
   stateDir: string,
   { cluster, type, id }: Principal,
@@ -600,7 +629,7 @@ async function renewNode(
     const intermediate = await issueAuthorityFor(node, key, cluster, authority, options);
     await writeWhole(paths.intermediate, intermediate, publicMode, suffix);
   } else {
-    // What it may have been before, it is no more.
+    // The node may have been a full node before.
     for (const path of [paths.intermediate, paths.intermediateKey]) {
       await Deno.remove(path).catch(() => {});
     }
@@ -640,7 +669,7 @@ export function nodeJson({ id, type, cluster }: Principal, token?: string): stri
   return json({ version: formatVersions["node.json"], id, type, cluster, token });
 }
 
-/** A value as the files of a state folder have it. */
+/** Formats a value like the JSON files of a state folder. */
 export function json(value: unknown): string {
   return `${JSON.stringify(value, null, 2)}\n`;
 }

@@ -1,13 +1,12 @@
 /**
- * Issues certificates: the root authority of a cluster, the intermediate ones of
- * its full nodes, and nodes'.
+ * Issues X.509 certificates: a cluster's root CA, the intermediate CAs of full nodes, and node
+ * certificates.
  *
- * A node's certificate serves both ends of mutual TLS, and names the node by its
- * SPIFFE id; `localhost` and the loopback addresses are there for tools that insist
- * on a host name. An intermediate authority bears the name of the node that holds
- * it, so that everybody can tell who certified whom; no node is known by it, since
- * an authority's certificate is nobody's own (plugins/shared/certificates). Certificates begin an hour
- * in the past, since clocks differ.
+ * A node certificate serves both ends of mutual TLS and names the node by its SPIFFE id. It also
+ * lists `localhost` and the loopback addresses, for tools that require a host name. An intermediate
+ * CA carries the name of the node that holds it, so every certificate can be traced to its issuer.
+ * A CA certificate never authenticates a node (plugins/shared/certificates). Validity starts an
+ * hour in the past, to allow for clock skew.
  */
 import "reflect-metadata";
 import {
@@ -36,15 +35,15 @@ import {
 } from "../shared/certificates/chain.ts";
 import { importKeyPair, importPublicKey, keyAlgorithm } from "./keys.ts";
 
-/** What issuing needs of the world. */
+/** The clock and randomness that issuing needs. */
 export type IssuingHost = Pick<Host, "wallTime" | "randomBytes">;
 
-/** The identifier of the extension with a certificate's names. */
+/** The OID of the Subject Alternative Name extension. */
 const subjectAltName = "2.5.29.17";
-/** Names that every node's certificate carries, so that it can be reached by them on its own machine. */
+/** Every node certificate carries these names, so that the node is reachable on its own machine. */
 const loopbackNames = ["localhost", "127.0.0.1", "::1"] as const;
 
-/** What issuing a root needs. */
+/** The parameters of {@linkcode issueRoot}. */
 export interface RootRequest {
   readonly cluster: string;
   /** PKCS#8 PEM. */
@@ -54,7 +53,7 @@ export interface RootRequest {
   readonly host: IssuingHost;
 }
 
-/** Issues a root authority. Gives PEM. */
+/** Issues a root CA certificate, in PEM. */
 export async function issueRoot(request: RootRequest): Promise<string> {
   const { cluster, privateKey, validityMs, host } = request;
   const keys = await importKeyPair(privateKey);
@@ -73,33 +72,36 @@ export async function issueRoot(request: RootRequest): Promise<string> {
   return pem(certificate);
 }
 
-/** An authority that signs, PEM. */
+/** A CA certificate with its private key, in PEM. */
 export interface SigningAuthority {
   readonly certificate: string;
   /** PKCS#8. */
   readonly privateKey: string;
 }
 
-/** What issuing an intermediate authority needs. */
+/** The parameters of {@linkcode issueIntermediate}. */
 export interface IntermediateRequest {
-  /** The node that is to hold it. */
+  /** The node that the certificate is for. */
   readonly principal: Principal;
-  /** Its Ed25519 public key, SPKI DER. */
+  /** The Ed25519 public key to certify, in SPKI DER. */
   readonly publicKey: Uint8Array;
-  /** How many removals of its id are known: a certificate that knows of fewer is the removed node's. Default 0. */
+  /**
+   * How often this id is known to have been removed. A certificate with a lower count belongs to a
+   * removed node. Default 0.
+   */
   readonly removals?: number;
-  /** Labels that the certificate vouches for. Default none. */
+  /** Tags that the certificate attests. Default: none. */
   readonly tags?: Readonly<Record<string, string>>;
-  /** How good the node's claim to its id is (protocols/claims.ts). Default: nothing is said. */
+  /** The precedence of the node's claim to its id (protocols/claims.ts). Default: omitted. */
   readonly claim?: number | undefined;
-  /** The root. */
+  /** The signing CA. */
   readonly authority: SigningAuthority;
-  /** How long it is valid, in ms; never longer than the root. */
+  /** How long the certificate is valid, in ms. It never outlasts the signing CA. */
   readonly validityMs: number;
   readonly host: IssuingHost;
 }
 
-/** Issues an intermediate authority, which certifies nodes and no further authorities. Gives PEM. */
+/** Issues an intermediate CA certificate, in PEM. It can certify nodes, but no further CAs. */
 export function issueIntermediate(request: IntermediateRequest): Promise<string> {
   return issueBelow(request, `${request.principal.id} authority`, [
     new BasicConstraintsExtension(true, 0, true),
@@ -110,13 +112,13 @@ export function issueIntermediate(request: IntermediateRequest): Promise<string>
   ]);
 }
 
-/** What issuing a node's certificate needs. */
+/** The parameters of {@linkcode issueNode}. */
 export interface NodeRequest extends IntermediateRequest {
   /** Further DNS names and IP addresses. */
   readonly names: readonly string[];
 }
 
-/** Issues a node's certificate. Gives PEM. */
+/** Issues a node certificate, in PEM. */
 export function issueNode(request: NodeRequest): Promise<string> {
   const { principal } = request;
   const names = [...new Set([...loopbackNames, ...request.names])];
@@ -164,7 +166,7 @@ async function issueBelow(
   return pem(certificate);
 }
 
-/** Asks for an intermediate authority: a signing request (PKCS #10) with the node's name, PEM. */
+/** Creates a signing request (PKCS #10) for a node's intermediate CA, in PEM. */
 export async function requestIntermediate(
   principal: Principal,
   privateKey: string,
@@ -182,8 +184,8 @@ export async function requestIntermediate(
 }
 
 /**
- * Who asks for an intermediate authority, and for which key (SPKI, DER). Undefined for what is no
- * such request, or was not made with that key.
+ * Reads the node and the public key (SPKI DER) from a request for an intermediate CA. Returns
+ * undefined if the request is malformed or not signed with that key.
  */
 export async function readRequest(
   text: string,
@@ -206,7 +208,7 @@ function pem(certificate: X509Certificate | Pkcs10CertificateRequest): string {
   return `${certificate.toString("pem").trim()}\n`;
 }
 
-/** Certificates count in whole seconds. */
+/** X.509 times have a resolution of one second. */
 function validity(
   host: IssuingHost,
   validityMs: number,

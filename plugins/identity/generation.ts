@@ -1,29 +1,31 @@
 /**
- * The generation of a start: wall-clock milliseconds, but always above the last
- * one of this node, so that it grows although a clock was set back. The last one
- * is kept in the node's folder; without one, as nodes that are known by fiat may
- * be, the clock alone must do, and what others remember (self.ts).
+ * Chooses and persists the generation, which identifies one process run of a node.
  *
- * A disk that is full or read-only keeps no node from starting. What could not be
- * kept is tried again until it is: the next start has to be above this one.
+ * The generation is the wall-clock time in ms, but always above the node's previous one, so it
+ * grows even if the clock is set back. The previous one is stored in the node's folder. A node
+ * without a folder, which an unauthenticated node may be, relies on the clock and on what other
+ * nodes remember (self.ts).
+ *
+ * A full or read-only disk does not prevent a start. A failed write is retried until it succeeds,
+ * because the next run must exceed this generation.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 import { privateMode, readIfThere, writeOver, writeWhole } from "../shared/state_files.ts";
 
-/** How far ahead of the clock a generation may be, in ms: ten years. */
+/** How far ahead of the clock a generation may be: ten years. */
 const maxAheadMs = 10 * 365 * 86_400_000;
-/** No clock that shows less is right: machines without a battery begin at 1970. */
+/** An earlier clock reading is wrong: machines without a clock battery start at 1970. */
 const earliestMs = Date.UTC(2026, 0);
-/** How often one that could not be kept is tried again, in ms. */
+/** The retry interval after a failed write. */
 export const retryMs = 60_000;
 
-/** The generation of this start. Dispose of it when the node stops. */
+/** The generation of this process run. Dispose of it when the node stops. */
 export interface Generation extends Disposable {
   readonly value: number;
-  /** Why it is not kept; undefined once it is. */
+  /** Why the value is not persisted, or undefined once it is. */
   readonly problem: string | undefined;
-  /** This start has a higher one from now on. */
+  /** Switches this run to a higher generation. */
   raise(value: number): void;
 }
 
@@ -68,17 +70,18 @@ class KeptGeneration implements Generation {
 }
 
 /**
- * The first generation that no start can have had, at the wall-clock time `nowMs`: one that is kept, or
- * said by others, is not believed. It grows with the time, so whoever goes above one that is believed
- * leaves room for the next start.
+ * The lowest generation that is implausible at the wall-clock time `nowMs`. Stored or reported
+ * values from there on are ignored. The limit grows with time, so a run that exceeds a plausible
+ * generation still leaves room for the next run.
  */
 export function unbelievableFrom(nowMs: number): number {
   return Math.max(nowMs, earliestMs) + maxAheadMs;
 }
 
 /**
- * Draws the next generation and keeps it in the file. Never rejects.
- * @param present that of this start, if it has one already: it stays, unless another came after it.
+ * Chooses the next generation and writes it to the file. Never rejects.
+ * @param present The generation that this run already has, if any. It is kept unless the file has a
+ * later one.
  */
 export async function nextGeneration(
   path: string,
@@ -97,31 +100,32 @@ export async function nextGeneration(
     path,
     error: problem,
   });
-  // The next start may read the same last one. If the clock is behind that, its seconds still differ.
+  // The next run may read the same stored value. If the clock is behind it, the seconds still
+  // differ.
   const value = next === now ? now : next + Math.floor(now / 1000) % 100_000;
   return new KeptGeneration(path, host, value, problem);
 }
 
-/** The one that was kept last; 0 if there is none, or none that makes sense. */
+/** The stored generation, or 0 if it is missing or implausible. */
 async function lastGeneration(path: string, host: Host, now: number): Promise<number> {
   let last: number;
   try {
     last = Number(await readIfThere(path) ?? "0");
   } catch {
-    return 0; // It can neither be written, which is said.
+    return 0; // The write will fail too, and that is logged.
   }
   if (Number.isSafeInteger(last) && last >= 0 && last < unbelievableFrom(now)) return last;
   host.log.warn("Stored generation is corrupted; resetting it", { path });
   return 0;
 }
 
-/** Why it could not be kept, or undefined. */
+/** Writes the generation. Returns the reason for a failure, or undefined. */
 async function keep(path: string, generation: number, host: Host): Promise<string | undefined> {
   const text = `${generation}\n`;
   try {
     await writeWhole(path, text, privateMode, host.id().slice(0, 8));
   } catch (error) {
-    // A full disk has no room for a new file, and still takes what fits into the old one.
+    // A full disk has no space for a new file, but the old file can be overwritten in place.
     if (!await writeOver(path, text)) return textOf(error);
   }
   return undefined;

@@ -1,8 +1,8 @@
 /**
- * The intermediate authority in a full node's folder, and what the node signs with
- * it for itself. So such a node needs nobody to have a valid certificate: after a power
- * cut that outlasted all certificates, full nodes come back by themselves, and the others
- * by them.
+ * Reads a full node's intermediate CA, and renews the node's own certificate with it.
+ *
+ * A full node therefore needs no other node to get a valid certificate. After an outage that
+ * outlasts all node certificates, full nodes recover by themselves and can then certify the others.
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import { createPrivateKey } from "node:crypto";
@@ -30,13 +30,14 @@ import { parsePem } from "../shared/certificates/credentials.ts";
 import { publicKeyOf } from "./keys.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
-/** How long certificates of servers are valid that running nodes issue, unless it is said. */
+/** The default lifetime of the server certificates that running nodes issue. */
 export const usualNodeLife = "90d";
 
 /**
- * Reads the authority of a node's folder.
- * @param roots those of the cluster, PEM.
- * @throws {MycnetError} `unavailable` if there is none, `identity_invalid` if it cannot certify now.
+ * Reads the intermediate CA in a node's folder.
+ * @param roots The cluster's root CAs, in PEM.
+ * @throws {MycnetError} `unavailable` if there is none, `identity_invalid` if it cannot currently
+ * issue.
  */
 export async function readIntermediate(
   paths: Pick<NodePaths, "intermediate" | "intermediateKey">,
@@ -78,9 +79,9 @@ export async function readIntermediate(
 }
 
 /**
- * Renews the certificate in a full node's own folder by the authority beside it, for the same key.
- * @returns the new one with its authority, as it is on disk now, PEM.
- * @throws as {@linkcode readIntermediate}, and when a file cannot be read or written.
+ * Renews a full node's certificate with its own intermediate CA, for the same key.
+ * @returns The new certificate chain as written to disk, in PEM.
+ * @throws Like {@linkcode readIntermediate}, and when a file cannot be read or written.
  */
 export async function certifySelf(
   { stateDir, ...principal }: Principal & { readonly stateDir: string },

@@ -1,14 +1,10 @@
 /**
- * The plugin `invitations`: makes tokens, and makes nodes of the machines that come with them.
+ * The `invitations` plugin: creates join tokens, and certifies the machines that present them.
  *
- * A token is made by a running full node, which alone knows it, and is shown to that node: its
- * addresses are in it. What is said then, and why nobody in between learns or does anything, stands in
- * protocols/joining. Invitations and their uses are in a database of the node (book.ts), written before
- * anything is signed; desk.ts receives the machines. On the admin endpoint:
- *
- *     GET  /api/v1/network/invitations          all of them, without secrets
- *     POST /api/v1/network/invitations          {"type"?, "id"?, "uses"?, "tags"?, "expires"?, "addresses"?}: the token
- *     POST /api/v1/network/invitations/revoke   {"token"}: by its id
+ * A token is known only to the full node that created it, and contains that node's addresses.
+ * protocols/joining describes the exchange and why it resists interception. Invitations and their
+ * uses are stored in a database (invitations/book.ts) before anything is signed.
+ * invitations/desk.ts accepts the joining machines.
  */
 import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining";
@@ -50,10 +46,10 @@ import { route, routeGroup } from "../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
 const maxUses = 10_000;
-/** Full nodes, beside this one, that a joiner is told of: it finds the rest through any of them. */
+/** Maximum other full nodes that a joiner gets as seeds. It finds the rest through any of them. */
 const maxOthers = 4;
 
-/** The plugin. */
+/** The invitations plugin. */
 const plugin: Plugin<Invitations> = definePlugin({
   name: "invitations",
   summary: "Lets machines join the cluster with a token (`mycnet invite`, `mycnet join`).",
@@ -86,7 +82,8 @@ const plugin: Plugin<Invitations> = definePlugin({
         ["alive", "suspect"].includes(memberState(needs.states, id) ?? ""),
     });
     contribute(adminRoutes, routesOf(made));
-    if (identity.credentials === undefined) return made; // Where nodes are known by fiat, nobody needs to join.
+    // Unauthenticated nodes do not need to join.
+    if (identity.credentials === undefined) return made;
     const desk = own(
       new Desk({
         host,
@@ -219,7 +216,10 @@ function check(
   }
 }
 
-/** SHA-256 of the public key of the root below which this node's certificate is: it stays when the root is renewed. */
+/**
+ * The SHA-256 of the public key of this node's root CA. It does not change when the root is
+ * renewed.
+ */
 function rootHash({ certificate, authorities }: Credentials, nowMs: number): Uint8Array {
   const chain = parsePem(certificate, "the certificate").map(({ raw }) => Uint8Array.from(raw));
   const isAbove = (root: X509Certificate) => checkChain(chain, [root], nowMs).ok;

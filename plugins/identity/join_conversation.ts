@@ -20,7 +20,7 @@ import { parsePem } from "../shared/certificates/credentials.ts";
 import { Conversation } from "../shared/conversation.ts";
 import { publicKeyOf } from "./keys.ts";
 
-/** The other end of a conversation, and what ends the conversation early. */
+/** The server to join through, and the limits of the attempt. */
 export interface JoinTarget {
   readonly host: Host;
   /** `host:port`. */
@@ -107,7 +107,9 @@ function checkIssuer({ authentication }: Connection, address: string): void {
   });
 }
 
-/** @throws unless the certificate makes this machine what it is said to be. */
+/**
+ * @throws unless the certificate is valid, and matches the grant, the requested type and the key.
+ */
 function checkGrant(
   { cluster, id, type, certificate }: JoinGrant,
   roots: readonly X509Certificate[],

@@ -1,11 +1,15 @@
 /**
- * The state folder of a machine that joins a cluster.
+ * Writes the state folder of a machine that joins a cluster.
  *
- * Its key is on disk before anybody is asked, since the token belongs to that key from then on: killed
- * at any step, the same command goes on where it was. The node's folder comes as a whole; `cluster.json`,
- * which says that there is a cluster, comes last; and when the node is declared as well, the key's first
- * place goes. Which token a node came with stays beside it, so that a machine that runs `mycnet join` at
- * each boot joins once.
+ * The order of writes lets the same command resume after a crash at any step:
+ *
+ * 1. The joining key is written before any request, because the token is then bound to that key.
+ * 2. The node's folder is created atomically.
+ * 3. `cluster.json`, which marks the cluster as existing, is written last.
+ * 4. The joining key's file is removed once the node is also configured.
+ *
+ * The token's id is stored with the node, so a machine that runs `mycnet join` at each boot joins
+ * once.
  */
 import { join } from "node:path";
 import { isNodeId, isNodeType, type Principal } from "@mycnet/protocols/identity";
@@ -44,31 +48,30 @@ import { checkFolderFormats } from "./folder_formats.ts";
 import { generatePrivateKey } from "./keys.ts";
 import { readRemoved } from "../shared/removed_nodes.ts";
 
-/** What joining takes of a host. */
 type JoiningHost = IssuingHost & Pick<Host, "log">;
 
-/** A folder in which nobody else joins or creates anything until it is disposed of. */
+/** A state folder that is locked for a join until disposed of. */
 export interface JoiningFolder extends Disposable {
-  /** Who this machine became with the token before; undefined: nobody yet. */
+  /** The node that this machine already became with the token, if any. */
   readonly joined: Principal | undefined;
-  /** How many nodes there were already. */
+  /** How many other nodes the folder already has. */
   readonly others: number;
-  /** The key to ask with, PKCS#8 PEM. */
+  /** The key to request a certificate for, in PKCS#8 PEM. */
   readonly privateKey: string;
-  /** Keeps what came. From then on `mycnet node` starts the node. */
+  /** Stores the grant. Afterwards `mycnet node` can start the node. */
   settle(grant: JoinGrant): Promise<void>;
-  /** Everything else is done, too: from now on this machine has joined, and need not ask again. */
+  /** Marks the join as complete, so that it is not repeated. */
   finish(): Promise<void>;
-  /** Takes back what was made here, as the token belongs to nobody here: a folder that was not there is gone again. */
+  /** Undoes the preparation when the token was not used. A newly created folder is removed. */
   abandon(): Promise<void>;
 }
 
 /**
- * Prepares a folder for joining with a token.
- * @param stateDir made if it does not exist.
- * @param id who this machine is to be. A node of that id that is there keeps its key and all it has, so
- * that one whose certificate expired while it was off comes back.
- * @throws {MycnetError} `already_exists` if it holds another cluster.
+ * Prepares a state folder for joining with a token.
+ * @param stateDir Created if it does not exist.
+ * @param id The id to join as. An existing node with that id keeps its key and data, so a node
+ * whose certificate expired while it was off can return.
+ * @throws {MycnetError} `already_exists` if the folder belongs to another cluster.
  */
 export async function openJoiningFolder(
   stateDir: string,
@@ -90,14 +93,14 @@ export async function openJoiningFolder(
     const name = token.id.toHex();
     const nodes = await nodesIn(paths.nodes);
     let joined = nodes.find((it) => it.token === name);
-    // Tokens for many machines are replaced now and then, and machines start again with the latest.
+    // Multi-use tokens get rotated, so a machine that has joined may boot with a newer one.
     for (const it of joined === undefined && id === undefined ? nodes : []) {
       const isAlike = it.token !== undefined && it.type === token.type;
       if (isAlike && await isLetIn(nodePaths(stateDir, it.id), host)) joined = it;
     }
     const kept = await readSecret(paths.joiningKey);
     const own = id === undefined ? undefined : await readSecret(nodePaths(stateDir, id).privateKey);
-    // The one that somebody was asked with already comes first: a token may belong to it.
+    // A key from an earlier attempt takes precedence, because a token may be bound to it.
     const privateKey = kept ?? own ?? generatePrivateKey();
     if (kept === undefined && joined === undefined) {
       await writeSecret(paths.joiningKey, privateKey, host);
@@ -135,7 +138,7 @@ export async function openJoiningFolder(
   }
 }
 
-/** All that makes a state folder a node's. */
+/** Everything that is written to a node's state folder. */
 export interface StoredGrant extends Omit<JoinGrant, "seeds" | "seen">, NodeFiles {
   /** The id of the invitation that the node joined with, if any. */
   readonly token?: string;
@@ -155,13 +158,13 @@ export async function storeGrant(
   const files = nodePaths(stateDir, grant.id);
   const write = (path: string, text: string) =>
     writeWhole(path, text, publicMode, host.randomBytes(4).toHex());
-  // Without `cluster.json` these are what is left of joining a cluster that it never came to.
+  // Without `cluster.json`, an existing CA file is left over from an unfinished join.
   const needsAuthority = await readClusterId(stateDir) === undefined ||
     await readIfThere(paths.authority) === undefined;
   const isNew = await readIfThere(files.privateKey) === undefined;
   await allWritten([
     needsAuthority && write(paths.authority, authorities),
-    // They may have been changed since this machine heard of any.
+    // The gossip keys may have been rotated since this machine last got them.
     gossipKeys !== undefined && writeSecret(paths.gossipKeyring, json(gossipKeys), host),
     isNew && placeNode(stateDir, grant, grant, host),
   ]);
@@ -171,7 +174,7 @@ export async function storeGrant(
       await write(files.intermediate, grant.intermediate);
     } else if (grant.type !== "sclerotia") {
       for (const path of [files.intermediateKey, files.intermediate]) {
-        await Deno.remove(path).catch(() => {}); // Only a node that was a full one has them.
+        await Deno.remove(path).catch(() => {}); // Only a former full node has these files.
       }
     }
     await write(files.certificate, grant.certificate);
@@ -180,7 +183,10 @@ export async function storeGrant(
   await write(paths.cluster, clusterJson(grant.cluster));
 }
 
-/** True for a node that need not join again: its certificate is valid, and it was not removed, as far as it knows. */
+/**
+ * Whether a node need not join again: its certificate is valid, and its files do not list it as
+ * removed.
+ */
 async function isLetIn(paths: NodePaths, host: JoiningHost): Promise<boolean> {
   const text = await readIfThere(paths.certificate);
   if (text === undefined) return false;
@@ -190,7 +196,7 @@ async function isLetIn(paths: NodePaths, host: JoiningHost): Promise<boolean> {
     new Removals(removed).refusal(namesIn(chain)) === undefined;
 }
 
-/** @throws if the folder belongs to another cluster than the token. */
+/** @throws if the folder belongs to a different cluster than the token. */
 async function checkCluster(stateDir: string, token: JoinToken): Promise<void> {
   const cluster = await readClusterId(stateDir);
   if (cluster === undefined) return;
@@ -204,13 +210,13 @@ async function checkCluster(stateDir: string, token: JoinToken): Promise<void> {
   );
 }
 
-/** The nodes of a folder, with the token that each came with. */
+/** Lists the nodes in a folder, with the token that each joined with. */
 async function nodesIn(folder: string): Promise<(Principal & { readonly token?: unknown })[]> {
   const found: (Principal & { readonly token?: unknown })[] = [];
   for await (const { name } of Deno.readDir(folder)) {
     const text = await readIfThere(join(folder, name, "node.json")).catch(() => undefined);
     if (text === undefined) continue;
-    // Of one that is damaged, whoever starts that node is told.
+    // A damaged file is reported when that node starts.
     const { id, type, cluster, token } = jsonFields(text);
     if (isNodeId(id) && isNodeType(type) && isNodeId(cluster)) {
       found.push({ id, type, cluster, token });

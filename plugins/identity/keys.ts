@@ -1,11 +1,13 @@
 /**
- * Makes keys. The one file beside the real Host that may draw randomness on its
- * own: node:crypto generates key pairs from the system's generator, and
- * WebCrypto, which the certificate library signs with, takes them from here.
+ * Generates and imports Ed25519 keys.
+ *
+ * Apart from the real Host, this is the only file that may draw randomness directly: node:crypto
+ * generates key pairs from the system's generator. The certificate library signs with WebCrypto, so
+ * keys are converted for it here.
  */
 import { createPrivateKey, createPublicKey, generateKeyPairSync } from "node:crypto";
 
-/** What node keys and authorities sign with (RFC 8410). */
+/** The signature algorithm of nodes and CAs (RFC 8410). */
 export const keyAlgorithm = { name: "Ed25519" } as const;
 
 /** A new Ed25519 private key as PKCS#8 PEM. */
@@ -20,13 +22,13 @@ export function publicKeyOf(privateKeyPem: string): Uint8Array<ArrayBuffer> {
   return Uint8Array.from(key.export({ type: "spki", format: "der" }));
 }
 
-/** An Ed25519 public key (SPKI DER) as the certificate library takes it. @throws if it is none. */
+/** Imports an Ed25519 public key (SPKI DER) into WebCrypto. @throws if it is malformed. */
 export function importPublicKey(spki: Uint8Array): Promise<CryptoKey> {
   return crypto.subtle.importKey("spki", Uint8Array.from(spki), keyAlgorithm, true, ["verify"]);
 }
 
 /**
- * An Ed25519 key pair as the certificate library takes it.
+ * Imports an Ed25519 key pair into WebCrypto.
  * @throws {TypeError} if the PEM does not hold an Ed25519 private key.
  */
 export async function importKeyPair(privateKeyPem: string): Promise<CryptoKeyPair> {

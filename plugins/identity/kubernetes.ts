@@ -13,7 +13,7 @@ import { joinConfig } from "./kubernetes/config.ts";
 import { Departures } from "./kubernetes/departures.ts";
 import { KubernetesSource } from "./kubernetes/source.ts";
 
-/** The plugin. */
+/** The `kubernetes-join` plugin. */
 const plugin: Plugin<object> = definePlugin({
   name: "kubernetes-join",
   summary: "Lets pods join with their service account token, and forgets pods that are gone.",

@@ -1,13 +1,11 @@
 /**
- * One process a node.
+ * Ensures that only one process runs a node.
  *
- * Two processes under one id and one folder would take turns being refused by
- * everybody and write over each other's files. So the first holds a lock on a
- * file in the node's folder, and the second does not start. The lock is the
- * system's (flock): it goes with the process that holds it, however that ends,
- * and so needs no clearing away. The file stays, and says who held it last.
- * Two copies of a folder are two locks; those the peers tell apart
- * (peers/table.ts).
+ * Two processes with one id and one folder would keep displacing each other in the cluster, and
+ * overwrite each other's files. The first process therefore locks a file in the node's folder, and
+ * the second does not start. The lock is an flock, so it ends with its process and needs no
+ * cleanup. The file remains, and names the last holder. Copies of a folder have separate locks; the
+ * peers plugin detects those duplicates (plugins/peers/table.ts).
  */
 import { dirname } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
@@ -16,9 +14,9 @@ import type { Host } from "../../core/kernel/host.ts";
 import { privateMode } from "../shared/state_files.ts";
 
 /**
- * Takes the lock of a node until disposed. Where the folder takes no locks, that is logged and
- * nothing is locked.
- * @throws {MycnetError} `node_running` if another process holds it.
+ * Locks a node until disposed of. If the folder does not support locks, logs that and locks
+ * nothing.
+ * @throws {MycnetError} `node_running` if another process holds the lock.
  */
 export async function lockNode(path: string, id: string, host: Host): Promise<Disposable> {
   let file: Deno.FsFile | undefined;
@@ -49,7 +47,7 @@ export async function lockNode(path: string, id: string, host: Host): Promise<Di
   );
 }
 
-/** The file to lock. On a disk that takes no writing, the one that is there, or the folder, does as well. */
+/** Opens the lock file. On a read-only disk, falls back to the existing file or to the folder. */
 async function openLock(path: string): Promise<Deno.FsFile> {
   try {
     return await Deno.open(path, { read: true, write: true, create: true, mode: privateMode });
@@ -58,24 +56,24 @@ async function openLock(path: string): Promise<Deno.FsFile> {
       try {
         return await Deno.open(instead);
       } catch {
-        // What the first attempt failed with says more.
+        // The first error is more informative.
       }
     }
     throw error;
   }
 }
 
-/** Writes into the lock who holds it, for whoever finds it held. */
+/** Writes this process's id into the lock file, for the error message of a second process. */
 async function sign(file: Deno.FsFile): Promise<void> {
   try {
     await file.truncate();
     await file.write(new TextEncoder().encode(`${Deno.pid}\n`));
   } catch {
-    // The lock holds without a name.
+    // The lock works without the id.
   }
 }
 
-/** The process that holds a lock, as far as its file can be read. */
+/** Describes the process that holds a lock, if its file can be read. */
 async function readHolder(file: Deno.FsFile): Promise<string> {
   try {
     const bytes = new Uint8Array(16);
@@ -83,7 +81,7 @@ async function readHolder(file: Deno.FsFile): Promise<string> {
     const pid = /^\d+/.exec(new TextDecoder().decode(bytes.subarray(0, length)))?.[0];
     if (pid !== undefined) return `process ${pid}`;
   } catch {
-    // Some systems let nobody else read a locked file.
+    // Some systems do not let other processes read a locked file.
   }
   return "another process";
 }

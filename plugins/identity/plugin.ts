@@ -1,18 +1,16 @@
 /**
- * The plugin `identity`: who this node is, and how it proves it.
+ * The `identity` plugin: provides the node's identity, and signs and verifies with it.
  *
- * Secure by default: it reads the certificate, key and authorities that
- * `mycnet init` made, refuses to start if they are missing or do not fit the
- * node's settings, follows the files while the node runs, and signs and checks
- * with synchronous node:crypto. With `insecure: true` nodes are known by fiat:
- * nothing is signed, and what another claims is believed.
- * Its health is degraded when the certificate nears its end, unhealthy after it.
+ * By default it loads the certificate, key and CAs that `mycnet init` created, and refuses to start
+ * if they are missing or do not match the node's settings. It reloads the files when they change,
+ * and uses synchronous node:crypto. Health is degraded when the certificate nears its expiry, and
+ * unhealthy afterwards. With `insecure: true` nodes are unauthenticated: nothing is signed, and
+ * claimed identities are trusted.
  *
- * Either way, where the node has a folder in the state folder, a lock there
- * keeps a second process from being the same node, and its generation grows
- * from start to start whatever the clock does. Nobody makes a folder for that:
- * a node by fiat without one goes by the clock. A disk that is full or read-only
- * makes the node degraded, and keeps it from nothing.
+ * In both modes, if the node has a folder in the state folder, a lock there prevents a second
+ * process with the same id, and the generation grows from run to run regardless of the clock. The
+ * folder is not created for this purpose: an unauthenticated node without one relies on the clock.
+ * A full or read-only disk only degrades health.
  */
 import { formatSpiffeId, type NodeDescription, samePrincipal } from "@mycnet/protocols/identity";
 import { Removals } from "@mycnet/protocols/removals";
@@ -56,7 +54,7 @@ import { OwnSelf } from "./self.ts";
 import { type CredentialWatcher, watchCredentials } from "../shared/certificates/watcher.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
-// Plugins are handed one.
+// Plugins receive an instance, and may destructure its methods.
 freeMethods(Removals);
 
 const config = z.strictObject({
@@ -81,10 +79,10 @@ const config = z.strictObject({
   ),
 });
 
-/** The share of a certificate's life at whose end renewal is overdue. */
+/** Renewal is overdue when less than this fraction of a certificate's lifetime remains. */
 const overdueShare = 0.1;
 
-/** The plugin. It is always present. */
+/** The identity plugin. It is always present. */
 export const identityPlugin: Plugin<Identity> = definePlugin({
   name: "identity",
   summary: "Provides the node's identity from its certificate.",
@@ -95,7 +93,7 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
     insecure ? {} : { read: [certPath, keyPath, caCertPath].filter((path) => path !== undefined) },
   async setup({ config, needs: { settings }, host, own, contribute, lasting }) {
     const files = nodePaths(settings.stateDir, settings.id);
-    // A reload is no other start: others know again what they told this one.
+    // A reload keeps the generation, because other nodes see the same process run.
     const starts = lasting("starts", () => new Map<string, number>());
     const node = `${settings.cluster}/${settings.id}`;
     const begin = async (kept: boolean): Promise<OwnSelf> => {
@@ -160,7 +158,10 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
 
 export default identityPlugin;
 
-/** Encrypts the secrets in the state folder if a key is named; gives what is to be said if that fails. */
+/**
+ * Encrypts the secrets in the state folder if a key is configured. Returns a health report on
+ * failure.
+ */
 async function encryptSecrets(
   { stateDir, id }: Settings,
   host: Host,
@@ -169,7 +170,8 @@ async function encryptSecrets(
     await sealSecrets(secretPaths(stateDir, id), host);
     return undefined;
   } catch (error) {
-    // The key is named, and cannot be had. What the system says has codes of its own.
+    // A mycnet error code means that the configured key is unavailable. System errors have other
+    // codes.
     if (Object.hasOwn(errorCodes, codeOf(error) ?? "")) throw error;
     const reason = `secrets in ${stateDir} are not encrypted yet: ${textOf(error)}`;
     host.log.error("Failed to encrypt secrets; will retry at the next start", { reason });
@@ -178,8 +180,8 @@ async function encryptSecrets(
 }
 
 /**
- * What gives this very node its keys: `mycnet init` alone would make another node, or
- * another cluster beside the one that the node is to be part of.
+ * Advice on getting this node's credentials. A plain `mycnet init` would create another node, or a
+ * second cluster.
  */
 async function remedyForMissing({ stateDir, id }: Settings): Promise<string> {
   const { cluster, authority, authorityKey } = clusterPaths(stateDir);
@@ -199,8 +201,8 @@ async function remedyForMissing({ stateDir, id }: Settings): Promise<string> {
 }
 
 /**
- * Gives a full node whose certificate has expired while it did not run a new one, by the authority
- * in its own folder. False: that is not the trouble, or there is no such authority.
+ * Renews a full node's certificate that expired while it was stopped, with its own intermediate CA.
+ * Returns false if the certificate has not expired or cannot be renewed.
  */
 async function revive(settings: Settings, host: Host): Promise<boolean> {
   if (settings.type !== "sclerotia") return false;
@@ -220,7 +222,7 @@ async function revive(settings: Settings, host: Host): Promise<boolean> {
   }
 }
 
-/** Why a certificate is not this node's. */
+/** Why a certificate does not match this node's settings, or undefined if it does. */
 function nameProblem(settings: Settings, { principal }: LoadedCredentials): string | undefined {
   if (samePrincipal(settings, principal)) return undefined;
   return `the certificate is for ${formatSpiffeId(principal)}, but the node is configured as ` +
@@ -236,7 +238,7 @@ function credentialsReport(watcher: CredentialWatcher, id: string, nowMs: number
   return { status: "degraded", reason };
 }
 
-/** How near its end a certificate is, and what to do about it. */
+/** Reports a certificate that is near or past its expiry, with the remedy. */
 function expiryReport(loaded: LoadedCredentials, id: string, nowMs: number): HealthReport {
   const { validFrom, expiresAt, endsWithAuthority } = loaded;
   if (expiresAt - nowMs >= (expiresAt - validFrom) * overdueShare) return { status: "healthy" };
@@ -251,14 +253,14 @@ function expiryReport(loaded: LoadedCredentials, id: string, nowMs: number): Hea
   };
 }
 
-/** Whether the next start will know of this one. */
+/** Reports whether the generation has been persisted. */
 function keptReport(dir: string, { problem }: Generation): HealthReport {
   if (problem === undefined) return { status: "healthy" };
   const why = `cannot write to ${dir}, so the generation may not survive a restart`;
   return { status: "degraded", reason: `${why}: ${problem}` };
 }
 
-/** By fiat: nothing is proved, and what others claim is believed. */
+/** The identity of an unauthenticated node: nothing is signed, and all claims are trusted. */
 class FiatIdentity implements Identity {
   static {
     freeMethods(this);
@@ -296,7 +298,7 @@ class FiatIdentity implements Identity {
   }
 }
 
-/** By certificate. */
+/** The identity of a node with a certificate. */
 class CertifiedIdentity implements Identity {
   static {
     freeMethods(this);
@@ -367,7 +369,7 @@ class CertifiedIdentity implements Identity {
         return { ok: true, principal, tags: path[0].tags, expiresAt };
       }
     } catch {
-      // A malformed signature is a wrong one.
+      // A malformed signature counts as a mismatch.
     }
     return { ok: false, reason: `the signature does not match ${formatSpiffeId(principal)}` };
   }

@@ -1,17 +1,21 @@
 /**
- * The plugin `policy`: who may send what to this node, and serve what.
+ * The `policy` plugin: authorizes what other nodes may send to this node and serve to it.
  *
- * Without configuration a hyphae may call services and send messages of its own, and nobody calls
- * what it serves. More is allowed by name, on each node that is to take it:
+ * By default a hyphae may call services and send application messages, but its own services are not
+ * called. Further permissions are configured on each node that should accept them:
  *
- *     "policy": { "allow": [{ "nodes": ["camera-1"], "serve": ["camera"] }] }
+ * ```json
+ * "policy": { "allow": [{ "nodes": ["camera-1"], "serve": ["camera"] }] }
+ * ```
  *
- * A service may name who calls it, in its program or here, which has the last word:
+ * A service's allowed callers are set in its program, or here, which takes precedence:
  *
- *     "policy": { "callers": { "bank": [{ "types": ["rhizomorph"], "tags": { "role": "teller" } }] } }
+ * ```json
+ * "policy": { "callers": { "bank": [{ "types": ["rhizomorph"], "tags": { "role": "teller" } }] } }
+ * ```
  *
- * A changed configuration is taken over without a restart of anything. What is refused is counted,
- * logged at a bounded rate, and stands in the node's audit log (audit.ts); no handler hears of it.
+ * Configuration changes apply without a restart. A denial is counted, logged at a bounded rate and
+ * written to the audit log (audit.ts). It never reaches a handler.
  */
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import {
@@ -71,7 +75,7 @@ const caller = z.strictObject({
     ),
 });
 
-/** What `plugins.policy` may say. */
+/** The schema of `plugins.policy`. */
 export const policyConfig = z.strictObject({
   allow: z.array(rule).max(most).default([])
     .describe(
@@ -85,7 +89,7 @@ export const policyConfig = z.strictObject({
     ),
 });
 
-/** The plugin. It is always present. */
+/** The policy plugin. It is always present. */
 const plugin: Plugin<Policy> = definePlugin({
   name: "policy",
   summary:
@@ -127,7 +131,7 @@ export default plugin;
 
 type Callers = Readonly<Record<string, readonly AllowedCaller[]>>;
 
-/** Lines logged in a minute, each about another node or another matter. */
+/** Maximum log lines per minute. Each distinct denial is logged once a minute. */
 const linesPerMinute = 20;
 
 const allowed =
@@ -143,10 +147,10 @@ const remedies: Readonly<Record<Act, string>> = {
   call: "Add the caller to the service's `allow` option or to plugins.policy.callers.",
 };
 
-/** See the contract. */
+/** The rule-based implementation of {@linkcode Policy}. */
 export class NodePolicy implements Policy {
   revision = 0;
-  /** What was refused since the node started. */
+  /** Denials since the node started, by action. */
   readonly counts: Record<Act, number> = { send: 0, serve: 0, hold: 0, read: 0, call: 0 };
   readonly #host: Pick<Host, "now" | "log" | "emit">;
   readonly #audit: Pick<AuditLog, "note"> | undefined;
@@ -156,8 +160,8 @@ export class NodePolicy implements Policy {
   #minute = -1;
 
   /**
-   * @param allow what is allowed beside the usual.
-   * @param callers who may call which service.
+   * @param allow Rules in addition to the defaults.
+   * @param callers The allowed callers, by service name.
    */
   constructor(
     host: Pick<Host, "now" | "log" | "emit">,
@@ -213,7 +217,7 @@ export class NodePolicy implements Policy {
     });
   }
 
-  /** Takes other rules over. */
+  /** Replaces the rules. */
   change(allow: readonly AllowRule[], callers: Callers = {}): void {
     this.#rules = [...usualRules, ...allow];
     this.#callers = callers;

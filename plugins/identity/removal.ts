@@ -1,25 +1,21 @@
 /**
- * The plugin `removal`: removes nodes from the cluster, for good.
+ * The `removal` plugin: permanently removes nodes from the cluster.
  *
- * What was removed is a set that only grows (protocols/removals.ts). Every node holds all of it, keeps
- * it in its folder, and refuses by it: links (peers/connections.ts), signatures and certificates
- * (identity/plugin.ts), requests for certificates (certificates/issuer.ts). Nodes compare their sets
- * whenever they are linked, and whoever hears something new compares with all it has a link to. So a
- * node that was away hears of it with its first link, and what an older file lacks comes back.
+ * Removed nodes form a grow-only set (protocols/removals.ts). Every node stores the whole set in
+ * its folder and checks links, signatures (plugin.ts) and certificate requests (renewal/issuer.ts)
+ * against it. Nodes compare their sets when they link, and a node that learns something new
+ * compares with all its peers. So a returning node learns of removals with its first link, and an
+ * outdated file is repaired.
  *
- * Only full nodes may remove others, and the set counts only under the signature of one that is not
- * removed itself. Each signs all that it holds, and others pass on what a full node signed; so it
- * matters neither how long the certificate of whoever removed a node lasts, nor what becomes of that
- * one. What a removed full node says afterwards counts for nobody who has heard of its removal. Of two
- * that remove each other, both are out as soon as two full nodes have heard of one each.
+ * Only full nodes may remove others, and a set is accepted only if signed by a full node that is
+ * not removed. Each full node signs the whole set, and other nodes forward a signed copy. A removal
+ * therefore does not depend on the certificate or the fate of the node that made it. Nodes that
+ * know of a full node's removal ignore its later sets. If two nodes remove each other, both are out
+ * once each removal has reached another full node.
  *
- * The gossip key is another after each removal. It is told over links alone, to whoever knows of an
- * earlier change and is no hyphae: the removed node could read what is gossiped, and has no links. Only
- * a full node's word for it counts.
- *
- *     GET  /api/v1/network/removal        who was removed
- *     GET  /api/v1/network/removal/{id}   what removing a node comes to
- *     POST /api/v1/network/removal        {"id", "certified"?, "unknown"?}
+ * The gossip key is rotated after each removal. The new key travels only over links, because the
+ * removed node can read gossip but has no links. It is sent to nodes with an older key epoch,
+ * except hyphae, and is accepted only from full nodes.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { idProblem, isNodeId, isRecord, type Principal } from "@mycnet/protocols/identity";
@@ -71,40 +67,45 @@ import {
 } from "../shared/removed_nodes.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
-/** What a signature of the set is for, and for nothing else. */
+/** Domain separator in the signed set, so that the signature is valid for nothing else. */
 const purpose = "mycnet removals 1";
-/** Its name as a message. */
+/** The message name. */
 const name = "node.removals";
-/** How long others have to answer, in ms. */
+/** The request timeout. */
 const answerMs = 5000;
-/** How often one of the linked nodes is asked again, and a failed write tried again, in ms. */
+/** How often a random peer is compared with, and a failed write is retried. */
 const beatMs = 60_000;
-/** Changes of the gossip key that are made at the same time differ in what is below this. */
+/**
+ * The epoch advances by this step per key rotation. The random remainder orders concurrent
+ * rotations.
+ */
 const epochStep = 2 ** 20;
-/** Far more than anybody removes nodes. */
+/** Allows far more rotations than any cluster has removals. */
 const highestEpoch = 2 ** 52;
-/** By how many changes another node may be ahead: none raises the number to where nobody can follow. */
+/**
+ * How many rotations another node may be ahead. This stops a node from exhausting the epoch range.
+ */
 const maxAhead = 10_000;
 
-/** What a node that was removed is told. */
+/** The remedy shown on a removed node. */
 const comeBack =
   "to bring this machine back, delete its state folder and run `mycnet join` with a new token";
-/** Of more nodes that were removed at once, only their number is logged. */
+/** If more nodes are removed at once, only their number is logged. */
 const maxLogged = 20;
 
 const binary = (maxBytes: number) =>
   z.custom<Uint8Array>((it) => it instanceof Uint8Array && it.length <= maxBytes);
-/** What two nodes say to each other, as request and as answer. */
+/** The message that two nodes exchange, as both request and response. */
 const wordSchema = z.object({
   digest: z.string().max(64),
-  // One that is out of range says nothing of the key; what was removed counts all the same.
+  // An out-of-range epoch is ignored, but the removals in the message still apply.
   epoch: z.int().min(0).max(highestEpoch).catch(0),
   signed: z.tuple([binary(4 << 20), binary(64), z.array(binary(16 * 1024)).max(8)]).optional(),
   key: z.string().max(64).optional(),
 });
 type Word = z.infer<typeof wordSchema>;
 
-/** The plugin. It is always present. */
+/** The removal plugin. It is always present. */
 const plugin: Plugin<NodeRemoval> = definePlugin({
   name: "removal",
   summary: "Permanently removes nodes from the cluster and rejects removed nodes.",
@@ -144,7 +145,6 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
 
 export default plugin;
 
-/** What it works with. */
 interface Parts {
   readonly host: Host;
   readonly identity: Identity;
@@ -152,12 +152,12 @@ interface Parts {
   readonly peers: Peers;
   readonly messenger: Messenger;
   readonly hooks: Iterable<HandoverHook>;
-  /** Where the set is kept; undefined: nowhere. */
+  /** The file that stores the set, or undefined if it is not persisted. */
   readonly path: string | undefined;
-  /** What was kept there. */
+  /** The contents of that file at startup. */
   readonly kept: KeptRemovals;
   readonly keys: () => GossipKeys | undefined;
-  /** The certificates of the nodes that are known, DER, by node. */
+  /** The DER certificate chains of known nodes, by node id. */
   readonly chains: () => ReadonlyMap<string, readonly Uint8Array[]>;
 }
 
@@ -170,18 +170,21 @@ class Removal implements NodeRemoval, AsyncDisposable {
   readonly #parts: Parts;
   readonly #log: RareLog;
   readonly #stop = new DisposableStack();
-  /** What was found to differ from whom when it was asked last: two who cannot agree do not go on for ever. */
+  /**
+   * The last difference that triggered a comparison, by peer. It stops two nodes that cannot
+   * converge from looping.
+   */
   readonly #asked = new Map<string, string>();
   #digest = { revision: -1, text: "" };
-  /** The set as this node signed it, or, if it is no full node, as one did. */
+  /** The set, signed by this node if it is a full node, and otherwise by another full node. */
   #signed: { readonly digest: string; readonly set: SignedRemovals } | undefined;
-  /** Which change of the gossip key is known here, and which one is complete. */
+  /** The latest known key epoch, and the latest one whose rotation has completed. */
   #epoch: number;
   #keptEpoch: number;
-  /** The gossip key that is taking the place of another. */
+  /** The gossip key that is being rotated in. */
   #nextKey: string | undefined;
   #isChangingKey = false;
-  /** From a removal by this node until the key is another, whatever restarts come in between. */
+  /** True from a removal by this node until the key has been rotated. Persisted across restarts. */
   #owesKey: boolean;
   #isUnwritten = false;
   #writing: Promise<void> | undefined;
@@ -199,7 +202,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       if (this.#hasAny) void this.#compare(peer.id);
     }));
-    // Nobody else tells it: its links are cut, and it hears no gossip.
+    // A refused link is how a removed node finds out, since it has no links and hears no gossip.
     this.#stop.use(host.on(refusedAsRemoved, () => {
       const [self] = ownNames(this.#parts.identity);
       if (self === undefined || this.#parts.identity.removals.isRemoved(self)) return;
@@ -255,7 +258,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
         host.log.warn("Removing a node without a handover", { node: id, reason });
       }
     }
-    // Who is out already is removed again only for more than that.
+    // A removed node is removed again only if an option widens the removal.
     if (!plan.isRemoved || certified || unknown) {
       const node = this.#pathOf(id)?.[0];
       const spared = certified ? [] : this.#certifiedBy(id);
@@ -282,7 +285,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return { ...plan, isRemoved: true, ...heard, ...problem === undefined ? {} : { problem } };
   }
 
-  /** Whether this node was removed itself, and whether it will know of others after a restart. */
+  /** Unhealthy if this node was removed, and degraded if the list cannot be saved. */
   health(): HealthReport {
     const { identity, path } = this.#parts;
     const { removals } = identity;
@@ -295,12 +298,12 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return { status: "degraded", reason: problem };
   }
 
-  /** Clusters that never removed anybody say nothing of it. */
+  /** A cluster that never removed a node exchanges no messages. */
   get #hasAny(): boolean {
     return this.#parts.identity.removals.revision > 0 || this.#epoch > 0;
   }
 
-  /** Tells whether two nodes know the same. */
+  /** A digest of the current set, for comparison between nodes. */
   get #digestNow(): string {
     const { removals } = this.#parts.identity;
     if (this.#digest.revision !== removals.revision) {
@@ -319,12 +322,12 @@ class Removal implements NodeRemoval, AsyncDisposable {
     );
   }
 
-  /** Who the certificates name under which a node says what it serves. */
+  /** The names in the certificate chain of a node's service record. */
   #pathOf(id: string): readonly CertifiedName[] | undefined {
     return namesOf(this.#parts.chains().get(id));
   }
 
-  /** The keys that a node has or had, as far as is known here. */
+  /** A node's current and former keys, as far as this node knows them. */
   #keysOf(id: string): readonly string[] {
     const { issuer, identity: { credentials } } = this.#parts;
     const keys = new Set(this.#pathOf(id)?.slice(0, 1).map(({ key }) => key));
@@ -332,12 +335,15 @@ class Removal implements NodeRemoval, AsyncDisposable {
       const issued = credentials === undefined ? [] : issuer.issued();
       for (const it of issued) if (it.id === id) keys.add(it.key);
     } catch {
-      // It has certified nobody, or cannot say whom.
+      // This node has issued no certificates, or cannot list them.
     }
     return [...keys].slice(-removalLimits.keys);
   }
 
-  /** Tells nodes that there are, linked or not, from invented ones. It is asked for thousands of ids at once. */
+  /**
+   * Returns a predicate that tells known nodes, linked or not, from invented ids. It is called for
+   * thousands of ids, so it reads the chains once.
+   */
   #knownNow(): (id: string) => boolean {
     const { chains, peers } = this.#parts;
     let known: ReturnType<typeof chains> | undefined;
@@ -348,7 +354,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return this.#parts.identity.removals.count(id) > (this.#pathOf(id)?.[0]?.removals ?? 0);
   }
 
-  /** The nodes that have their certificate from another and are in good standing. */
+  /** The nodes whose certificates were issued by node `id` and are still accepted. */
   #certifiedBy(id: string): readonly CertifiedName[] {
     const { chains, identity: { removals } } = this.#parts;
     return [...chains().values()].flatMap((chain) => {
@@ -364,7 +370,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     host.log.error("This node was removed from the cluster.", fields);
   }
 
-  /** Something is known here now that was not. */
+  /** Logs, emits, persists and propagates newly learnt removals. */
   #removed(ids: readonly string[]): void {
     const { host, identity: { self }, peers } = this.#parts;
     if (ids.length > maxLogged) {
@@ -379,7 +385,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     for (const { peer } of peers.links()) void this.#compare(peer.id, true);
   }
 
-  /** Tells every node that is known, linked or not. */
+  /** Sends the set to every known node, linked or not. */
   async #tellAll(): Promise<Pick<RemovalResult, "told" | "silent">> {
     const { messenger, peers } = this.#parts;
     const nodes = peers.ids().filter((id) => !this.#isOut(id));
@@ -392,7 +398,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return { told: told.sort(), silent: silent.sort() };
   }
 
-  /** Compares with a node, and takes over what it has and this one has not. Never rejects. */
+  /** Compares sets with a node and merges its entries. Never rejects. */
   async #compare(id: string, isNews = false): Promise<void> {
     const { host, messenger, peers } = this.#parts;
     const word = isNews ? this.#word(nothing) : { digest: this.#digestNow, epoch: this.#epoch };
@@ -423,7 +429,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return encode(isToKnow && key !== undefined ? { ...word, key } : word);
   }
 
-  /** What this node knows, with the set where the other has another one. */
+  /** Builds this node's message. It includes the set only if the peer's digest differs. */
   #word({ digest: theirs }: Pick<Word, "digest">): Word {
     const digest = this.#digestNow;
     const word = { digest, epoch: this.#epoch };
@@ -439,7 +445,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     return { ...word, signed: [body, signature, [...chain]] };
   }
 
-  /** Takes over what another node knows. */
+  /** Merges another node's removals and gossip key. */
   #hear({ signed, epoch, key }: Word, from: Principal): void {
     const { identity } = this.#parts;
     if (signed !== undefined) {
@@ -468,7 +474,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     }
   }
 
-  /** What a signed set says; a text: why it does not count. */
+  /** Verifies and decodes a signed set. Returns the reason as a string if it is rejected. */
   #read({ body, proof }: SignedRemovals, from: Principal): readonly RemovedNode[] | string {
     const { identity } = this.#parts;
     const verdict = identity.verify(body, proof);
@@ -479,26 +485,26 @@ class Removal implements NodeRemoval, AsyncDisposable {
     try {
       said = decode(body);
     } catch {
-      // Said below.
+      // Reported as malformed below.
     }
     const isOurs = isRecord(said) && said.purpose === purpose &&
       said.cluster === identity.self.cluster;
     const removed = isOurs ? checkRemovals((said as { removed?: unknown }).removed) : undefined;
-    // Of its own removal nobody says whom it spares.
+    // Ignore the signer's own entry, so that it cannot choose which nodes its removal spares.
     return removed?.filter(({ id }) => id !== signer.id) ?? "it is malformed";
   }
 
-  /** Begins to gossip under another key, and tells it to the others. */
+  /** Starts a rotation to a new random gossip key. */
   #newKey(): void {
     const { host, keys } = this.#parts;
     const ring = keys();
     if (ring === undefined || ring.keys.length === 0) return;
-    // Of changes at the same time the higher one counts, so they must differ.
+    // The higher of two concurrent rotations wins, so their epochs must differ.
     const epoch = (Math.floor(this.#epoch / epochStep) + 1 + host.random()) * epochStep;
     void this.#changeKey(Math.floor(epoch), host.randomBytes(32).toBase64(), ring);
   }
 
-  /** Goes on with a change that a restart, of this node or of its gossip alone, has cut short. */
+  /** Resumes a rotation that was interrupted by a restart of this node or of its gossip. */
   #resumeKey(): void {
     const ring = this.#parts.keys();
     if (ring === undefined || this.#isChangingKey) return;
@@ -515,7 +521,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
       await ring.replace(key);
       if (this.#epoch !== epoch) return;
       this.#nextKey = undefined;
-      // Not before: after a restart in between the key is asked for again.
+      // Persisted only after completion, so that a restart in between fetches the key again.
       this.#keptEpoch = epoch;
       this.#owesKey = false;
       this.#keep();
@@ -526,7 +532,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     }
   }
 
-  /** Writes down what is known now; one write at a time. */
+  /** Persists the current state, one write at a time. */
   #keep(): void {
     this.#isUnwritten = true;
     this.#writing ??= this.#write().finally(() => this.#writing = undefined);
@@ -553,7 +559,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 }
 
-/** Of somebody who knows nothing. */
+/** A digest that matches no set, so that the whole set is sent. */
 const nothing = { digest: "" };
 
 function readWord(bytes: Uint8Array): Word {

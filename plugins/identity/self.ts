@@ -1,14 +1,14 @@
 /**
- * What this node says of itself, while it runs.
+ * This node's description while it runs.
  *
- * Links, records and gossip all read the same object, so a changed setting, or a generation that
- * had to be raised, is told from then on without a restart.
+ * Links, records and gossip all read the same object, so a changed setting or a raised generation
+ * takes effect without a restart.
  *
- * Generations tell the starts of a node apart, and the later one counts, everywhere. They come from
- * clocks, and one that was wrong once, by years perhaps, leaves a generation behind that right ones
- * do not beat: others remember it, and refuse this node for as long as the clock was wrong. So a
- * process that is new among others goes above whatever they remember, if that can be: above the end of
- * numbers there is nothing for the next start. One that is not new must not: whoever it hears of is its
+ * Generations distinguish the process runs of a node, and the higher one wins everywhere. They come
+ * from clocks, so a clock that was once ahead leaves a generation that later runs do not reach, and
+ * other nodes would refuse them. A process that has just connected therefore raises its generation
+ * above any that others remember, unless that value is implausibly high and would leave no room for
+ * the next run. An established process must not do so: a higher generation then belongs to its
  * successor.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
@@ -18,21 +18,23 @@ import { linkUp } from "../../core/contracts/peers.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { unbelievableFrom } from "./generation.ts";
 
-/** How long after its first link a process is new among others, in ms: some remember what others do not. */
+/**
+ * How long after its first link a process counts as new. Different peers remember different
+ * generations.
+ */
 const newForMs = 60_000;
 
-/** What it is made with. */
 export interface OwnSelfParts {
   readonly host: Host;
   readonly settings: Settings;
   readonly generation: number;
-  /** Keeps a generation for the next start. */
+  /** Persists a generation for the next run. */
   readonly keep: (generation: number) => void;
 }
 
 /** This node's current description and generation, shared by links, records and gossip. */
 export class OwnSelf implements Disposable {
-  /** Always the same object. */
+  /** Updated in place, so that holders always see the current values. */
   readonly description: NodeDescription;
   readonly #parts: OwnSelfParts;
   readonly #listening: Disposable;
@@ -45,7 +47,7 @@ export class OwnSelf implements Disposable {
     this.#listening = host.on(linkUp, () => void (this.#linkedAtMs ??= host.now()));
   }
 
-  /** Settings have changed. */
+  /** Applies changed settings. */
   update(): void {
     this.#become(describe(this.#parts.settings, this.description.generation));
   }

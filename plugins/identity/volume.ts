@@ -14,7 +14,7 @@ import { VolumeSource } from "./volume/source.ts";
 /** The longest time between two sweeps, in ms. */
 const sweepMs = 10_000;
 
-/** The plugin. */
+/** The `volume-join` plugin. */
 const plugin: Plugin<object> = definePlugin({
   name: "volume-join",
   summary: "Lets containers join through shared volumes, as with Docker Compose.",

@@ -1,14 +1,17 @@
 /**
- * The plugin `vm`: virtual machines under QEMU, each a replicated memory of the kind "vm".
+ * The `vm` plugin: virtual machines under QEMU, each a replicated memory of the kind "vm".
  *
- * Which node runs a machine and which stands by, the replication decides. This plugin builds the
- * copies that it asks for, and takes what a user wants of a machine to the node that runs it. A node
- * that stops migrates its machines first.
+ * The replication plugin decides which node runs a machine and which is its backup. This plugin
+ * creates the replicas that it asks for, and forwards user commands to a machine's primary. A
+ * stopping node migrates its machines first.
  *
- * Files: machine.ts takes checkpoints and takes over, hardware.ts says what a machine is made of,
- * memory.ts holds it (with console.ts, disk.ts and watch.ts), qemu.ts runs it (with monitor.ts, pipe.ts
- * and tap.ts), image.ts checks what it starts from, linux.ts makes system calls, routes.ts
- * serves the admin endpoint.
+ * The files in vm/:
+ *
+ * - machine.ts takes checkpoints and handles failover.
+ * - hardware.ts defines a machine's hardware, and image.ts validates its disk image.
+ * - memory.ts holds the replicated state, with console.ts, disk.ts and watch.ts.
+ * - qemu.ts runs QEMU, with monitor.ts, pipe.ts and tap.ts.
+ * - linux.ts makes system calls, and routes.ts has the admin routes.
  */
 import { dirname, join } from "node:path";
 import { z } from "zod";
@@ -54,12 +57,12 @@ import { socketsPrefix } from "./vm/qemu.ts";
 import { vmRoutes } from "./vm/routes.ts";
 
 const kind = "vm";
-/** Of a class that the usual policy does not let clients send. */
+/** The message name of commands. The default policy does not let clients send this class. */
 const orderName = "resource.allocation/vm";
-/** How long a node that stops waits for its machines to migrate, in ms. Then they fail over. */
+/** How long a stopping node waits for its machines to migrate. After that they fail over. */
 const leaveMs = 5000;
 
-/** What is asked of a machine's primary. */
+/** A command for a machine's primary. */
 const order = z.discriminatedUnion("do", [
   z.object({ name: z.string(), do: z.enum(["status", "shutdown"]) }),
   z.object({ name: z.string(), do: z.literal("console"), offset: z.int().min(0) }),
@@ -71,7 +74,7 @@ const toJson = (value: unknown) => new TextEncoder().encode(JSON.stringify(value
 const fromJson = (bytes: Uint8Array | undefined) => JSON.parse(new TextDecoder().decode(bytes));
 const hardwareOf = ({ details }: MemorySpec) => checked(hardwareSchema, fromJson(details));
 
-/** The plugin. */
+/** The virtual machine plugin. */
 const plugin: Plugin<VirtualMachines> = definePlugin({
   name: "vm",
   summary: "Runs virtual machines that fail over to a backup node when their node dies.",
@@ -98,7 +101,8 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
     const folder = join(nodePaths(settings.stateDir, settings.id).dir, "vms");
     await sweep(folder, (name) => name.endsWith(spareSuffix));
     const prefix = socketsPrefix(folder);
-    // Asking where those are would take --allow-env. What others have put there may not go.
+    // Finds the temporary directory with a probe, since asking would need --allow-env. Other users'
+    // files may not be removable.
     await Deno.makeTempDir({ prefix })
       .then((probe) => sweep(dirname(probe), (name) => name.startsWith(prefix))).catch(() => {});
     const { baseDir } = settings;
@@ -131,7 +135,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
 });
 export default plugin;
 
-/** Removes what a process that was killed has left in a folder. */
+/** Removes the files that a killed process left in a folder. */
 async function sweep(folder: string, isLeft: (name: string) => boolean): Promise<void> {
   for (const { name } of await Array.fromAsync(Deno.readDir(folder)).catch(() => [])) {
     if (isLeft(name)) await Deno.remove(join(folder, name), { recursive: true });
@@ -146,7 +150,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
   readonly #site: Site;
   readonly #replication: Replication;
   readonly #messenger: Messenger;
-  /** This node's copies, until they are disposed of. */
+  /** This node's replicas, until they are disposed of. */
   readonly #here = new Set<Machine>();
   readonly #preparing = new Set<Promise<Machine>>();
 
@@ -218,7 +222,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
     return await this.#adopt(Machine.prepare(this.#site, hardware, "standby"));
   }
 
-  /** Does what a node asks of a machine that runs here. */
+  /** Executes a command on a machine whose primary is this node. */
   async obey(wanted: z.output<typeof order>): Promise<unknown> {
     const machine = [...this.#here].find((it) => it.isPrimary && it.hardware.name === wanted.name);
     if (machine === undefined) {
@@ -251,7 +255,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
     };
   }
 
-  /** Migrates what has a backup. */
+  /** Migrates every machine that has a backup. */
   async evacuate(): Promise<void> {
     const migrations = [...this.#here].filter((it) => it.isBacked).map((it) => it.migrate());
     await atMost(this.#site.host, leaveMs, Promise.allSettled(migrations), () => []);

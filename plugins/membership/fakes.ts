@@ -1,4 +1,4 @@
-/** What the tests of membership in the simulator share: whole nodes that gossip, and what they see. */
+/** Shared helpers for membership tests in the simulator. */
 import { z } from "zod";
 import { defineService, type Node } from "../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../simulation.ts";
@@ -10,7 +10,7 @@ export const clock = defineService("clock", {
 });
 export const key = new Uint8Array(32).fill(7).toBase64();
 
-/** A node that gossips under a key and knows of nobody else but `swim.join`. */
+/** A node with encrypted gossip that knows only the addresses in `swim.join`. */
 export function gossiping(
   swim: Readonly<Record<string, unknown>> = {},
   node: Readonly<Record<string, unknown>> = {},

@@ -1,16 +1,22 @@
 /**
- * The plugin `swim`: who is in the cluster and alive, by gossip.
+ * The `swim` plugin: cluster membership and failure detection by gossip.
  *
- * Theory of operation. Decisions are those of pure machines (protocols/swim and, above it,
- * protocols/serf); this plugin gives them a port, a timer, a cipher, a memory and a way to the rest of
- * the node. place.ts says where it listens and where others reach it; driver.ts moves packets, streams
- * and time; gossip.ts is the contract; joiner.ts finds the others for as long as it takes, through
- * seeds, discovery and whoever is linked (candidates.ts); memory.ts keeps what a restart must not
- * forget; hints.ts tells the peers where members take links; tags.ts is what a node says of itself.
- * Gossip is encrypted under the cluster's key and does not start without one, unless told to. A hyphae
- * holds no such key: on it the plugin runs without gossiping, and links alone tell who is there. When
- * the node stops it leaves in order, within a bound; when only the plugin is restarted, by a changed
- * configuration, it does not, and nobody notices.
+ * All decisions are made by pure state machines: protocols/swim and, above it, protocols/serf. This
+ * plugin supplies their port, timer, cipher and storage, and connects them to the rest of the node.
+ * The main files in swim/:
+ *
+ * - driver.ts feeds packets, streams and time to the machines.
+ * - gossip.ts implements the membership contract.
+ * - joiner.ts finds other members through seeds, discovery and links.
+ * - members.ts passes members to the peers plugin as hints.
+ * - memory.ts persists state across restarts.
+ * - place.ts determines the bound and the advertised address.
+ * - tags.ts describes this node in Serf tags.
+ *
+ * Gossip is encrypted with the cluster's key, and does not start without one unless `insecure` is
+ * set. A hyphae has no such key, so it does not gossip and knows other nodes only through links. A
+ * stopping node leaves gracefully, within a timeout. A restart of only the plugin, after a
+ * configuration change, does not leave and goes unnoticed.
  */
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
@@ -69,7 +75,7 @@ import { membershipRoutes } from "./swim/routes.ts";
 import { SerfLayer } from "./swim/serf_layer.ts";
 import { nodeTags, type Tags, TagUpdates } from "./swim/tags.ts";
 
-/** The plugin. */
+/** The SWIM membership plugin. */
 const plugin: Plugin<Membership> = definePlugin({
   name: "swim",
   summary: "Gossip membership: SWIM with Lifeguard, wire-compatible with memberlist and Serf.",
@@ -234,7 +240,7 @@ const plugin: Plugin<Membership> = definePlugin({
     const gossipPort = config.bindAddress === undefined ? portBeside : () => ownPort;
     const found = new Map<string, Candidates>();
     const stateOf = (id: string) => layer.member(id)?.state;
-    // A removed node gossips under a key that is no longer the cluster's; a new one of its name has a link.
+    // A removed node has an obsolete gossip key. A new node with its id is recognised by its link.
     const stays = (id: string) =>
       needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
     // With addresses in `join`, gossip may be the only way to other nodes, which a plugin may need.
@@ -268,7 +274,7 @@ const plugin: Plugin<Membership> = definePlugin({
     own({
       [Symbol.asyncDispose]: async () => {
         joiner[Symbol.dispose]();
-        // A plugin that is merely restarted says nothing: the others will not have missed it.
+        // A restart of only the plugin does not leave, since other members will not notice the gap.
         if (needs.control?.ready !== true && needs.control?.reloading !== true) {
           const told = needs.control?.leaving === true;
           const leave = () => told ? gossip.leave() : gossip.depart();
@@ -280,7 +286,7 @@ const plugin: Plugin<Membership> = definePlugin({
       if (config.leaveTimeout > 0) void gossip.depart();
     }));
     if (config.joinDiscovered) {
-      // Whoever is linked and no member may be the way into another half of the cluster.
+      // A linked non-member may lead to the other side of a partition.
       own(host.on(peerUp, ({ id, type }) => {
         if (isStranger(type, stateOf(id))) joiner.strangerLinked();
       }));
@@ -376,7 +382,7 @@ const plugin: Plugin<Membership> = definePlugin({
 });
 export default plugin;
 
-/** Binds the plugin's own address, or one beside that of links. */
+/** Binds the configured gossip address, or the one derived from the link address. */
 async function bind(
   config: SwimPluginConfig,
   { bindAddress }: Settings,
@@ -436,7 +442,7 @@ function report(gossip: Gossip, joiner: Joiner): HealthReport {
   };
 }
 
-/** Whether two configurations differ in nothing but the named fields. */
+/** Whether two configurations are equal apart from the named fields. */
 function sameBut(
   a: SwimPluginConfig,
   b: SwimPluginConfig,
@@ -449,7 +455,7 @@ function sameBut(
   return rest(a) === rest(b);
 }
 
-/** Leaves, and waits at most `limitMs` until the word has spread. Never rejects. */
+/** Leaves, and waits at most `limitMs` for the leave to be gossiped. Never rejects. */
 async function leaveWithin(
   host: Host,
   membership: Pick<Membership, "leave">,
@@ -474,8 +480,8 @@ const refused = (): MycnetError =>
   );
 
 /**
- * The membership of a node that does not gossip: a hyphae, which holds no gossip
- * key. It knows no member, and whatever would speak to all is refused.
+ * The membership of a hyphae, which has no gossip key. It has no members, and refuses all commands
+ * that gossip.
  */
 function absentMembership(): Membership {
   const nothing: Disposable = { [Symbol.dispose]() {} };

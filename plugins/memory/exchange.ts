@@ -1,11 +1,11 @@
 /**
- * The plugin `memory-exchange`: moves pages to another node over every way there is.
+ * The `memory-exchange` plugin: sends memory pages to another node over all available paths.
  *
- * All channels to one node share a *bundle* of private links (bundle.ts): a few to each of its
- * addresses, and a few through each of several rhizomorphs where the transport `relay` runs. A channel
- * (channel.ts) queues its chunks there; `protocols/pages` says which link takes which. At the other end
- * receivers.ts hands them to their memory and sends receipts. Checks on every link measure it, and name the
- * channels that are open, so that each end notices when the other is gone.
+ * All channels to one node share a bundle of private links (exchange/bundle.ts): a few to each of
+ * its addresses and, if the `relay` transport runs, a few through each of several rhizomorphs. A
+ * channel (exchange/channel.ts) queues its chunks there, and protocols/pages assigns them to links.
+ * At the other end, exchange/receivers.ts applies them and sends receipts. Periodic checks measure
+ * each link and list the open channels, so each end notices when the other is gone.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -23,7 +23,7 @@ import { Channel } from "./exchange/channel.ts";
 import { exchangeConfig } from "./exchange/config.ts";
 import { Receivers } from "./exchange/receivers.ts";
 
-/** The plugin. */
+/** The memory exchange plugin. */
 const plugin: Plugin<MemoryExchange> = definePlugin({
   name: "memory-exchange",
   summary: "Transfers memory pages to another node over direct and relayed paths in parallel.",

@@ -1,15 +1,16 @@
 /**
- * The folder that files are read from and written to, and nothing outside of it.
+ * Confines file access to the shared folder.
  *
- * A path is plain names with slashes in between: nothing that a file system reads as more than a
- * name. On the way down every folder must be one: a symbolic link is refused wherever it points,
- * since whoever may write files could otherwise be led out. After opening, the file is compared with
- * the one that was looked at, so that nobody swaps it in between. Other nodes cannot make links or
- * swap folders; a program of this machine that may write to the folder could swap one on the way
- * for a link between the look and the opening, which no system call of Deno's rules out. Such a
- * folder must not be declared, or the process confined to it by `--allow-read` and `--allow-write`.
+ * A path consists of plain names separated by slashes. Symbolic links are refused wherever they
+ * point, because they could lead a writer out of the folder. An opened file is compared with the
+ * one that was checked, so it cannot be swapped in between.
  *
- * What the node keeps for itself is no part of the folder, wherever it lies: see private.ts.
+ * Other nodes cannot create links or swap folders. A local program with write access could still
+ * replace a parent folder with a link between the check and the open, and Deno has no system call
+ * that prevents this. Do not share such a folder, or confine the process with `--allow-read` and
+ * `--allow-write`.
+ *
+ * The node's private files are excluded wherever they are: see {@linkcode PrivateFiles}.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
@@ -17,19 +18,21 @@ import { basename, dirname, join, relative, resolve } from "node:path";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { look } from "../../shared/state_files.ts";
 
-/** What ends the names of files that are not complete. */
+/** The suffix of partial files. */
 export const partSuffix = ".mycnet-part";
-/** The longest name of a file or folder, so that the name of its part, with 32 digits of a transfer, fits into 255 bytes. */
+/**
+ * The longest name. Its partial file's name, with a 32-digit transfer id, must fit into 255 bytes.
+ */
 const maxNameBytes = 180;
 const utf8 = new TextEncoder();
-/** Control characters, for people who list the folder too, and what Windows takes for a slash. */
+/** Control characters, which would also garble listings, and the Windows path separator. */
 const unfit = /[\p{Cc}\\]/u;
 
 function bad(path: string, why: string): MycnetError {
   return new MycnetError("invalid_argument", `path: ${JSON.stringify(path)} ${why}`);
 }
 
-/** The names in a path. @throws `invalid_argument`. */
+/** Splits a path into validated names. @throws `invalid_argument`. */
 export function namesOf(path: string): readonly string[] {
   if (path.startsWith("/")) {
     throw bad(path, "is absolute; use a path relative to the shared folder");
@@ -42,17 +45,17 @@ export function namesOf(path: string): readonly string[] {
   return names;
 }
 
-/** Whether something of this name may be copied. */
+/** Whether a file or folder with this name may be copied. */
 export function isName(name: string): boolean {
   return !name.includes("/") && wrongIn(name) === undefined;
 }
 
-/** Whether it is the name of a file that is not complete. In any case: some file systems do not tell them apart. */
+/** Whether the name belongs to a partial file. Ignores case, as some file systems do. */
 export function isPart(name: string): boolean {
   return name.toLowerCase().endsWith(partSuffix);
 }
 
-/** What is wrong with a name, said of the path that it stands in. */
+/** Why a name is invalid, worded to follow its path in a message. Undefined if it is valid. */
 function wrongIn(name: string): string | undefined {
   if (name === "" || name === "." || name === "..") {
     return 'contains an empty, "." or ".." segment';
@@ -68,15 +71,15 @@ function wrongIn(name: string): string | undefined {
   return undefined;
 }
 
-/** An open file and what it was like at that moment. */
+/** An open file and its metadata at the time of opening. */
 export interface OpenFile extends Disposable {
   readonly file: Deno.FsFile;
   readonly info: Deno.FileInfo;
 }
 
-/** A folder. */
+/** The shared folder. */
 export class Folder {
-  /** Where it is, absolute and without symbolic links. */
+  /** The absolute path, with symbolic links resolved. */
   readonly root: string;
   readonly #own: PrivateFiles;
 
@@ -85,7 +88,7 @@ export class Folder {
     this.#own = own;
   }
 
-  /** @throws `config_invalid` unless it is a folder that may be shared. */
+  /** @throws `config_invalid` unless `dir` is a folder that may be shared. */
   static async open(dir: string, own: PrivateFiles = new PrivateFiles()): Promise<Folder> {
     const remedy = `Create the folder ${dir}, or set "root" of the files plugin to another folder.`;
     try {
@@ -112,10 +115,10 @@ export class Folder {
   }
 
   /**
-   * Where a path leads: its folder exists and is inside.
-   * @param make whether folders on the way are made.
-   * @throws `invalid_argument`, `not_found`, `permission_denied` for a symbolic link and for what is
-   * the node's own.
+   * Resolves a path to an existing parent folder inside the shared folder, and a name.
+   * @param make Whether to create missing parent folders.
+   * @throws `invalid_argument`, `not_found`, or `permission_denied` for a symbolic link or a
+   * private file.
    */
   async place(
     path: string,
@@ -143,15 +146,15 @@ export class Folder {
     return { dir, name };
   }
 
-  /** Whether what stands at a place is the node's own, and so no part of the folder. */
+  /** Whether an absolute path is private to the node, and so excluded from the folder. */
   isPrivate(at: string, info?: Deno.FileInfo): Promise<boolean> {
     return this.#own.has(at, info);
   }
 
   /**
-   * A file or folder and what it is like, itself and not what it points to.
-   * @param path empty: the folder itself.
-   * @throws as {@linkcode Folder.place}; `invalid_argument` for what is neither.
+   * Returns the absolute path and metadata of a file or folder, without following links.
+   * @param path Empty for the shared folder itself.
+   * @throws Like {@linkcode Folder.place}, and `invalid_argument` for a special file.
    */
   async look(path: string): Promise<{ readonly at: string; readonly info: Deno.FileInfo }> {
     let at = this.root;
@@ -166,7 +169,10 @@ export class Folder {
     return { at, info };
   }
 
-  /** Opens a file for reading. @throws as {@linkcode Folder.place}; `invalid_argument` for what is no file. */
+  /**
+   * Opens a file for reading. @throws Like {@linkcode Folder.look}, and `invalid_argument` for a
+   * folder.
+   */
   async read(path: string): Promise<OpenFile> {
     const { at, info: before } = await this.look(path);
     if (!before.isFile) throw bad(path, "is not a file");
@@ -174,7 +180,10 @@ export class Folder {
     return await same(file, before, path);
   }
 
-  /** What stands at a path now and may be replaced: a file, or nothing. @throws like {@linkcode Folder.read}. */
+  /**
+   * The metadata of the file that a write would replace, if any. @throws Like
+   * {@linkcode Folder.read}.
+   */
   async replaceable(path: string, dir: string, name: string): Promise<Deno.FileInfo | undefined> {
     const info = await look(join(dir, name));
     if (info?.isSymlink) throw symlink(path);
@@ -183,7 +192,10 @@ export class Folder {
   }
 }
 
-/** A file, if it is still the one that was looked at. Closes it otherwise. */
+/**
+ * Checks that an opened file is still the one described by `before`. Closes it and throws
+ * otherwise.
+ */
 export async function same(
   file: Deno.FsFile,
   before: Deno.FileInfo,
@@ -221,21 +233,21 @@ function isOwn(path: string): MycnetError {
   );
 }
 
-/** Lets one kind of failure pass. */
+/** Returns an error handler that ignores the given error code. */
 export function unless(code: string): (error: unknown) => void {
   return (error) => {
     if (codeOf(error) !== code) throw error;
   };
 }
 
-/** Makes a name, or its absence, durable. Windows has no such thing. */
+/** Makes changes to a folder's entries durable. Windows does not support this. */
 export async function syncFolder(dir: string): Promise<void> {
   if (Deno.build.os === "windows") return;
   using folder = await Deno.open(dir);
   await folder.sync();
 }
 
-/** A failure of the file system as one that the other node may hear. */
+/** Converts a file system error to one that may be sent to the other node. */
 export function diskError(error: unknown, path: string): unknown {
   switch (codeOf(error)) {
     case "ENOSPC":
@@ -257,24 +269,24 @@ export function diskError(error: unknown, path: string): unknown {
   }
 }
 
-// What the node keeps for itself, wherever it turns up below a folder that it shares.
+// Detection of the node's private files below a shared folder.
 //
-// Keys, tokens, databases and the declaration are named by those who use them (the slot
-// `privatePaths`). A folder that contains one of them, or lies in one, is not shared at all: that
-// is told when the node starts. What comes later is looked at whenever a path is used: by its
-// place, and by its identity on the disk (device and inode), which a bind mount, another name for
-// a file (a hard link) or a move does not change. Identities are gathered anew when they are older
-// than `staleMs`; for as long, a second name of a file that was just made may go unnoticed.
+// Plugins list their keys, tokens, databases and configuration in the `privatePaths` slot. A folder
+// that contains such a path, or is inside one, is refused at startup. Later, each access is checked
+// by path and by file identity (device and inode), which survives bind mounts, hard links and
+// moves. Identities are cached for `staleMs`, so a new hard link may go unnoticed for that long.
 
-/** How old what is known may be, in ms. */
+/** How long file identities are cached. */
 const staleMs = 1000;
-/** The most entries of one path whose identity is gathered; by its place, whatever is private stays so. */
+/**
+ * Maximum identities collected below one private path. Further entries stay private by their path.
+ */
 const maxEntries = 20_000;
 
-/** What is private, by where it is (without symbolic links): the identities of all that is there. */
+/** Maps each resolved private path to the identities of all files below it. */
 type IdentitiesByPath = ReadonlyMap<string, ReadonlySet<string>>;
 
-/** Tells what is private. */
+/** Decides which files are private to the node. */
 export class PrivateFiles {
   readonly #paths: () => Iterable<string>;
   readonly #now: () => number;
@@ -282,22 +294,24 @@ export class PrivateFiles {
   #knownAtMs = -Infinity;
 
   /**
-   * @param paths absolute; read whenever they are needed. Default: nothing is private.
-   * @param now a monotonic time, in ms.
+   * @param paths Returns the absolute private paths; called at each refresh. Default: none.
+   * @param now A monotonic clock, in ms.
    */
   constructor(paths: () => Iterable<string> = () => [], now: () => number = () => 0) {
     this.#paths = paths;
     this.#now = now;
   }
 
-  /** What makes a folder (without symbolic links in its path) one that must not be shared; undefined: nothing. */
+  /**
+   * The private path that overlaps with `root` (a resolved path), or undefined if it may be shared.
+   */
   async conflict(root: string): Promise<string | undefined> {
     const places = [...(await this.#look()).keys()];
     const found = places.find((place) => isWithin(place, root) || isWithin(root, place));
     return found ?? (await this.has(root) ? root : undefined);
   }
 
-  /** Whether what stands at a place, or would stand there, is private. */
+  /** Whether a path is private. The file need not exist. */
   async has(at: string, info?: Deno.FileInfo): Promise<boolean> {
     const known = await this.#look();
     if (known.size === 0) return false;
@@ -324,11 +338,11 @@ async function gather(
 ): Promise<IdentitiesByPath> {
   const known = new Map<string, ReadonlySet<string>>();
   for (const path of paths) {
-    // A link to it is private as well: who could replace it would lead the node elsewhere.
+    // A link to a private path is private too: replacing it would redirect the node.
     for (const at of [join(await realPath(dirname(path)), basename(path)), await realPath(path)]) {
       if (known.has(at)) continue;
       const found = await identitiesBelow(at);
-      // One that is gone from its place may have been moved: it stays private.
+      // A missing file may have been moved, so its identity stays private.
       known.set(at, found.size > 0 ? found : before.get(at) ?? found);
     }
   }
@@ -349,13 +363,13 @@ async function identitiesBelow(top: string): Promise<Set<string>> {
       if (!info.isDirectory) continue;
       for await (const { name } of Deno.readDir(at)) left.push(join(at, name));
     } catch {
-      // Not there, or not to be read: then nobody gets it from here either.
+      // Missing or unreadable, so it cannot be served either.
     }
   }
   return identities;
 }
 
-/** A path without symbolic links, as far as it exists. */
+/** Resolves symbolic links in the part of a path that exists. */
 async function realPath(path: string): Promise<string> {
   try {
     return await Deno.realPath(path);
@@ -378,12 +392,12 @@ function identityOf({ dev, ino, birthtime }: Deno.FileInfo): string | undefined 
   return ino === null ? undefined : `${dev}:${ino}:${birthtime?.getTime()}`;
 }
 
-/** What is read at a time, in bytes: about 0.25 ms of hashing. */
+/** The size of one read: about 0.25 ms of hashing. */
 export const pieceBytes: number = 256 * 1024;
 
 /**
- * Hashes the first `bytes` of a file (default all) with SHA-256, in pieces so that the event loop goes
- * on in between; the number tells how many there were.
+ * Hashes the first `bytes` of a file (default: all) with SHA-256, in pieces so that the event loop
+ * is not blocked. Also returns the number of bytes read.
  */
 export async function hashFile(
   file: Deno.FsFile,

@@ -1,42 +1,42 @@
 /**
- * What nodes say to each other about files.
+ * The file copy protocol between nodes.
  *
- * Questions are requests of the message name `custom.mycnet.files`, MessagePack both ways; bytes
- * are transfers (core/contracts/bulk.ts).
+ * Requests use the message name `custom.mycnet.files`, with MessagePack in both directions. File
+ * content travels as bulk transfers (core/contracts/bulk.ts).
  *
- *   to write:  have -> transfer "mycnet.files.put", from what is had -> commit
- *   to read:   stat -> fetch, answered by a transfer to the asker under the name that it gave
- *              -> digest
+ * - Writing a file: `have`, a transfer named "mycnet.files.put" from the reported offset, `commit`.
+ * - Reading a file: `stat`, `fetch` (answered by a transfer under the requester's chosen name),
+ *   `digest`.
+ * - Writing a folder: `make`, each file, `finish`.
+ * - Reading a folder: `list`, page by page, then each file.
  *
- * A file that is written lies beside its place under the name of its transfer until `commit`, which
- * compares its SHA-256 and renames it. So whatever breaks, the file is the old or the new one, and a
- * transfer that is called by the same name again resumes.
- *
- * A folder is written file by file: make -> ... -> finish, and read file by file: list, page by page,
- * -> ... What becomes of the whole is the asker's business (cli/commands/cp/tree.ts).
+ * Incoming data goes to a partial file next to the destination, named after the transfer. `commit`
+ * verifies its SHA-256 and renames it. So the destination is always the old or the new file, and a
+ * transfer with the same id resumes. The requester coordinates the copy of a whole folder
+ * (cli/commands/cp/tree.ts).
  */
 import { z } from "zod";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { isName } from "./folder.ts";
 
-/** The message name of questions. */
+/** The message name of file requests. */
 export const questionName = "custom.mycnet.files";
-/** The name of transfers to a node's files. */
+/** The name of upload transfers. */
 export const putName = "mycnet.files.put";
-/** What the names of transfers to an asker begin with. */
+/** The name prefix of download transfers. */
 export const getPrefix = "mycnet.files.get.";
 /** The longest path, in UTF-16 units. */
 export const maxPath = 1024;
-/** The most names that one page of a folder goes over. */
+/** Maximum names examined for one page of a folder listing. */
 export const pageNames = 512;
 
 const path = z.string().min(1).max(maxPath);
-/** A path, or empty for the folder that is served itself. */
+/** A path, or empty for the shared folder itself. */
 const folderPath = z.string().max(maxPath);
-/** A name as a file system may have it, whether or not it may be copied. */
+/** Any file name, including one that may not be copied. */
 const anyName = z.string().min(1).max(255);
-/** A transfer's name: hexadecimal, chosen by whoever sends so that the same file has the same. */
+/** A hexadecimal transfer id. The sender derives it so that the same file gets the same id. */
 export const transferId: z.ZodType<string> = z.string().regex(
   /^[0-9a-f]{16,32}$/,
   "must be 16 to 32 hexadecimal digits",
@@ -48,9 +48,9 @@ const mode = z.int().min(0).max(0o777);
 
 const questions = z.lazy(() =>
   z.discriminatedUnion("op", [
-    // How much of a transfer is there already.
+    // Asks how many bytes of a transfer have been received.
     z.object({ op: z.literal("have"), path, transfer: transferId, total: bytes.optional() }),
-    // Puts what was transferred in its place.
+    // Moves the partial file to its destination.
     z.object({
       op: z.literal("commit"),
       path,
@@ -60,22 +60,25 @@ const questions = z.lazy(() =>
       /** Permission bits; default 0o644. */
       mode: mode.optional(),
     }),
-    // Makes a folder, and those on the way to it.
+    // Creates a folder and its parents.
     z.object({
       op: z.literal("make"),
       path,
       /** Identifies the operation, so that a retry is told again that it succeeded. */
       transfer: transferId.optional(),
-      /** Permission bits, to which the owner's are added; default 0o755. A folder that is there keeps its own. */
+      /**
+       * Permission bits; default 0o755. The owner's bits are always added. An existing folder is
+       * unchanged.
+       */
       mode: mode.optional(),
     }),
-    // Says that what a folder was made for has happened: from now on it is one that was there.
+    // Ends the copy for which a folder was created. Afterwards the folder counts as pre-existing.
     z.object({ op: z.literal("finish"), path, transfer: transferId }),
-    // What a file or folder is like.
+    // Asks for the metadata of a file or folder.
     z.object({ op: z.literal("stat"), path: folderPath }),
-    // What is in a folder, a page at a time: `after` is `next` of the page before.
+    // Lists one page of a folder. `after` is the previous page's `next`.
     z.object({ op: z.literal("list"), path: folderPath, after: anyName.optional() }),
-    // Asks for a transfer of a file from a byte on.
+    // Starts a download at `offset`.
     z.object({
       op: z.literal("fetch"),
       path,
@@ -88,10 +91,10 @@ const questions = z.lazy(() =>
   ])
 );
 
-/** Everything that can be asked, or the question of one `op`. */
+/** Any file request, or the request of one `op`. */
 export type Question<Op = string> = Extract<z.output<typeof questions>, { op: Op }>;
 
-/** Reads a question. @throws `invalid_argument` naming the field. */
+/** Decodes a request. @throws `invalid_argument` naming the field. */
 export function readQuestion(body: Uint8Array): Question {
   let value: unknown;
   try {
@@ -107,13 +110,13 @@ const stat = z.object({
   kind: z.enum(["file", "folder"]),
   /** In bytes; 0 for a folder. */
   size: bytes,
-  /** Changes when the file does: size, time of change and place on the disk. */
+  /** Changes when the file does. Derived from its size, modification time and inode. */
   version,
   mode,
 });
 
 const answers = {
-  /** `inPlace`: the size of what is in the file's place, for whoever may read it. */
+  /** `inPlace` is the size of the existing file. It is sent only to nodes with read access. */
   have: z.object({ bytes, inPlace: bytes.optional() }),
   commit: z.object({}),
   make: z.object({ made: z.boolean() }),
@@ -121,13 +124,13 @@ const answers = {
   stat,
   list: z.lazy(() =>
     z.object({
-      // A name that another node made up must not lead out of where it is put.
+      // Prevents path traversal by a name from another node.
       entries: z.array(z.object({ name: anyName.refine(isName), ...stat.shape })).max(pageNames),
-      /** Names that no path may have, as far as they can be shown. */
+      /** Names that are not allowed in a path, as far as they can be displayed. */
       unfit: z.array(anyName).max(pageNames),
-      /** What this page passes over: symbolic links; what is neither file nor folder. */
+      /** The numbers of symbolic links and special files left out of this page. */
       skipped: z.object({ links: count, special: count }),
-      /** The last name that was looked at; undefined: there are no more. */
+      /** The last name examined, or undefined on the last page. */
       next: anyName.optional(),
     })
   ),
@@ -135,10 +138,10 @@ const answers = {
   digest: z.object({ sha256 }),
 };
 
-/** What each question is answered with. */
+/** The response to each request. */
 export type Answer<Op extends Question["op"]> = z.output<(typeof answers)[Op]>;
 
-/** Reads an answer. @throws `internal` for what is none. */
+/** Decodes a response. @throws `internal` if it is malformed. */
 export function readAnswer<Op extends Question["op"]>(op: Op, body: Uint8Array): Answer<Op> {
   try {
     return answers[op].parse(decode(body)) as Answer<Op>;
@@ -147,12 +150,12 @@ export function readAnswer<Op extends Question["op"]>(op: Op, body: Uint8Array):
   }
 }
 
-/** A question or an answer as it travels. */
+/** Encodes a request or response. */
 export function written(value: object): Uint8Array<ArrayBuffer> {
   return encode(defined(value));
 }
 
-/** What goes with the bytes of a file that is written. @throws `invalid_argument`. */
+/** Parses the metadata of an upload. @throws `invalid_argument`. */
 export function readPut(metadata: unknown): { readonly path: string; readonly transfer: string } {
   return check(z.object({ path, transfer: transferId }), metadata, "the transfer");
 }

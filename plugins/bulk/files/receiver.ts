@@ -1,13 +1,15 @@
 /**
- * Files that arrive.
+ * Receives uploaded files.
  *
- * The bytes of a transfer go to a part beside the file's place; a running SHA-256 goes along, and is
- * computed anew from the disk where it is not in memory any more. `commit` compares it, syncs the
- * part, renames it over the file and syncs the folder. Transfers of different names to one path do
- * not touch each other: each has its part, and the last to commit stays. A second transfer of the
- * same name ends the first, which is most likely a sender that lost its link and is back; one that
- * comes during a commit waits for its end, so that it never writes to what is in place. Parts that
- * nobody went on with for long are removed when a file is next written to their folder.
+ * A transfer writes to a partial file ("part") next to the destination and updates a running
+ * SHA-256, which is recomputed from disk if it is no longer cached. `commit` verifies the hash,
+ * syncs the part, renames it and syncs the folder.
+ *
+ * - Transfers with different ids to one path have separate parts. The last commit wins.
+ * - A second transfer with the same id aborts the first, since its sender has most likely
+ *   reconnected. If a commit is running, the transfer waits, so it never writes to the committed
+ *   file.
+ * - Stale parts are removed when a file is next written to their folder.
  */
 import type { Hash } from "node:crypto";
 import { join } from "node:path";
@@ -28,43 +30,42 @@ import {
 import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, type Question, readPut } from "./protocol.ts";
 
-/** Running hashes that are remembered; for others the part is read once more. */
+/** Maximum cached running hashes. Other parts are read again. */
 const maxHashes = 64;
-/** Entries of a folder that are looked at for stale parts. */
+/** Maximum folder entries examined in one sweep for stale parts. */
 const maxSwept = 10_000;
-/** Between two looks at a folder for stale parts, in ms: a copy of many files asks often. */
+/** Minimum time between sweeps of a folder. A copy of many files would otherwise trigger many. */
 const sweepEveryMs = 60_000;
-/** Folders of which the time of that look is remembered. */
+/** Maximum folders whose last sweep time is remembered. */
 const maxSweptFolders = 256;
-/** Permission bits of what is not complete. */
+/** Permission bits of partial files. */
 export const partMode = 0o600;
 const usualMode = 0o644;
 
-/** What files are received with. */
 export interface ReceiverSetup {
   readonly host: Pick<Host, "now" | "wallTime" | "log">;
   readonly folder: Folder;
-  /** The largest file, in bytes. */
+  /** The largest accepted file. */
   readonly maxBytes: number;
-  /** How long an unfinished transfer is kept, in ms. */
+  /** How long an unfinished transfer is kept. */
   readonly partTtlMs: number;
 }
 
-/** An open part. */
+/** An open partial file. */
 interface Part extends Disposable {
   readonly at: string;
   readonly file: Deno.FsFile;
   size: number;
 }
 
-/** Who has a part now: a transfer that writes to it, or a commit that moves it. */
+/** The current owner of a part: a transfer that writes to it, or a commit that moves it. */
 interface OpenPart {
-  /** Ends a transfer; a commit goes on to its end, which is near. */
+  /** Aborts a transfer. A commit is short and runs to completion. */
   readonly stop: AbortController;
   readonly over: Promise<void>;
 }
 
-/** Takes files in. */
+/** Handles `have`, uploads and `commit`. */
 export class Receiver {
   readonly #setup: ReceiverSetup;
   readonly #hashes = new LruCache<{ readonly hash: Hash; readonly bytes: number }>(maxHashes);
@@ -75,7 +76,10 @@ export class Receiver {
     this.#setup = setup;
   }
 
-  /** How much of a transfer is here. @throws `too_large` for a file that will not be taken. */
+  /**
+   * Reports how much of a transfer has been received. @throws `too_large` if the file exceeds the
+   * limit.
+   */
   async have({ path, transfer, total }: Question<"have">): Promise<Answer<"have">> {
     this.#checkSize(total ?? 0);
     const { dir, name, size } = await this.#place(path);
@@ -85,18 +89,18 @@ export class Receiver {
     if (this.#writing.has(at)) return { bytes: (await look(at))?.size ?? 0, ...inPlace };
     using part = await this.#open(at, path, false);
     if (part === undefined) return { bytes: 0, ...inPlace };
-    // Now and not when the bytes come, since it may take a while.
+    // Hash before the transfer starts, because this can be slow.
     await this.#hashOf(part);
     return { bytes: part.size, ...inPlace };
   }
 
-  /** A transfer of bytes. */
+  /** Writes an incoming transfer to its part. */
   async put(transfer: IncomingBulk): Promise<void> {
     const { path, transfer: id } = readPut(transfer.metadata);
     this.#checkSize(transfer.total ?? 0);
     const { dir, name } = await this.#place(path);
     const at = partOf(dir, name, id);
-    // Whoever comes takes the place at once, and begins when those before have ended.
+    // The new transfer takes ownership at once, and starts when the previous owners have ended.
     const before = this.#writing.get(at);
     using taken = this.#take(at);
     try {
@@ -112,7 +116,9 @@ export class Receiver {
     }
   }
 
-  /** Puts a transfer in its place. @throws `corrupted` if it is not what was sent; it is gone then. */
+  /**
+   * Moves a part to its destination. @throws `corrupted` on a mismatch, after deleting the part.
+   */
   async commit(question: Question<"commit">): Promise<void> {
     const { path, transfer, bytes, sha256, mode = usualMode } = question;
     const { dir, name } = await this.#place(path);
@@ -149,7 +155,7 @@ export class Receiver {
     }
   }
 
-  /** Has a part until disposed, or until somebody else takes it. */
+  /** Owns a part until disposed of, or until another transfer takes it over. */
   #take(at: string): Disposable & { readonly signal: AbortSignal } {
     const stop = new AbortController();
     const over = Promise.withResolvers<void>();
@@ -172,9 +178,9 @@ export class Receiver {
   ): Promise<void> {
     if (transfer.total !== undefined && part.size > transfer.total) await this.#restart(part);
     let { hash, bytes } = await this.#hashOf(part);
-    // That may have taken a while, and a signal that has aborted tells nobody who comes later.
+    // Hashing can be slow, and a listener added after an abort is never called.
     stop.throwIfAborted();
-    // Into one buffer again and again: see plugins/bulk/transfer/incoming_transfer.ts.
+    // Reuses one buffer: see plugins/bulk/transfer/incoming_transfer.ts.
     const reader = transfer.accept(part.size).getReader({ mode: "byob" });
     let buffer = new Uint8Array(pieceBytes);
     const superseded = () => void reader.cancel(stop.reason).catch(() => {});
@@ -194,7 +200,7 @@ export class Receiver {
       }
     } finally {
       stop.removeEventListener("abort", superseded);
-      // A write that failed half way left more in the part than went into the hash.
+      // A partial write may have left more bytes in the part than were hashed.
       await part.file.truncate(bytes).catch((error) => {
         this.#setup.host.log.warn("Failed to truncate a partial file after a write error.", {
           path,
@@ -213,7 +219,7 @@ export class Receiver {
     part.size = 0;
   }
 
-  /** True if a commit whose answer was lost did happen. */
+  /** Whether an earlier commit succeeded although its response was lost. */
   async #committed(path: string, bytes: number, sha256: string): Promise<boolean> {
     try {
       using open = await this.#setup.folder.read(path);
@@ -224,7 +230,7 @@ export class Receiver {
     }
   }
 
-  /** The running hash of a part, from the disk where it is not known. */
+  /** The running hash of a part, recomputed from disk if it is not cached. */
   async #hashOf(part: Part): Promise<{ hash: Hash; bytes: number }> {
     const known = this.#hashes.get(part.at);
     if (known?.bytes === part.size) return { ...known };
@@ -233,7 +239,7 @@ export class Receiver {
     return { ...made };
   }
 
-  /** Where a file goes, and the size of the one that is there. */
+  /** Resolves the destination, and returns the size of the existing file, if any. */
   async #place(
     path: string,
   ): Promise<{ readonly dir: string; readonly name: string; readonly size: number | undefined }> {
@@ -273,7 +279,7 @@ export class Receiver {
     );
   }
 
-  /** Removes parts that nobody went on with. */
+  /** Removes stale parts. */
   async #sweep(dir: string): Promise<void> {
     const { host, partTtlMs } = this.#setup;
     const now = host.now();
@@ -288,29 +294,28 @@ export class Receiver {
       if (changed === undefined || host.wallTime() - changed < partTtlMs) continue;
       if (this.#writing.has(at)) continue;
       this.#hashes.delete(at);
-      await Deno.remove(at).catch(() => {}); // Somebody else was faster, or it stays until the next time.
+      await Deno.remove(at).catch(() => {}); // Already removed, or left for the next sweep.
     }
   }
 }
 
-/** Where the bytes of a transfer wait. */
+/** The path of a transfer's partial file. */
 export function partOf(dir: string, name: string, transfer: string): string {
   return join(dir, `.${name}.${transfer}${partSuffix}`);
 }
 
-// Folders that are made for a copy.
+// Folder creation for recursive copies.
 //
-// A copy of a folder goes into one that is there, and becomes one that is not. Given again after an
-// interruption it must not take what it made itself for one that was there. So a folder that is made
-// for a transfer has an empty part beside it, named like that of a file: while it is there, whoever
-// comes back with the transfer hears that the folder was made for it. `finish` removes it; one that
-// nobody finishes goes as other parts do (see above).
+// A folder is copied into the destination if that exists, and becomes the destination otherwise. A
+// resumed copy must therefore not mistake a folder that it created for a pre-existing one. An empty
+// part next to the folder marks it as created by that transfer. `finish` removes the marker, and an
+// abandoned marker is swept like any other part.
 
 const usualFolderMode = 0o755;
-/** Who makes a folder puts files into it. */
+/** The owner needs full access to put files into a new folder. */
 const ownersMode = 0o700;
 
-/** Makes folders. */
+/** Handles `make` and `finish`. */
 export class FolderMaker {
   readonly #folder: Folder;
 
@@ -318,7 +323,10 @@ export class FolderMaker {
     this.#folder = folder;
   }
 
-  /** Sees to it that a folder is there; tells whether it was made, now or earlier for the same transfer. */
+  /**
+   * Ensures that a folder exists. Reports whether this transfer created it, in this call or
+   * earlier.
+   */
   async make(
     { path, transfer, mode = usualFolderMode }: Question<"make">,
   ): Promise<{ made: boolean }> {
@@ -330,7 +338,7 @@ export class FolderMaker {
       if (await look(at) === undefined) {
         const isNew = part !== undefined && await touch(part);
         made = await makeFolder(at, mode | ownersMode);
-        // Somebody else was faster: to this transfer the folder is one that was there.
+        // Lost a race to create the folder, so it counts as pre-existing.
         if (!made && isNew) await Deno.remove(part).catch(unless("ENOENT"));
         await syncFolder(dir);
       }
@@ -347,7 +355,7 @@ export class FolderMaker {
     }
   }
 
-  /** Forgets that a folder was made for a transfer. */
+  /** Removes the marker of a folder that was created for a transfer. */
   async finish({ path, transfer }: Question<"finish">): Promise<void> {
     try {
       const { info } = await this.#folder.look(path);
@@ -359,7 +367,7 @@ export class FolderMaker {
   }
 }
 
-/** Makes an empty file. @returns whether there was none. */
+/** Creates an empty file. @returns False if it already existed. */
 async function touch(at: string): Promise<boolean> {
   try {
     (await Deno.open(at, { write: true, createNew: true, mode: partMode })).close();
@@ -370,7 +378,7 @@ async function touch(at: string): Promise<boolean> {
   }
 }
 
-/** Makes a folder. @returns whether there was none. */
+/** Creates a folder. @returns False if it already existed. */
 async function makeFolder(at: string, mode: number): Promise<boolean> {
   try {
     await Deno.mkdir(at, { mode });

@@ -1,9 +1,9 @@
 /**
- * Files that are asked for: each is sent back to whoever asked, as a transfer.
+ * Sends requested files to the requester as bulk transfers.
  *
- * A file has a version, which changes when it does. A transfer that resumes names the version that
- * it began with, so that no file is put together from two. What was sent from the beginning has its
- * SHA-256 remembered; for others the file is read once more.
+ * A file's version changes with the file. A resumed transfer names its original version, so a copy
+ * never mixes two versions. The SHA-256 of a file sent from offset 0 is cached; otherwise `digest`
+ * reads the file again.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
@@ -24,10 +24,9 @@ import {
 import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, pageNames, type Question } from "./protocol.ts";
 
-/** Digests that are remembered. */
+/** Maximum cached digests. */
 const maxDigests = 64;
 
-/** What files are sent with. */
 export interface SenderSetup {
   readonly host: Pick<Host, "log">;
   readonly folder: Folder;
@@ -35,7 +34,7 @@ export interface SenderSetup {
   readonly signal: AbortSignal;
 }
 
-/** Sends files. */
+/** Handles `stat`, `fetch` and `digest`. */
 export class Sender {
   readonly #setup: SenderSetup;
   readonly #digests = new LruCache<string>(maxDigests);
@@ -44,7 +43,6 @@ export class Sender {
     this.#setup = setup;
   }
 
-  /** What a file or folder is like. */
   async stat({ path }: Question<"stat">): Promise<Answer<"stat">> {
     try {
       return statOf((await this.#setup.folder.look(path)).info);
@@ -53,7 +51,7 @@ export class Sender {
     }
   }
 
-  /** Starts a transfer to a node and says of how many bytes. What becomes of it, that node sees. */
+  /** Starts a transfer and returns its length. Only the receiving node learns the outcome. */
   async fetch(
     { path, offset, version, reply }: Question<"fetch">,
     to: string,
@@ -108,7 +106,7 @@ export class Sender {
   }
 }
 
-/** What is said of a file or folder. */
+/** Converts file metadata to a `stat` response. */
 export function statOf({ isFile, size, mtime, ino, mode }: Deno.FileInfo): Answer<"stat"> {
   return {
     kind: isFile ? "file" : "folder",
@@ -118,7 +116,10 @@ export function statOf({ isFile, size, mtime, ino, mode }: Deno.FileInfo): Answe
   };
 }
 
-/** The next `bytes` of a file, in pieces of their own: they are on their way while the next is read. */
+/**
+ * Streams the next `bytes` of a file. Each piece has its own buffer, since it is in flight during
+ * the next read.
+ */
 function fileStream(
   file: Deno.FsFile,
   bytes: number,
@@ -138,30 +139,28 @@ function fileStream(
   }, { highWaterMark: 1 });
 }
 
-// What is in a folder, page by page in the order of names.
+// Paginated folder listings, sorted by name.
 //
-// A page begins behind a name, so what comes and goes meanwhile moves nothing: whatever is there
-// from the first page to the last is listed once. A file system has no such order, so a scan reads
-// the whole folder and keeps the first names behind the one asked for, a window of them; the pages
-// that follow come out of it, and a folder of n names is scanned about n / `windowNames` times.
-// Windows are few and scans go one after the other, so that memory is bounded whatever a folder
-// holds and however many ask. A window that is gone is scanned again.
+// A page starts after a name, so an entry that exists throughout a listing appears exactly once.
+// File systems do not sort, so a scan reads the whole folder and keeps a window of the first names
+// after the cursor. Later pages come from that window, and a folder of n names is scanned about n /
+// `windowNames` times. Few windows are cached and scans run one at a time, which bounds memory for
+// any folder size and number of requesters. An evicted window is scanned again.
 //
-// Links, sockets and the like are counted and passed over, names that no path may have are told. Parts
-// of files that are under way are not even that.
+// Links and special files are counted and skipped. Invalid names are reported. Partial files are
+// omitted entirely.
 
-/** Names that a scan keeps; while it runs, twice as many. */
+/** Names kept by a scan. It holds twice as many while it runs. */
 const windowNames = 32_768;
-/** Windows that are remembered. */
+/** Maximum cached windows. */
 const maxWindows = 8;
 
-/** Some names of a folder, without a gap. */
+/** A contiguous range of a folder's sorted names. */
 interface Window {
-  /** They begin behind this one. */
+  /** The range starts after this name. */
   readonly after: string;
-  /** In order. */
   readonly names: readonly string[];
-  /** Whether there is nothing behind the last. */
+  /** Whether the range reaches the folder's last name. */
   readonly isEnd: boolean;
 }
 
@@ -172,13 +171,16 @@ export class FolderReader {
   readonly #windows = new LruCache<Window>(maxWindows);
   #scanning: Promise<unknown> = Promise.resolve();
 
-  /** @param most names that a scan keeps, at least a page. */
+  /** @param most Names kept by a scan; at least one page. */
   constructor(folder: Folder, most: number = windowNames) {
     this.#folder = folder;
     this.#windowNames = most;
   }
 
-  /** A page, for the node `asker`. @throws `invalid_argument` for what is no folder; as Folder.look. */
+  /**
+   * Returns one page for the node `asker`. @throws Like `Folder.look`, and `invalid_argument` for a
+   * file.
+   */
   async list({ path, after = "" }: Question<"list">, asker: string): Promise<Answer<"list">> {
     try {
       const { at, info } = await this.#folder.look(path);
@@ -196,7 +198,7 @@ export class FolderReader {
   }
 
   async #window(key: string, at: string, after: string): Promise<Window> {
-    // A listing that begins sees what is there now.
+    // A new listing always scans again.
     const known = after === "" ? undefined : this.#windows.get(key);
     if (known !== undefined && known.after <= after) {
       if (known.isEnd || after < known.names.at(-1)!) return known;
@@ -229,7 +231,7 @@ export class FolderReader {
   }
 }
 
-/** Where names behind `after` begin. */
+/** The index of the first name greater than `after`. */
 function firstBehind(names: readonly string[], after: string): number {
   let low = 0;
   let high = names.length;
@@ -256,7 +258,7 @@ async function pageOf(
     const info = infos[index];
     if (!isName(name)) unfit.push(name);
     else if (info === undefined) {
-      // A name that is not UTF-8 opens nothing. Else it has gone since the scan.
+      // Either the name is not UTF-8 and cannot be opened, or the entry was deleted after the scan.
       if (name.includes("\ufffd")) unfit.push(name);
     } else if (info.isSymlink) skipped.links++;
     else if (!info.isFile && !info.isDirectory) skipped.special++;

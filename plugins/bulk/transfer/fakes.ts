@@ -1,15 +1,15 @@
-/** Nodes with transfers over memory and virtual time, for the tests of this room. */
+/** In-memory nodes with bulk transfers and virtual time, for this module's tests. */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import assert from "node:assert/strict";
 import { FakeNet, FakeNode } from "../../shared/net_fakes.ts";
 import { type BulkConfig, NodeBulk } from "./plugin.ts";
 
-/** Bytes that show where they belong. */
+/** Bytes whose values depend on their offset. */
 export function pattern(length: number, from = 0): Uint8Array<ArrayBuffer> {
   return Uint8Array.from({ length }, (_, i) => ((from + i) * 31 + ((from + i) >> 8)) & 0xff);
 }
 
-/** A source of the pattern, in chunks; notes how much was pulled, and whether it was let go. */
+/** A chunked source of the pattern. Records how much was pulled and whether it was cancelled. */
 export class Source {
   pulled = 0;
   offset: number | undefined;
@@ -38,7 +38,6 @@ export class Source {
   };
 }
 
-/** Everything that a stream gives. */
 export async function readAll(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> {
   return joinBytes(await Array.fromAsync(stream));
 }
@@ -63,7 +62,7 @@ export class Cluster extends FakeNet implements AsyncDisposable {
     return this.bulks.get(id)!;
   }
 
-  /** What both ends count as under way. */
+  /** The number of active transfers, summed over all nodes. */
   get active(): number {
     return [...this.bulks.values()].reduce((sum, bulk) => sum + bulk.metrics().bulk_active, 0);
   }
@@ -71,7 +70,7 @@ export class Cluster extends FakeNet implements AsyncDisposable {
   async [Symbol.asyncDispose]() {
     for (const bulk of this.bulks.values()) bulk[Symbol.dispose]();
     for (const node of this.nodes.values()) await node.stop();
-    await this.host.advance(10); // What both ends said last is still on the wire.
+    await this.host.advance(10); // Deliver the last frames of both ends.
     assert.equal(this.active, 0, "a transfer was left behind");
     this.checkNothingLeft();
   }

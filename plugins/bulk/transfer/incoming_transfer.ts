@@ -1,11 +1,12 @@
 /**
  * The receiving side of one transfer.
  *
- * The handler runs at once and decides: it throws, and the sender hears why; or it accepts from an
- * offset and reads. Items are digested as they arrive and go to the reader ({@linkcode Inflow}); credit goes
- * back as the reader takes them, so that at most a window and an item wait here. The trailer is
- * compared before the reader's stream closes: whoever read to the end knows that what it has is
- * what was sent. The receipt goes out when both the bytes have ended and the handler has resolved.
+ * The handler runs at once. It either throws, which the sender is told, or accepts from an offset
+ * and reads. Items are digested on arrival and passed to the reader. Credit is returned as the
+ * reader consumes them, so at most one window plus one item is buffered.
+ *
+ * The trailer is verified before the reader's stream closes, so a reader that reaches the end has
+ * exactly what was sent. The receipt is sent once the data has ended and the handler has resolved.
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import type { BulkHandler, IncomingBulk } from "../../../core/contracts/bulk.ts";
@@ -31,14 +32,13 @@ import {
 } from "./wire.ts";
 
 /**
- * What may be on its way beyond the link's window of 256 KiB. Each return of credit wakes the sender
- * for a quarter of the whole: with 64 KiB a time both ends spend more on that than on the bytes, and
- * with 192 KiB each still waits for the other now and then. Beyond this nothing is gained on a
- * loopback; 60 MB/s still fit it at a round trip of 25 ms.
+ * Extra credit on top of the link's 256 KiB window. Credit is returned in quarters of the total,
+ * and each return wakes the sender. At 64 KiB per return that overhead dominates, and at 192 KiB
+ * the two ends still stall occasionally. More than this gains nothing on loopback, and it allows 60
+ * MB/s at a round trip of 25 ms.
  */
 const widenedBytes = 1280 * 1024;
 
-/** What a transfer is received with. */
 interface IncomingTransferSetup {
   readonly log: Logger;
   readonly exchange: IncomingExchange;
@@ -48,11 +48,11 @@ interface IncomingTransferSetup {
   turn(): Promise<void>;
   /** Counts bytes that arrive. */
   received(bytes: number): void;
-  /** It is over; `error` says why if not well. */
+  /** Called when the transfer ends. `error` is undefined on success. */
   done(transfer: IncomingTransfer, error: unknown): void;
 }
 
-/** One transfer on its way in. */
+/** One incoming transfer. */
 export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   static {
     freeMethods(this);
@@ -66,7 +66,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   #offset: number | undefined;
   #trailing = false;
   #trailer: Trailer | undefined;
-  /** What was taken, once all of it has arrived and was checked. */
+  /** The digest of the received data. Set once all of it has arrived and been verified. */
   #receipt: Trailer | undefined;
   #resolved = false;
   #cancelledByReader = false;
@@ -97,7 +97,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     return this.#abort.signal;
   }
 
-  /** True once it is over. */
+  /** Whether the transfer has ended. */
   get over(): boolean {
     return this.#over;
   }
@@ -129,7 +129,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     const inflow = this.#inflow = new Inflow({
       read: (bytes) => exchange.grant(bytes),
       asked: () => void (this.#moved = true),
-      // How the transfer ends is the handler's to say; until then the sender gets no credit.
+      // The handler decides the outcome. Until then the sender gets no credit.
       cancelled: () => void (this.#cancelledByReader = true),
       turn: this.#setup.turn,
     });
@@ -141,7 +141,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     return inflow.stream;
   }
 
-  /** Called at intervals: fails once nothing has moved for `ticks` of them. */
+  /** Called periodically. Fails the transfer after `ticks` calls without progress. */
   idle(ticks: number): void {
     this.#idleTicks = this.#moved ? 0 : this.#idleTicks + 1;
     this.#moved = false;
@@ -152,7 +152,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     this.#fail(new MycnetError("deadline_exceeded", `${who} within the idle timeout`));
   }
 
-  /** This node stops. */
+  /** Aborts the transfer because this node is stopping. */
   stop(): void {
     if (this.#over) return;
     this.#setup.exchange.reset("shutting_down", "the receiving node is stopping or reloading");
@@ -222,7 +222,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     } else if (this.#receipt !== undefined) {
       this.#succeed(this.#receipt);
     } else {
-      // It counted and knows that it has everything; the trailer is still to come.
+      // The handler stopped after the expected byte count, before the trailer arrived.
       this.#resolved = true;
     }
   }
@@ -261,7 +261,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     this.#over = true;
     const { done } = this.#setup;
     if (error === undefined) return done(this, undefined);
-    // What has arrived and been checked stays readable; anything else must not look complete.
+    // Verified data stays readable. Unverified data must not look complete.
     if (this.#receipt === undefined) this.#inflow?.fail(error);
     abortFor(this.#abort, error, (thrown) => {
       this.#setup.log.error("Abort listener of a transfer threw.", errorFields(thrown));
@@ -274,63 +274,59 @@ function stoppedReading(): MycnetError {
   return new MycnetError("cancelled", "the receiver stopped reading before the end");
 }
 
-// What has arrived of a transfer, on its way to the reader: a byte stream.
+// The byte stream between the link and the reader of a transfer.
 //
-// Bytes go straight from the socket's buffer into the memory of whoever waits for them: one copy.
-// A reader with a buffer of its own (a BYOB reader) makes no garbage at all, which counts: at a
-// gigabyte a second, fresh memory for every chunk costs the collector more than everything else
-// here costs together. For other readers a chunk is allocated when they ask. A chunk is handed over
-// once it is full, or when a turn of the event loop brought no more: few large ones while bytes
-// pour in, and no byte kept back when they trickle. What arrives while nobody asks waits in buffers
-// that are used again; the credit of the transfer bounds them.
+// Bytes are copied once, from the socket's buffer into the waiting reader's. A BYOB reader produces
+// no garbage, which matters: at 1 GB/s, collecting a new buffer per chunk costs more than
+// everything else here. Other readers get a newly allocated chunk per read.
+//
+// A chunk is delivered when it is full, or when an event loop turn brings no more data. So chunks
+// are large under load, and a trickle is not delayed. Data that arrives while no read is pending
+// waits in reusable buffers, bounded by the transfer's credit.
 
-/** What a reader without a buffer of its own gets at a time, at most. */
+/** The largest chunk that a default (non-BYOB) reader gets. */
 export const chunkBytes: number = 64 * 1024;
-/** The least that is allocated for bytes that wait: an item of a sender of this kind. */
+/** The minimum size of a backlog buffer: the size of one item from this implementation's sender. */
 const heapBytes = 64 * 1024;
 /**
- * Empty ones kept for the next bytes that wait: as many as the credit of a transfer fills, since a
- * socket may bring all of that before the reader has its turn. With fewer, what comes is memory that
- * the collector must free again: at two gigabytes a second twenty major collections a second, each
- * of which holds everything up for milliseconds.
+ * Maximum spare backlog buffers: enough for a transfer's whole credit, which a socket may deliver
+ * before the reader runs. With fewer, 2 GB/s causes twenty major garbage collections per second,
+ * each a pause of milliseconds.
  */
 const keptHeaps = 24;
 
-/** What the bytes of one transfer flow through. */
 interface InflowSetup {
-  /** So many bytes have the reader's memory now. */
+  /** Called when bytes have been copied into the reader's buffer. */
   read(bytes: number): void;
-  /** The reader asks for more. */
+  /** Called when the reader pulls. */
   asked(): void;
-  /** The reader wants no more. */
+  /** Called when the reader cancels. */
   cancelled(): void;
   /** Resolves in the next turn of the event loop. */
   turn(): Promise<void>;
 }
 
-/** Bytes that wait, between `from` and `to`. */
+/** A backlog buffer. The unread bytes are between `from` and `to`. */
 interface Heap {
   readonly bytes: Uint8Array<ArrayBuffer>;
   from: number;
   to: number;
 }
 
-/** The bytes of one transfer between the link and the reader. */
+/** Buffers the bytes of one transfer and exposes them as a byte stream. */
 export class Inflow {
-  /** For the reader. */
   readonly stream: ReadableStream<Uint8Array<ArrayBuffer>>;
   readonly #setup: InflowSetup;
   #controller!: ReadableByteStreamController;
   #heaps: Heap[] = [];
   #spare: Heap[] = [];
-  /** The memory that the reader asks to be filled, and how far it is. */
+  /** The buffer of the pending read. `#filled` bytes of it are filled. */
   #view: Uint8Array | undefined;
   #filled = 0;
   #turning = false;
   #ended = false;
   #over = false;
 
-  /** Nothing has arrived. */
   constructor(setup: InflowSetup) {
     this.#setup = setup;
     this.stream = new ReadableStream({
@@ -342,12 +338,12 @@ export class Inflow {
     });
   }
 
-  /** True while there are bytes that the reader has not asked for. */
+  /** Whether there are buffered bytes that the reader has not requested. */
   get waits(): boolean {
     return this.#heaps.length > 0;
   }
 
-  /** The next bytes; they are copied. */
+  /** Appends a copy of the bytes. */
   push(bytes: Uint8Array): void {
     if (this.#over) return;
     let at = 0;
@@ -359,14 +355,14 @@ export class Inflow {
     if (at < bytes.length) this.#keep(at === 0 ? bytes : bytes.subarray(at));
   }
 
-  /** There are no more: the stream closes behind what is here. */
+  /** Closes the stream after the buffered bytes. */
   end(): void {
     if (this.#over) return;
     this.#ended = true;
     if (!this.waits) this.#close();
   }
 
-  /** The reader gets the error, and nothing of what it has not got yet. */
+  /** Errors the stream and discards the buffered bytes. */
   fail(error: unknown): void {
     if (this.#over) return;
     this.#letGo();
@@ -390,13 +386,13 @@ export class Inflow {
     if (this.#ended && !this.waits) this.#close();
   }
 
-  /** Whether the reader asks, and with which memory. */
+  /** Picks up the buffer of the pending read, if any. */
   #look(): void {
     this.#view = (this.#controller.byobRequest?.view ?? undefined) as Uint8Array | undefined;
     this.#filled = 0;
   }
 
-  /** Puts bytes that fit into the reader's memory, and hands it over when it is full. */
+  /** Copies bytes that fit into the reader's buffer, and delivers the buffer when it is full. */
   #fill(bytes: Uint8Array): void {
     const view = this.#view!;
     view.set(bytes, this.#filled);
@@ -417,7 +413,7 @@ export class Inflow {
     this.#view = undefined;
     this.#filled = 0;
     this.#controller.byobRequest!.respond(filled);
-    // It may have asked again within that call.
+    // `respond` may have triggered another pull.
     if (!this.#over && this.#view === undefined) this.#look();
   }
 
@@ -438,16 +434,16 @@ export class Inflow {
   #close(): void {
     if (this.#over) return;
     if (this.#filled > 0) this.#handOver();
-    // Who has asked twice asks for the rest within that call, and so was here before.
+    // With two reads pending, `respond` pulls again and may already have closed the stream.
     if (this.#over) return;
     this.#letGo();
     try {
       this.#controller.close();
     } catch {
-      // A part of an element is left, to a reader of larger ones than bytes: the stream has failed by this.
+      // A reader with multi-byte elements was left with a partial element, which errors the stream.
       return;
     }
-    // Who waits with memory of its own gets that back.
+    // Return the buffer of a pending BYOB read.
     this.#controller.byobRequest?.respond(0);
   }
 

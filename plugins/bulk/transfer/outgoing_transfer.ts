@@ -1,13 +1,13 @@
 /**
  * The sending side of one transfer.
  *
- *   open -> the receiver's offset -> source(offset) -> pump -> trailer, end -> receipt
+ * The steps are: open, receive the offset, call `source(offset)`, pump, send the trailer and the
+ * end, receive the receipt.
  *
- * The pump reads a chunk of the source, sends it in slices, and reads the next one when the link
- * takes it: without credit the source is not pulled, so nothing gathers here. Slices are parts of
- * the source's chunk, not copies. Whatever ends the transfer (receipt, failure, reset, lost link,
- * the caller's signal, a source that fails, idleness) settles the promise once and lets the source
- * go. The source may take its time; the receiver may not: see `idle`.
+ * The pump sends each chunk in slices, which are views and not copies. It reads the next chunk only
+ * when the link has credit, so nothing accumulates here. Every ending (receipt, failure, reset,
+ * lost link, abort, source error, idle timeout) settles the promise once and cancels the source.
+ * The idle timeout applies to a slow receiver, not to a slow source.
  */
 import type { MessageFields, ResetCode } from "@mycnet/protocols/frame";
 import type { BulkOptions, BulkResult, BulkSource } from "../../../core/contracts/bulk.ts";
@@ -19,15 +19,14 @@ import { decodeFailure, type ExchangeLoss, lossError } from "../../../core/kit/f
 import { decodeOffset, decodeTrailer, Digest, encodeTrailer } from "./wire.ts";
 
 /**
- * The largest item, in bytes: a slice of the link's writer. Many fit the window of a transfer
- * (incoming_transfer.ts), so that sender and receiver do not take turns.
+ * The largest item: one slice of the link's writer. Many fit into a transfer's window
+ * (incoming_transfer.ts), so sender and receiver work concurrently.
  */
 const sliceBytes = 64 * 1024;
-/** How often progress is told at most, in ms. */
+/** Minimum time between progress reports. */
 const tellMs = 100;
 const empty = new Uint8Array(0);
 
-/** What a transfer is sent with. */
 interface OutgoingSetup {
   readonly host: Host;
   readonly node: string;
@@ -36,13 +35,12 @@ interface OutgoingSetup {
   readonly options: BulkOptions;
   /** Counts bytes that go out. */
   sent(bytes: number): void;
-  /** It is over, whichever way. */
+  /** Called when the transfer ends, successfully or not. */
   done(transfer: OutgoingTransfer): void;
 }
 
-/** One transfer on its way out. */
+/** One outgoing transfer. */
 export class OutgoingTransfer implements ExchangeHandlers {
-  /** How it ends. */
   readonly result: Promise<BulkResult>;
   readonly #setup: OutgoingSetup;
   readonly #resolve: (result: BulkResult) => void;
@@ -53,7 +51,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
   #offset: number | undefined;
   #trailer: ReturnType<Digest["finish"]> | undefined;
   #room: (() => void) | undefined;
-  /** True while it is the source's turn. */
+  /** True while waiting for the source. */
   #sourcing = false;
   #moved = true;
   #idleTicks = 0;
@@ -75,7 +73,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     return `"${this.#setup.name}" to node "${this.#setup.node}"`;
   }
 
-  /** The exchange is open. */
+  /** Starts the transfer on an open exchange. */
   begin(exchange: Exchange): void {
     this.#exchange = exchange;
     const { signal } = this.#setup.options;
@@ -85,12 +83,14 @@ export class OutgoingTransfer implements ExchangeHandlers {
         "cancelled",
         new MycnetError("aborted", `${this.#what} was aborted`, { cause: signal.reason }),
       );
-    // It may have aborted between the finding of the link and this.
+    // The signal may have aborted after the link was found.
     if (signal.aborted) this.#aborted();
     else signal.addEventListener("abort", this.#aborted, { once: true });
   }
 
-  /** Called at intervals: true once nothing has moved for `ticks` of them because of the receiver. */
+  /**
+   * Called periodically. Fails the transfer after the receiver has stalled it for `ticks` calls.
+   */
   idle(ticks: number): void {
     if (this.#moved || this.#sourcing) this.#idleTicks = 0;
     else this.#idleTicks++;
@@ -105,7 +105,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     this.#giveUp("deadline_exceeded", new MycnetError("deadline_exceeded", message));
   }
 
-  /** This node stops. */
+  /** Aborts the transfer because this node is stopping. */
   stop(): void {
     this.#giveUp("shutting_down", new MycnetError("closed", "this node is stopping or reloading"));
   }
@@ -178,7 +178,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
         throw new MycnetError("invalid_argument", "source: chunks must be Uint8Arrays");
       }
       this.#checkTotal(offset + this.#digest.bytes + value.length, false);
-      // Of equal length: a chunk a little too large must not become a slice and a crumb.
+      // Equal slices, so that a slightly oversized chunk does not leave a tiny remainder.
       const length = Math.ceil(value.length / Math.ceil(value.length / sliceBytes));
       for (let at = 0; at < value.length; at += length) {
         const slice = value.length <= sliceBytes ? value : value.subarray(at, at + length);
@@ -259,7 +259,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     return true;
   }
 
-  /** The source may stop: nobody reads it any more. */
+  /** Cancels the source. */
   #letGo(): void {
     const reader = this.#reader;
     this.#reader = undefined;

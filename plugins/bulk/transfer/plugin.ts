@@ -1,11 +1,10 @@
 /**
- * Byte streams between nodes: the transfers of one node, both ways.
+ * The bulk plugin: byte streams to and from other nodes.
  *
- * Each transfer is one exchange of the frame type `bulk.data` (wire.ts) on a link that is apart
- * from the others where the peer has several. The `*_transfer.ts` files are its two ends. This
- * one finds the link, knows who handles which name, keeps transfers within their bound, and at
- * intervals asks each whether it moved: a transfer that stands still for the idle timeout because
- * of the other side is given up, since it holds a window of memory.
+ * Each transfer is one exchange of the frame type `bulk.data` (wire.ts), on a separate link if the
+ * peer has several. The `*_transfer.ts` files implement its two ends. This file finds the link,
+ * dispatches by name, limits concurrency and checks for progress. A transfer that the other side
+ * stalls for the idle timeout is aborted, because it holds a window of memory.
  */
 import { type MessageFields, messageTypes, type Priority } from "@mycnet/protocols/frame";
 import { z } from "zod";
@@ -50,10 +49,10 @@ const config = z.strictObject({
     .describe("How long to wait for in-flight transfers when the node stops or reloads."),
 });
 
-/** Bounds of a node's transfers; times in ms. */
+/** The limits of a node's transfers. Times are in ms. */
 export type BulkConfig = z.output<typeof config>;
 
-/** Byte streams: send, handle. */
+/** The bulk transfer plugin. */
 const plugin: Plugin<Bulk> = definePlugin({
   name: "bulk",
   summary: "Resumable, checksummed byte streams between nodes, alongside other traffic.",
@@ -61,7 +60,7 @@ const plugin: Plugin<Bulk> = definePlugin({
   needs: { peers },
   config: config.meta({ "x-remote": ["idleTimeout", "maxTransfers", "drainTimeout"] }),
   setup(scope): Bulk {
-    scope.onReconfigure(() => true); // It is read at each use.
+    scope.onReconfigure(() => true); // The configuration is read at each use.
     const node = scope.own(new NodeBulk(scope.host, scope.needs.peers, () => scope.config));
     scope.contribute(metricsSources, {
       category: "communication",
@@ -75,7 +74,7 @@ const plugin: Plugin<Bulk> = definePlugin({
 export default plugin;
 
 const type = messageTypes["bulk.data"];
-/** How many looks an idle timeout has. */
+/** Progress checks per idle timeout. */
 const ticks = 4;
 const utf8 = new TextEncoder();
 
@@ -90,7 +89,7 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #handlers = new Map<string, BulkHandler>();
   readonly #outgoing = new Set<OutgoingTransfer>();
   readonly #incoming = new Set<IncomingTransfer>();
-  /** Places of transfers by node, from before there is a link. */
+  /** Transfer quota per node. A slot is taken before the link exists. */
   readonly #sending: Shares;
   readonly #receiving: Shares;
   readonly #stop = new AbortController();
@@ -98,14 +97,13 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #registration: Disposable;
   #ticker: Disposable | undefined;
   #paused = false;
-  /** Runs when the last transfer is over. */
+  /** Called when the last transfer ends. */
   #drained = () => {};
   #sentBytes = 0;
   #receivedBytes = 0;
   #completed = 0;
   #failed = 0;
 
-  /** Handles nothing at first. */
   constructor(host: Host, peers: Peers, config: () => BulkConfig) {
     this.#host = host;
     this.#config = config;
@@ -210,7 +208,7 @@ export class NodeBulk implements Bulk, Disposable {
     this.#paused = false;
   }
 
-  /** What transfers have come to; `bulk_active` alone rises and falls. */
+  /** Transfer metrics. `bulk_active` is a gauge; the others are counters. */
   metrics(): Readonly<Record<string, number>> {
     return {
       bulk_bytes_sent: this.#sentBytes,
@@ -225,7 +223,7 @@ export class NodeBulk implements Bulk, Disposable {
     return this.#outgoing.size + this.#incoming.size;
   }
 
-  /** Gives up every transfer and takes no more. */
+  /** Aborts all transfers and accepts no more. */
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#registration[Symbol.dispose]();
@@ -286,7 +284,7 @@ export class NodeBulk implements Bulk, Disposable {
     return new MycnetError("overloaded", message);
   }
 
-  /** Looks after the transfers for as long as there are any. */
+  /** Runs the progress checks while there are transfers. */
   #watch(): void {
     const periodMs = () => Math.max(1, this.#config().idleTimeout / ticks);
     this.#ticker ??= regularly(this.#host, periodMs, () => {

@@ -1,17 +1,14 @@
 /**
- * What travels in an exchange of type `bulk.data`.
+ * The messages of a `bulk.data` exchange.
  *
- *     sender                                    receiver
- *     request, route = the name, body = head  ->
- *                                             <- item: where to begin
- *     items: the bytes                        ->
- *     an empty item, then one with the trailer
- *     end                                     ->
- *                                             <- response: the receipt, or a failure
+ * 1. The sender sends a request whose route is the transfer's name and whose body is the head.
+ * 2. The receiver sends one item with the start offset.
+ * 3. The sender sends the data as items, then an empty item, an item with the trailer, and the end.
+ * 4. The receiver responds with the receipt or a failure.
  *
- * Bytes are never empty, so an empty item cannot be mistaken: what follows it is the trailer. The
- * trailer comes before the end, so that the receiver knows what it has before it commits to it.
- * Control values are MessagePack maps; keys that are not known are ignored.
+ * Data items are never empty, so an empty item always announces the trailer. The trailer precedes
+ * the end, so the receiver can verify the data before committing to it. Control values are
+ * MessagePack maps, and unknown keys are ignored.
  */
 import { isCount } from "@mycnet/protocols/identity";
 import type { BulkMetadata } from "../../../core/contracts/bulk.ts";
@@ -20,32 +17,32 @@ import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { createHash, type Hash } from "node:crypto";
 import { crc32 } from "node:zlib";
 
-/** The most that the labels of a transfer may take, in bytes. */
+/** Maximum encoded size of a transfer's metadata. */
 const maxMetadataBytes = 4096;
 /** The longest name, in bytes: that of a frame's route. */
 export const maxNameBytes = 255;
 
-/** What a sender says first. */
+/** The sender's first message. */
 export interface Head {
   readonly total: number | undefined;
   readonly metadata: BulkMetadata;
-  /** True: both sides compute SHA-256. */
+  /** Whether both sides compute SHA-256. */
   readonly sha256: boolean;
 }
 
-/** What a sender says last, and a receiver back. */
+/** The sender's last message. The receiver's receipt has the same form. */
 export interface Trailer {
   /** Bytes sent in this exchange. */
   readonly bytes: number;
-  /** CRC-32 of them. */
+  /** The CRC-32 of those bytes. */
   readonly crc32: number;
-  /** Hexadecimal, if it was asked for. */
+  /** Hexadecimal. Present if the head requested it. */
   readonly sha256: string | undefined;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** A map, or nothing at all of what the bytes hold. Never throws. */
+/** Decodes a map. Returns undefined for anything else, and never throws. */
 function fieldsOf(body: Uint8Array): Fields | undefined {
   try {
     const value = decode(body);
@@ -62,7 +59,7 @@ function isMetadata(value: unknown): value is BulkMetadata {
     Object.values(value).every((it) => ["string", "number", "boolean"].includes(typeof it));
 }
 
-/** @throws `invalid_argument` for a total that is no count or labels that are too much. */
+/** @throws `invalid_argument` for an invalid total, or invalid or oversized metadata. */
 export function encodeHead({ total, metadata, sha256 }: Head): Uint8Array<ArrayBuffer> {
   if (total !== undefined && !isCount(total)) {
     throw new MycnetError("invalid_argument", `total: ${total} is not a number of bytes`);
@@ -83,7 +80,7 @@ export function encodeHead({ total, metadata, sha256 }: Head): Uint8Array<ArrayB
   return encode(defined({ total, metadata, sha256 }));
 }
 
-/** Reads a head; undefined for what is none. */
+/** Returns undefined if the head is malformed. */
 export function decodeHead(body: Uint8Array): Head | undefined {
   if (body.length > 2 * maxMetadataBytes) return undefined;
   const fields = fieldsOf(body);
@@ -94,61 +91,60 @@ export function decodeHead(body: Uint8Array): Head | undefined {
   return { total: total ?? undefined, metadata, sha256 };
 }
 
-/** Where the receiver wants it from. */
+/** Encodes the offset at which the receiver wants the data to start. */
 export function encodeOffset(offset: number): Uint8Array<ArrayBuffer> {
   return encode({ offset });
 }
 
-/** Reads an offset; undefined for what is none. */
+/** Returns undefined if the offset is malformed. */
 export function decodeOffset(body: Uint8Array): number | undefined {
   const offset = fieldsOf(body)?.offset;
   return isCount(offset) ? offset : undefined;
 }
 
-/** A trailer, or a receipt. */
+/** Encodes a trailer or a receipt. */
 export function encodeTrailer({ bytes, crc32, sha256 }: Trailer): Uint8Array<ArrayBuffer> {
   return encode(defined({ bytes, crc32, sha256 }));
 }
 
-/** Reads a trailer or a receipt; undefined for what is none. */
+/** Decodes a trailer or a receipt. Returns undefined if it is malformed. */
 export function decodeTrailer(body: Uint8Array): Trailer | undefined {
   const { bytes, crc32, sha256 } = fieldsOf(body) ?? {};
   if (!isCount(bytes) || !isCount(crc32)) return undefined;
   return { bytes, crc32, sha256: typeof sha256 === "string" ? sha256 : undefined };
 }
 
-// What both sides compute over the bytes of a transfer.
+// The checksums that both sides compute.
 //
-// CRC-32 is nearly free (tens of GB/s with carry-less multiplication) and finds what a broken
-// program or memory does to bytes; what somebody does on purpose, TLS keeps out. SHA-256 names the
-// content, and at about 1 GB/s is slower than the socket: so only for those who ask.
+// CRC-32 is nearly free (tens of GB/s with carry-less multiplication) and detects accidental
+// corruption; TLS prevents tampering. SHA-256 identifies the content, but at about 1 GB/s it is
+// slower than the socket, so it is optional.
 
 /** A running digest. */
 export class Digest {
-  /** How much went in. */
+  /** The number of bytes digested. */
   bytes = 0;
   #crc = 0;
   readonly #hash: Hash | undefined;
 
-  /** @param sha256 whether to compute that as well. */
+  /** @param sha256 Whether to compute SHA-256 as well as CRC-32. */
   constructor(sha256: boolean) {
     this.#hash = sha256 ? createHash("sha256") : undefined;
   }
 
-  /** Takes the next bytes in. */
   update(bytes: Uint8Array): void {
     this.bytes += bytes.length;
     this.#crc = crc32(bytes, this.#crc);
     this.#hash?.update(bytes);
   }
 
-  /** What it has come to; the end of it. */
+  /** Returns the result. The digest cannot be updated afterwards. */
   finish(): Trailer {
     return { bytes: this.bytes, crc32: this.#crc, sha256: this.#hash?.digest("hex") };
   }
 }
 
-/** How two digests differ, in words; undefined if they do not. */
+/** Describes how two digests differ, or returns undefined if they match. */
 export function difference(theirs: Trailer, ours: Trailer): string | undefined {
   if (theirs.bytes !== ours.bytes) {
     return `${theirs.bytes} bytes were sent, but ${ours.bytes} arrived`;

@@ -1,8 +1,8 @@
 /**
- * Asks name servers: by UDP, and by TCP what does not fit a packet.
+ * A DNS stub resolver. It uses UDP, and TCP for truncated responses.
  *
- * Each question has a socket and a number of its own, so that who does not see it
- * has 32 bits to guess before an answer of theirs is taken for the server's.
+ * Each query has its own socket and id, so an off-path attacker must guess 32 bits to spoof a
+ * response.
  */
 import { createSocket } from "node:dgram";
 import { isIPv6 } from "node:net";
@@ -18,21 +18,21 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort } from "../../../core/kit/address.ts";
 import { within } from "../../../core/kit/within.ts";
 
-/** How long one server has for one answer, in ms, and how often each is asked: packets get lost. */
+/** The timeout of one query, and the attempts per server, since packets get lost. */
 const patienceMs = 2000;
 const rounds = 2;
 /** resolv.conf(5) caps `ndots` at this value. */
 const maxNdots = 15;
 
-/** The system's name servers, and what it lets people leave out of names. */
+/** The system's name servers and search domains. */
 export interface SystemResolver {
   readonly servers: readonly HostPort[];
   readonly search: readonly string[];
-  /** A name with fewer dots is first looked for below the names of `search`. */
+  /** A name with fewer dots is tried with the search domains first. */
   readonly ndots: number;
 }
 
-/** Reads what /etc/resolv.conf says (resolv.conf(5)). */
+/** Parses /etc/resolv.conf (resolv.conf(5)). */
 export function parseResolvConf(text: string): SystemResolver {
   const servers: HostPort[] = [];
   let search: readonly string[] = [];
@@ -49,7 +49,7 @@ export function parseResolvConf(text: string): SystemResolver {
   return { servers: servers.slice(0, 3), search, ndots };
 }
 
-/** The whole names that a name may stand for, in the order in which to try them. */
+/** The fully qualified candidates for a name, in the order in which to try them. */
 export function wholeNames(name: string, { search, ndots }: SystemResolver): readonly string[] {
   if (name.endsWith(".")) return [name];
   const below = search.map((it) => `${name}.${it.replace(/\.$/, "")}`);
@@ -91,7 +91,10 @@ export async function searchDomains<T>(
   return [];
 }
 
-/** The answer of the first server that has one. @throws the last error response, or else the last failure. */
+/**
+ * Queries the servers in order until one answers. @throws the last error response, or else the last
+ * failure.
+ */
 export async function ask(
   host: Host,
   servers: readonly HostPort[],
@@ -131,7 +134,7 @@ export async function ask(
   throw response ?? failure;
 }
 
-/** What is no answer to the question is passed over: anybody may send packets. */
+/** Queries over UDP. Ignores packets that do not answer the query, since anyone can send them. */
 function overUdp(
   { host, port }: HostPort,
   question: DnsQuestion,
@@ -173,7 +176,7 @@ async function overTcp(
   }
 }
 
-/** Exactly so many bytes. */
+/** Reads exactly `length` bytes. */
 async function read(from: Deno.Conn, length: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   for (let at = 0; at < length;) {

@@ -1,4 +1,6 @@
-/** A workload's requests to the running nodes: for its certificate, and whether there are any. */
+/**
+ * A workload's requests to running nodes: to get its certificate, and to find out whether any run.
+ */
 import type { JoinGrant } from "@mycnet/protocols/joining";
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
@@ -15,7 +17,6 @@ const maxAsked = 5;
 /** The most addresses that are probed for a running node. */
 const maxProbed = 64;
 
-/** What a request is sent with. */
 export interface Asker {
   readonly host: Host;
   readonly dial: JoinDial;
@@ -23,8 +24,8 @@ export interface Asker {
 }
 
 /**
- * Asks one sclerotium after the other for a certificate.
- * @param authorities the CAs that a server must chain to before it gets the credential, in PEM.
+ * Asks the sclerotia for a certificate, one at a time.
+ * @param authorities The CAs that a server must chain to before it gets the credential, in PEM.
  * @throws `permission_denied` if one denies the request; `unavailable` if none answers it.
  */
 export async function askIssuers(

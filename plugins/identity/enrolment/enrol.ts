@@ -1,9 +1,10 @@
 /**
- * Gets a workload its keys before its node starts.
+ * Obtains a workload's keys before its node starts.
  *
- * A node with usable keys needs neither the platform nor the network. Any other asks a sclerotium.
- * A new sclerotium does so too, to learn the current gossip keys and how often its id was removed,
- * but it can fall back on the root store: at the first start there is nobody to ask.
+ * A node with usable keys needs neither the platform nor the network. Any other node asks a
+ * sclerotium. A new sclerotium asks too, to learn the current gossip keys and how often its id was
+ * removed. It can fall back on the root store, since no other node runs at the cluster's first
+ * start.
  */
 import { claimOf } from "@mycnet/protocols/claims";
 import type { NodeType } from "@mycnet/protocols/identity";
@@ -41,24 +42,24 @@ import { establishRoot, issueIntermediateFor, missingRoot, type Root, shareRoot 
 import { enrolmentTag } from "./slots.ts";
 import type { TrustSource } from "./trust_source.ts";
 
-/** The waits between two attempts. */
+/** The backoff between attempts. */
 const backoff = { initial: 100, cap: 3000, least: 0.5 };
-/** The codes of failures that waiting does not fix. */
+/** Error codes that are not retried. */
 const fatalCodes: readonly unknown[] = ["permission_denied", "config_invalid", "format_too_new"];
 
-/** What enrolment works with. */
+/** Options of {@linkcode enrol}. */
 export interface EnrolOptions {
   readonly host: Host;
   readonly source: TrustSource;
   readonly dial: JoinDial;
   readonly stateDir: string;
-  /** What `mycnet.node` says. */
+  /** The values configured in `mycnet.node`. */
   readonly node: { readonly id?: string; readonly type?: NodeType; readonly cluster?: string };
   /** The name of a new cluster, unless `node` has one. */
   readonly defaultCluster: string;
   /** How long to wait for the platform and the sclerotia, in ms. */
   readonly timeoutMs: number;
-  /** Ends that wait with its reason. */
+  /** Aborts the wait. */
   readonly stop?: AbortSignal | undefined;
 }
 
@@ -71,7 +72,7 @@ interface Enrolment extends EnrolOptions {
   readonly cluster: string | undefined;
   /** The CAs that the folder trusts, if it belongs to a cluster. */
   readonly trusted: string | undefined;
-  /** The volume's id, if it is that of a sclerotium and has never belonged to a cluster. */
+  /** The volume's id. Set only for a sclerotium whose volume has never belonged to a cluster. */
   readonly volume: string | undefined;
   readonly signal: AbortSignal;
 }
@@ -79,8 +80,8 @@ interface Enrolment extends EnrolOptions {
 type Outcome = StoredGrant & { readonly bootstraps?: boolean };
 
 /**
- * Makes sure that the state folder has usable keys, and returns the node's id.
- * @throws `permission_denied`, `config_invalid`, or `timeout` with what it last waited for.
+ * Ensures that the state folder has usable keys, and returns the node's id.
+ * @throws `permission_denied`, `config_invalid`, or `timeout` with the last failure.
  */
 export async function enrol(options: EnrolOptions): Promise<string> {
   const { host, source, stateDir, node } = options;
@@ -129,7 +130,7 @@ export async function enrol(options: EnrolOptions): Promise<string> {
 
 const suffix = (host: Host) => host.randomBytes(4).toHex();
 
-/** Reads the random id of this volume, which is on disk before any root can name it. */
+/** Reads or creates the random id of this volume. It is on disk before any root can name it. */
 async function keepVolumeId(path: string, host: Host): Promise<string> {
   const kept = await readIfThere(path);
   if (kept) return kept;
@@ -138,7 +139,9 @@ async function keepVolumeId(path: string, host: Host): Promise<string> {
   return id;
 }
 
-/** Whether the node can start with the keys that it has. @throws if it knows that it was removed. */
+/**
+ * Whether the node can start with its current keys. @throws if its files show that it was removed.
+ */
 async function hasUsableKeys(stateDir: string, id: string, host: Host): Promise<boolean> {
   const files = nodePaths(stateDir, id);
   const paths = clusterPaths(stateDir);
@@ -164,7 +167,7 @@ async function hasUsableKeys(stateDir: string, id: string, host: Host): Promise<
   return await readIntermediate(files, roots, host.wallTime()).then(() => true, () => false);
 }
 
-/** Repeats an attempt until it succeeds, fails for good, or the time is over. */
+/** Retries an attempt until it succeeds, fails permanently, or times out. */
 async function persist<T>(
   { host, timeoutMs, stop }: EnrolOptions,
   attempt: (signal: AbortSignal) => Promise<T>,

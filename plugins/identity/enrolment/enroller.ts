@@ -18,7 +18,6 @@ export const verifyRates = {
   total: { perSecond: 50, burst: 100 },
 } as const;
 
-/** What an enroller works with. */
 export interface EnrollerParts {
   readonly host: Host;
   readonly source: Pick<TrustSource, "method" | "verify">;
@@ -55,7 +54,7 @@ export class WorkloadEnroller implements Enroller {
       const workload = await source.verify(request, signal);
       this.#check(request, workload);
       const tags = { ...workload.tags, [enrolmentTag]: this.method };
-      // The platform says that the id is this workload's now, whichever key had it before.
+      // The platform has confirmed that this workload owns the id, so any earlier key is replaced.
       return await this.#turns.take(() =>
         issuer.issue({ id, type, publicKey, tags, replace: true })
       );

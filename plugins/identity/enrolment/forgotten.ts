@@ -1,4 +1,4 @@
-/** Keeps what the cluster holds of a workload from outliving it. */
+/** Keeps a departed workload's records and membership entries from outliving it. */
 import { memberEvent, type Membership } from "../../../core/contracts/membership.ts";
 import { type MemberStates, type NodeState, peerUp } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -14,7 +14,7 @@ export class ForgottenNodes implements MemberStates, Disposable {
   readonly #ids = new Set<string>();
   readonly #listeners = new DisposableStack();
 
-  /** @param isWorkload tells a workload by its gossip tags. */
+  /** @param isWorkload Recognises a workload by its gossip tags. */
   constructor(host: Host, isWorkload: (tags: Readonly<Record<string, string>>) => boolean) {
     this.#listeners.use(host.on(peerUp, ({ id }) => void this.#ids.delete(id)));
     this.#listeners.use(host.on(memberEvent, ({ type, member: { id, tags } }) => {
@@ -38,14 +38,15 @@ export class ForgottenNodes implements MemberStates, Disposable {
   }
 }
 
-/** How long a worker lists another one that has left, in ms. */
+/** How long a worker lists another worker that has left. */
 export const leftForMs = 300_000;
-/** How long it lists one that has failed, in ms. */
+/** How long a worker lists another worker that has failed. */
 export const failedForMs = 3_600_000;
 
 /**
- * Forgets the workers that left or failed long ago. Gossip may lose a sclerotium's word that one is gone, and
- * a worker, which does not ask the platform, would then list it for a day.
+ * Forgets the workers that left or failed long ago. Gossip may lose a sclerotium's announcement
+ * that a worker is gone, and other workers, which do not ask the platform, would then list it for a
+ * day.
  */
 export async function forgetLongLeft(
   membership: Pick<Membership, "members" | "member" | "forceLeave">,

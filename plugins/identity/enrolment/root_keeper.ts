@@ -1,8 +1,8 @@
 /**
- * What a running sclerotium does for the platform's copies of the CA.
+ * Maintains the platform's copies of the CA from a running sclerotium.
  *
  * It publishes the CA again if that was emptied, keeps the stored gossip keys current, and renews
- * its own intermediate CA from the stored root key, which is on no node's disk.
+ * the node's intermediate CA from the stored root key, which is on no node's disk.
  */
 import type { Identity } from "../../../core/contracts/identity.ts";
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
@@ -22,10 +22,12 @@ import { generatePrivateKey } from "../keys.ts";
 import { issueIntermediateFor, parseRoot, type Root, shareRoot } from "./root.ts";
 import type { TrustSource } from "./trust_source.ts";
 
-/** The share of its life after which the intermediate CA is renewed: before `certificates` tries. */
+/**
+ * The fraction of its lifetime after which the intermediate CA is renewed. This is earlier than the
+ * `certificates` plugin tries.
+ */
 const renewalShare = 0.4;
 
-/** What a {@linkcode RootKeeper} works with. */
 export interface RootKeeperParts {
   readonly host: Host;
   readonly source: Pick<TrustSource, "places" | "root" | "authorities">;
@@ -40,7 +42,7 @@ export interface RootKeeperParts {
 /** Keeps the root store and the published CA in step with a running cluster. */
 export class RootKeeper {
   readonly #parts: RootKeeperParts;
-  /** The place that holds another cluster's CA. */
+  /** The store that holds another cluster's CA, if any. */
   #foreign: string | undefined;
   #hadRoot = true;
 
@@ -61,7 +63,7 @@ export class RootKeeper {
     return { status: "degraded", reason };
   }
 
-  /** Checks everything once. @throws what the platform or the disk fails with. */
+  /** Runs all checks once. @throws errors of the platform or the disk. */
   async check(signal: AbortSignal): Promise<void> {
     const { host, source, identity, gossipKeys } = this.#parts;
     const { places } = source;

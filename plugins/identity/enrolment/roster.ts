@@ -4,7 +4,6 @@ import type { Peers } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { EnrolmentRecord } from "./slots.ts";
 
-/** What a {@linkcode Roster} works with. */
 export interface RosterParts {
   readonly host: Host;
   /** This node's id. */
@@ -32,7 +31,7 @@ export class Roster {
     return [...new Set([...gossiping, ...[...records].flatMap((it) => it.enrolled())])];
   }
 
-  /** The ids of those that are down, without the members that are sclerotia. */
+  /** The ids of the workloads that are down, excluding members that are sclerotia. */
   downWorkers(): readonly string[] {
     return this.ids().filter((id) =>
       this.isDown(id) && this.#member(id)?.node?.type !== "sclerotia"

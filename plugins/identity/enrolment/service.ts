@@ -19,13 +19,13 @@ import { Roster } from "./roster.ts";
 import { enrollers, enrolmentRecords } from "./slots.ts";
 import type { TrustSource } from "./trust_source.ts";
 
-/** The gossip tag by which workloads are told from other nodes. It names their installation. */
+/** The gossip tag that marks a node as a workload. Its value identifies the installation. */
 const workloadTag = "enrolled";
 
-/** What an enrolment plugin provides. */
+/** The capability of an enrolment plugin. */
 export const enrolment: Capability<object> = capability("enrolment");
 
-/** What an enrolment plugin needs. */
+/** The dependencies of an enrolment plugin. */
 export const enrolmentNeeds = {
   settings,
   identity,
@@ -40,16 +40,19 @@ export const enrolmentNeeds = {
   audit: live(auditLogs),
 };
 
-/** What differs between platforms. */
+/** The platform-specific parts of enrolment. */
 export interface Platform {
   readonly source: TrustSource;
-  /** A name for the workloads that this node's platform knows. Others are never forgotten. */
+  /**
+   * Names the set of workloads that this node's platform knows. Other workloads are never
+   * forgotten.
+   */
   readonly installation: string;
   /** The time between two sweeps, in ms. */
   readonly intervalMs: number;
   /** True if the operator keeps the root key elsewhere. */
   readonly isRootOffline?: boolean;
-  /** Makes what finds the departed workloads, and forgets them. */
+  /** Creates the task that finds and forgets departed workloads. */
   sweeper(roster: Roster): { sweep(signal: AbortSignal): Promise<void> };
 }
 
@@ -95,8 +98,8 @@ export async function serveEnrolment(
 }
 
 /**
- * Whether this node's gossip keys are the cluster's: another sclerotium understands its gossip, or
- * a worker does if there is no other sclerotium.
+ * Whether this node's gossip keys are known to be the cluster's: another sclerotium is alive in its
+ * member list, or a worker is if there is no other sclerotium.
  */
 function isInTouch(membership: Membership | undefined, self: string): boolean {
   const others = membership?.members().filter((it) => it.id !== self) ?? [];
@@ -104,7 +107,10 @@ function isInTouch(membership: Membership | undefined, self: string): boolean {
   return (sclerotia.length > 0 ? sclerotia : others).some((it) => it.state === "alive");
 }
 
-/** Runs a task now and then about every `periodMs`, until disposed. A run of failures is logged once. */
+/**
+ * Runs a task at once and then about every `periodMs`, until disposed of. Consecutive failures are
+ * logged once.
+ */
 function repeat(
   host: Host,
   periodMs: number,

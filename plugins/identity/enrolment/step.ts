@@ -1,4 +1,4 @@
-/** What the prepare steps of all enrolment plugins do. */
+/** The code shared by the prepare steps of all enrolment plugins. */
 import { resolve } from "node:path";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { formatIssue, parseWith, type Schema } from "../../../core/kernel/schema.ts";

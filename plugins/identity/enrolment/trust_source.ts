@@ -1,12 +1,13 @@
 /**
- * What enrolment needs of a platform, such as Kubernetes. The rest of this folder knows no platform.
+ * The interface between enrolment and a platform such as Kubernetes. The rest of this folder is
+ * platform-independent.
  *
- * A method that cannot reach the platform throws `unavailable` with a remedy, and is called again.
+ * A method that cannot reach the platform throws `unavailable` with a remedy, and is retried.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { EnrolRequest } from "@mycnet/protocols/joining";
 
-/** The node that a credential entitles its bearer to be. */
+/** The node identity that a credential grants. */
 export interface Workload {
   readonly id: string;
   readonly type: NodeType;

@@ -1,8 +1,8 @@
 /**
- * What an issuer remembers: whom it has invited, and which key has joined with which token.
+ * The database of an issuer's invitations, and of the keys that joined with each token.
  *
- * Secrets are kept as hashes, so that nobody joins with what a copy of the file says. Each change is
- * on disk when it returns.
+ * Secrets are stored as hashes, so a copy of the file lets nobody join. Each change is on disk when
+ * its method returns.
  */
 import { createHash, timingSafeEqual } from "node:crypto";
 import type { NodeType } from "@mycnet/protocols/identity";
@@ -11,25 +11,25 @@ import type { Databases, OpenedDatabase, SqlRow } from "../../../core/contracts/
 import type { Invitation } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 
-/** Tokens that may count at a time. */
+/** Maximum active tokens. */
 export const maxInvitations = 1000;
-/** How long one that counts no more is still listed, and its bearers told why, in ms. */
+/** How long an expired token stays listed, so that its bearers can be told why it fails. */
 const keptMs = 30 * 86_400_000;
 
-/** Labels that a certificate vouches for. */
+/** Tags that a certificate attests. */
 type Tags = Readonly<Record<string, string>>;
 
-/** A place that belongs to a key. */
+/** One use of a token, bound to a public key. */
 export interface Place {
-  /** As whom the key joined. */
+  /** The node id that the key joined as. */
   readonly node: string;
-  /** Its certificate with the authority's in between, PEM; undefined if it was never signed. */
+  /** The certificate chain in PEM, or undefined if none was signed. */
   readonly certificate: string | undefined;
-  /** When that expires, in ms since the epoch. */
+  /** When the certificate expires, in ms since the epoch. */
   readonly until: number;
 }
 
-/** The record. The file is made with the first invitation. */
+/** Stores invitations and their uses. The file is created with the first invitation. */
 export class Book implements Disposable {
   readonly #databases: Databases;
   #opened: OpenedDatabase | undefined;
@@ -38,7 +38,7 @@ export class Book implements Disposable {
     this.#databases = databases;
   }
 
-  /** Writes an invitation down. @throws `overloaded`, `unavailable`. */
+  /** Stores an invitation. @throws `overloaded`, `unavailable`. */
   add(
     id: string,
     { type, node, uses, expiresAt }: Omit<Terms, "revoked">,
@@ -67,7 +67,7 @@ export class Book implements Disposable {
       .run(id, hash(secret), type, node ?? null, uses, expiresAt);
   }
 
-  /** Every invitation, the latest first. */
+  /** Lists all invitations, latest expiry first. */
   list(): readonly Invitation[] {
     if (this.#opened === undefined && !this.#databases.exists(fileName)) return [];
     const database = this.#open();
@@ -84,37 +84,37 @@ export class Book implements Disposable {
     }));
   }
 
-  /** What holds for a token. */
+  /** The terms of a token, or undefined if it is unknown. */
   terms(id: string): Terms | undefined {
     const row = this.#row(id);
     return row && termsOf(row);
   }
 
-  /** The labels of a token's bearers. */
+  /** The tags for nodes that join with a token. */
   tags(id: string): Tags {
     const rows = this.#open().prepare("SELECT name, value FROM tags WHERE token = ?").all(id);
     return Object.fromEntries(rows.map(({ name, value }) => [String(name), String(value)]));
   }
 
-  /** How many keys have a place. */
+  /** How many keys have used a token. */
   used(id: string): number {
     const row = this.#open().prepare("SELECT count(*) AS size FROM joined WHERE token = ?").get(id);
     return Number(row!.size);
   }
 
-  /** Whether a secret is that of a token. It takes as long for every secret, and for tokens that are unknown. */
+  /** Checks a token's secret. The comparison takes constant time, also for unknown tokens. */
   knows(id: string, secret: Uint8Array): boolean {
     const row = this.#row(id);
     const known = row === undefined ? new Uint8Array(32) : row.secret as Uint8Array;
     return timingSafeEqual(hash(secret), known) && row !== undefined;
   }
 
-  /** Nobody joins with it any more. */
+  /** Prevents further joins with a token. */
   revoke(id: string): void {
     this.#open().prepare("UPDATE tokens SET revoked = TRUE WHERE id = ?").run(id);
   }
 
-  /** The place of a key, if it has one. */
+  /** The use of a token by this key, if any. */
   placeOf(token: string, key: string): Place | undefined {
     const row = this.#open().prepare("SELECT * FROM joined WHERE token = ? AND key = ?")
       .get(token, key);
@@ -127,20 +127,20 @@ export class Book implements Disposable {
     };
   }
 
-  /** Binds a place to a key, before anything is signed for it. */
+  /** Reserves a use of a token for a key, before a certificate is signed. */
   bind(token: string, key: string, node: string, nowMs: number): void {
     this.#open().prepare(
       "INSERT INTO joined VALUES (?, ?, ?, ?, NULL, 0) ON CONFLICT DO UPDATE SET node = excluded.node",
     ).run(token, key, node, nowMs);
   }
 
-  /** Nothing was signed: the place is free again. */
+  /** Releases a reserved use for which nothing was signed. */
   free(token: string, key: string): void {
     this.#open().prepare("DELETE FROM joined WHERE token = ? AND key = ? AND certificate IS NULL")
       .run(token, key);
   }
 
-  /** Keeps what was signed, to be given again. */
+  /** Stores the signed certificate, so that a retry gets the same one. */
   keep(token: string, key: string, certificate: string, until: number): void {
     this.#open().prepare("UPDATE joined SET certificate = ?, until = ? WHERE token = ? AND key = ?")
       .run(certificate, until, token, key);

@@ -1,8 +1,9 @@
 /**
- * Receives machines that join.
+ * The server side of the join protocol.
  *
- * Anybody may connect, so nobody is promised a place: of too many those leave that get on least
- * (plugins/shared/listening.ts), and each has a bounded time. Certificates are signed one after the other.
+ * Anyone may connect, so connections are limited in number and in time. When there are too many,
+ * those that make the least progress are evicted (plugins/shared/listening.ts). Certificates are
+ * signed one at a time.
  */
 import {
   admit,
@@ -39,14 +40,13 @@ import { parsePem } from "../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
 import type { Book } from "./book.ts";
 
-/** How many may be joining for longer than a moment. */
+/** Maximum concurrent joins, apart from brief bursts. */
 export const maxJoiners = 64;
-/** How long joining may take from the connection on, in ms. */
+/** The timeout of a join, counted from the connection. */
 const joiningMs = 30_000;
-/** How long a joiner has to answer when it is called back, in ms. */
+/** The timeout of the reachability check, which dials the joiner back. */
 const reachMs = 3000;
 
-/** What it is made with. */
 export interface DeskParts {
   readonly host: Host;
   readonly identity: Identity;
@@ -54,11 +54,10 @@ export interface DeskParts {
   readonly book: Book;
   /** They answer workloads, which have a credential of their platform instead of a token. */
   readonly enrollers: Iterable<Enroller>;
-  /** True for the id of a node that there is, as far as is known here. */
+  /** Whether this node knows of a node with this id. */
   readonly isTaken: (id: string) => Promise<boolean>;
-  /** Where others are found, this node included. */
+  /** Seed addresses for the joiner, including this node's. */
   readonly seeds: () => readonly string[];
-  /** The keys of gossip. */
   readonly gossipKeys: () => readonly string[] | undefined;
 }
 
@@ -80,7 +79,7 @@ export class Desk implements Disposable {
     this.#shortage = host.on(shortage, () => this.#joiners.thin(this.#joiners.size >> 1));
   }
 
-  /** Takes a connection. */
+  /** Serves a join connection. */
   accept(connection: Connection): void {
     const talk = new Conversation(connection, joinLimits.frameBytes);
     const end = () => talk[Symbol.dispose]();
@@ -136,7 +135,7 @@ export class Desk implements Disposable {
     await talk.say(encodeJoin(called === undefined ? {} : { reached: called }));
   }
 
-  /** @throws why not, to be told to the joiner. */
+  /** @throws the reason for a refusal, which is sent to the joiner. */
   async #grant(
     request: JoinRequest | EnrolRequest,
     challenge: Uint8Array,
@@ -171,7 +170,7 @@ export class Desk implements Disposable {
 
   async #redeem(request: JoinRequest, challenge: Uint8Array, from: string): Promise<Certified> {
     const { host, book } = this.#parts;
-    // Whoever has one address of IPv6 has many.
+    // Limit by network, because one IPv6 host has many addresses.
     const guesser = networkOf(parseHostPort(from).host);
     const waitMs = this.#guesses.waitMs(guesser, host.now());
     if (waitMs > 0) {
@@ -192,14 +191,14 @@ export class Desk implements Disposable {
     return await this.#turns.take(() => this.#certify(token, request, key));
   }
 
-  /** Finds out who the bearer is to be, writes it down, and has it certified. */
+  /** Decides the joiner's id, records the use of the token, and issues the certificate. */
   async #certify(
     token: string,
     request: JoinRequest,
     key: string,
   ): Promise<Certified> {
     const { host, book, identity, isTaken } = this.#parts;
-    // As they are now: others have had their turn since.
+    // Read here because other joins may have run while this one was queued.
     const terms = book.terms(token)!;
     const now = host.wallTime();
     const place = book.placeOf(token, key);
@@ -208,7 +207,7 @@ export class Desk implements Disposable {
       throw new MycnetError("permission_denied", verdict.message, { remedy: verdict.remedy });
     }
     const { id } = verdict;
-    // What it is given again would hold the new keys of gossip.
+    // A removed node must not repeat its join: the grant would contain the new gossip keys.
     const removal = identity.removals.refusal(
       place?.certificate === undefined
         ? []
@@ -250,7 +249,7 @@ export class Desk implements Disposable {
     const { host, book, issuer } = this.#parts;
     book.bind(token, key, id, Math.floor(host.wallTime()));
     try {
-      // Whoever is invited by name may take the place of whoever had the name.
+      // A token for a specific id may replace the previous node with that id.
       const issued = await issuer.issue({
         id,
         type,
@@ -267,7 +266,7 @@ export class Desk implements Disposable {
     }
   }
 
-  /** Where a joiner was reached, if it was: whoever answers there has to say what it said here. */
+  /** Dials a joiner back, and returns the address if the server there sends the joiner's nonce. */
   async #call({ address, nonce }: ReachRequest, from: string): Promise<string | undefined> {
     const { host } = this.#parts;
     const { host: named, port } = parseHostPort(address);
@@ -302,7 +301,10 @@ function checkProof(request: Signed, challenge: Uint8Array): void {
   throw new MycnetError("permission_denied", "the request is not signed with the key it contains");
 }
 
-/** True if the request is signed with the key that is to be certified, for this very conversation. */
+/**
+ * Whether the request proves possession of its key, by a signature over this connection's
+ * challenge.
+ */
 function holdsKey({ publicKey, proof }: Signed, challenge: Uint8Array): boolean {
   try {
     const key = createPublicKey({ key: Buffer.from(publicKey), format: "der", type: "spki" });

@@ -16,7 +16,6 @@ import type { JoinApi, Pod } from "./api.ts";
 /** The most pods that one sweep reads. The others are drawn in later sweeps. */
 export const maxChecked = 100;
 
-/** What a {@linkcode Departures} works with. */
 export interface DeparturesParts {
   readonly host: Host;
   readonly api: Pick<JoinApi, "get">;
@@ -41,7 +40,7 @@ export class Departures {
     this.#log = new RareLog(parts.host);
   }
 
-  /** Looks once. It sends no request while all nodes are up. @throws if a request fails. */
+  /** Runs one sweep. It sends no request while all nodes are up. @throws if a request fails. */
   async sweep(signal: AbortSignal): Promise<void> {
     const { host, self, roster } = this.#parts;
     const own = ordinalOf(self);

@@ -6,7 +6,9 @@ import { JoinApi } from "./api.ts";
 import { joinConfig } from "./config.ts";
 import { KubernetesSource } from "./source.ts";
 
-/** Makes the step. `dial` belongs to the TLS transport, which an identity plugin may not import. */
+/**
+ * Creates the step. `dial` belongs to the TLS transport, which an identity plugin may not import.
+ */
 export function joinStep(dial: JoinDial): PrepareStep {
   return async (context) => {
     const { host, baseDir } = context;

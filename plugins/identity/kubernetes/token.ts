@@ -1,4 +1,4 @@
-/** Service account tokens: what one claims, and what the API server's TokenReview makes of it. */
+/** Reads the claims of service account tokens, and interprets their TokenReview results. */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";

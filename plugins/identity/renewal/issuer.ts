@@ -1,12 +1,11 @@
 /**
- * Certifies nodes by the intermediate authority in the node's folder.
+ * Issues node certificates with the intermediate CA in this node's folder.
  *
- * The authority's files are read for each certificate, so one that was renewed
- * counts at once. What it signs is written down first, in a database of the node:
- * whoever distrusts the authority later has to know whom that concerns. There is
- * one row for each key of a node, not for each certificate, so renewals take no room.
- * Workloads come and go by the thousand, so their ids are also listed in the table `enrolled`, and
- * their rows are deleted when they are gone.
+ * The CA's files are read for each certificate, so a renewed CA is used at once. Each certificate
+ * is recorded in a database before it is signed, so that the affected nodes are known if the CA is
+ * later distrusted. There is one row per node key, so renewals take no space. Workloads come and go
+ * by the thousand, so their ids are also listed in the table `enrolled`, and their rows are deleted
+ * when they are gone.
  */
 import { Buffer } from "node:buffer";
 import { createPublicKey, X509Certificate } from "node:crypto";
@@ -38,29 +37,28 @@ import { type EnrolmentRecord, enrolmentTag } from "../enrolment/slots.ts";
 import { readIntermediate } from "../intermediate.ts";
 import { publicKeyOf } from "../keys.ts";
 
-/** Names that a certificate carries at most, beside loopback. */
+/** Maximum host names in a certificate, besides loopback. */
 const maxNames = 32;
-/** What may stand in a certificate as a host: letters, digits, `.`, `-`, `*`, and the colons of IPv6. */
+/** The characters allowed in a host name, including the colons of IPv6. */
 const hostName = /^[A-Za-z0-9*.:_-]{1,253}$/;
 
 /** How long certificates are valid, in ms. */
 export interface Lives {
-  /** Of full nodes and semi-nodes. */
+  /** For sclerotia and rhizomorphs. */
   readonly nodeLife: number;
-  /** Of clients. */
+  /** For hyphae. */
   readonly clientLife: number;
 }
 
-/** What it is made with. */
 export interface IssuerParts {
   readonly host: Host;
   readonly identity: Identity;
   readonly databases: Databases;
   readonly paths: Pick<NodePaths, "intermediate" | "intermediateKey">;
-  /** Where the root's key may be. */
+  /** Where to look for the root CA's key. */
   readonly root: ClusterPaths;
   readonly lives: () => Lives;
-  /** Rows of the record. Default 100,000. */
+  /** Maximum rows in the database. Default 100,000. */
   readonly maxIssued?: number;
 }
 
@@ -93,7 +91,8 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     const end = validUntil(new X509Certificate(authority.certificate));
     const until = Math.min(Math.ceil(host.wallTime() + validityMs), end);
     this.#note(request, fingerprint(publicKeyOf(authority.privateKey)), until);
-    // Its library takes longer to load than a node, which seldom signs, takes to start.
+    // Loaded lazily: a node seldom signs, and the X.509 library takes longer to load than the node
+    // to start.
     const { issueNode } = await import("../certificates.ts");
     const certificate = await issueNode({
       principal: { cluster: identity.self.cluster, type, id },
@@ -114,15 +113,15 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     };
   }
 
-  /** True where the key of the cluster's root is at hand, by which intermediate authorities are made. */
+  /** Whether this node has the root CA's key, which issues intermediate CAs. */
   async hasRoot(): Promise<boolean> {
     return await readIfThere(this.#parts.root.authorityKey) !== undefined;
   }
 
   /**
-   * Makes an intermediate authority for a full node's key, PEM.
-   * @param removals of its id that the node's certificate knows of.
-   * @throws as `issue`; `unavailable` where the root is not at hand.
+   * Issues an intermediate CA for a full node's key, in PEM.
+   * @param removals The removal count in the node's current certificate.
+   * @throws Like `issue`, and `unavailable` if this node does not have the root CA's key.
    */
   async issueAuthority(
     principal: Principal,
@@ -203,7 +202,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
       undefined;
   }
 
-  /** The authority as its files have it now. */
+  /** Reads the intermediate CA from its files. */
   async #authority(): Promise<SigningAuthority> {
     const { host, identity, paths } = this.#parts;
     const { credentials, self } = identity;
@@ -216,7 +215,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
         },
       );
     }
-    if (self.type !== "sclerotia") { // Though it may have been one, and have its authority still.
+    if (self.type !== "sclerotia") { // A former full node may still have its CA.
       throw new MycnetError(
         "unavailable",
         `"${self.id}" is a ${self.type} and cannot issue certificates`,
@@ -245,7 +244,9 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     return this.#record.database;
   }
 
-  /** Writes down whom is certified. @throws when that cannot be, or must not. */
+  /**
+   * Records a certificate before it is signed. @throws if it is not allowed or cannot be recorded.
+   */
   #note(
     { id, type, publicKey, tags, replace = false }: CertificateRequest,
     authority: string,
@@ -274,7 +275,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
       const known = database.prepare("SELECT 1 FROM issued WHERE id = ? AND key = ?").get(id, key);
       const size = database.prepare("SELECT count(*) AS size FROM issued");
       const isFull = () => Number(size.get()!.size) >= maxIssued;
-      // Only where there is no other way: a clock that is wrong for a moment must not cost the record.
+      // Prune only when full, so that a briefly wrong clock does not erase the record.
       if (known === undefined && isFull()) {
         database.prepare("DELETE FROM issued WHERE until < ?").run(now);
         if (isFull()) {
@@ -338,7 +339,7 @@ function checkRequest({ id, type, publicKey, names = [], tags = {} }: Certificat
     const key = createPublicKey({ key: Buffer.from(publicKey), format: "der", type: "spki" });
     if (key.asymmetricKeyType === "ed25519") return;
   } catch {
-    // Said below.
+    // Reported below.
   }
   throw invalid("publicKey: must be an Ed25519 key (SPKI, DER)");
 }

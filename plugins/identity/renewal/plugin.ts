@@ -1,6 +1,6 @@
 /**
- * The plugin `certificates`: renews what this node is certified by, and certifies other
- * nodes where this one is a full node.
+ * The `certificates` plugin: renews this node's certificates and, on a full node, issues
+ * certificates to other nodes.
  */
 import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
@@ -22,9 +22,9 @@ import { NodeIssuer } from "./issuer.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
 
-/** Requests that wait for their certificate at once; others are told to ask elsewhere. */
+/** Maximum queued renewal requests. Further ones are refused, and the sender tries another node. */
 const maxWaiting = 100;
-/** The part of a life after which it is told that renewing fails. */
+/** The fraction of a lifetime after which failing renewal degrades health. */
 const worryingShare = 0.75;
 const life = { minMs: 60_000, maxMs: 36_500 * 86_400_000 };
 
@@ -43,7 +43,7 @@ const config = z.strictObject({
   ),
 });
 
-/** The plugin. It is always present. */
+/** The certificates plugin. It is always present. */
 const plugin: Plugin<Issuer> = definePlugin({
   name: "certificates",
   summary:
@@ -65,7 +65,7 @@ const plugin: Plugin<Issuer> = definePlugin({
         lives: () => config,
       }),
     );
-    // By fiat there is nothing to renew, and nobody to certify.
+    // An unauthenticated node neither renews nor issues certificates.
     if (identity.credentials === undefined) return issuer;
     const format = checkDatabaseFormat(databases, "issued.db", host.log);
     contribute(healthSources, () => format);
@@ -73,7 +73,7 @@ const plugin: Plugin<Issuer> = definePlugin({
     const turns = new Turns(maxWaiting, "nodes are already waiting for certificates");
     own(messenger.handle("certificate.renew", (bytes, context) =>
       turns.take(async () => {
-        // Writing down whom it certifies holds the process up: links are to be heard in between.
+        // The database write blocks the event loop, so let links be served between requests.
         await host.barrier();
         return await answerRenewal(bytes, context, { identity, issuer });
       })));
@@ -113,7 +113,7 @@ const plugin: Plugin<Issuer> = definePlugin({
 
 export default plugin;
 
-/** Whether something ends before long that nobody renews. */
+/** Degraded if a certificate is near its expiry and its renewal fails. */
 function renewalReport({ span, problem, what }: Renewal, nowMs: number): HealthReport {
   if (span === undefined || problem === undefined || span.until === 0) return { status: "healthy" };
   const worrying = span.from + (span.until - span.from) * worryingShare;

@@ -1,18 +1,17 @@
 /**
- * Renews what a node is certified by, while it runs.
+ * Renews a node's certificate and intermediate CA while the node runs.
  *
- * Half-way through its life, and a drawn part later, a certificate is renewed for the
- * same key: by the node's own authority where it has one, else by any full node. The
- * request is nothing but a signature under the present certificate, so nobody can ask
- * for more than they are: the issuer reads id, type and host names from there. What
- * comes back is written over the file, whole, only if this node could live with it; its
- * identity follows the file, and no link is cut. So a kill at any moment leaves the old
- * certificate or the new one.
+ * A certificate is renewed for the same key, at half its lifetime plus jitter. The node uses its
+ * own intermediate CA if it has one, and otherwise asks a full node. The request is only a
+ * signature under the current certificate, from which the issuer reads the id, type and host names,
+ * so a node cannot gain privileges. The result is validated and then replaces the file atomically,
+ * so a crash leaves the old or the new certificate. The identity plugin reloads the file, and no
+ * link is closed.
  *
- * Full nodes renew their intermediate authority in the same way, by whoever has the
- * cluster's root at hand. That may be nobody: then a person does it (`mycnet certs`).
+ * A full node renews its intermediate CA in the same way, from a node that has the root CA's key.
+ * If there is none, an operator has to renew it (`mycnet certs`).
  *
- * The clock on the wall is read anew at each beat, since it may be set.
+ * The wall clock is read at each check, because it may be changed.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { samePrincipal } from "@mycnet/protocols/identity";
@@ -51,14 +50,14 @@ import { generatePrivateKey, publicKeyOf } from "../keys.ts";
 import type { NodeIssuer } from "./issuer.ts";
 import { haveSameCertificates } from "../../shared/certificates/pem.ts";
 
-/** What the signature of a request is for, and for nothing else. */
+/** Domain separator in the signed request, so that the signature is valid for nothing else. */
 const purpose = "mycnet certificate 1";
-/** The part of a life after which renewal begins, and by how much that is drawn apart. */
+/** The fraction of a lifetime after which renewal starts, and the jitter added to it. */
 const renewalShare = 0.5;
 const renewalSpread = 0.1;
-/** The longest between two looks at the clock, in ms. */
+/** Maximum time between checks. */
 const longestWaitMs = 60_000;
-/** Full nodes that are asked in one try. */
+/** Maximum full nodes asked in one attempt. */
 const maxAsked = 5;
 const askTimeoutMs = 10_000;
 const noLonger = "the new certificate expires no later than the current one";
@@ -69,31 +68,31 @@ const requestSchema = z.tuple([binary(1024), binary(64), z.array(binary(16 * 102
 const bodySchema = z.object({ purpose: z.literal(purpose), authority: binary(256).optional() });
 const answerSchema = z.object({ certificate: z.string().max(64 * 1024) });
 
-/** From when until when something is valid, in ms since the epoch. */
+/** A validity period, in ms since the epoch. */
 export interface Span {
   readonly from: number;
   readonly until: number;
-  /** True: it does not last as long as that, and is renewed at once. */
+  /** True if the certificate must be renewed at once, regardless of `until`. */
   readonly isEnding?: boolean;
 }
 
-/** Something that is renewed regularly. */
+/** A certificate that is renewed periodically. */
 interface Renewable {
-  /** What it is, for people. */
+  /** Its name in messages. */
   readonly what: string;
-  /** As it is now; undefined: there is nothing to renew. */
+  /** Reads the current validity period. Undefined if there is nothing to renew. */
   span(): Promise<Span | undefined>;
-  /** Gets it a new life. Rejects with the reason where nobody gives one. */
+  /** Renews the certificate. Rejects with the reason if no issuer does. */
   renew(): Promise<void>;
 }
 
-/** When one thing is renewed, and how often it is tried. */
+/** Schedules the renewal of one certificate, with retries. */
 export class Renewal {
-  /** What is renewed, for people. */
+  /** The certificate's name in messages. */
   readonly what: string;
-  /** As last seen. */
+  /** The validity period at the last check. */
   span: Span | undefined;
-  /** Why the last try failed; undefined: it did not, or there was none. */
+  /** Why the last attempt failed, if it did. */
   problem: string | undefined;
   readonly #host: Host;
   readonly #subject: Renewable;
@@ -109,13 +108,19 @@ export class Renewal {
     this.#share = this.#draw();
   }
 
-  /** There may be somebody now who was missed before: what failed is tried at the next look. */
+  /**
+   * Cancels the backoff, because a new issuer may be reachable. Returns whether the last attempt
+   * failed.
+   */
   hurry(): boolean {
     this.#waitMs = 0;
     return this.problem !== undefined;
   }
 
-  /** Renews if it is time. Never rejects. @returns after how long to look again, in ms. */
+  /**
+   * Renews the certificate if it is due. Never rejects. @returns The time until the next check, in
+   * ms.
+   */
   async look(): Promise<number> {
     const host = this.#host;
     try {
@@ -126,7 +131,7 @@ export class Renewal {
       }
       const now = host.wallTime();
       const dueAt = span.from + (span.until - span.from) * this.#share;
-      // Before its beginning: it was issued while a clock was wrong.
+      // A certificate that is not valid yet was issued under a wrong clock, and is renewed at once.
       if (!span.isEnding && now >= span.from - clockToleranceMs && now < dueAt) {
         this.problem = undefined;
         return dueAt - now;
@@ -137,7 +142,7 @@ export class Renewal {
       this.#failures = 0;
       this.problem = undefined;
       this.#share = this.#draw();
-      // The identity takes the new file over meanwhile.
+      // Gives the identity plugin time to load the new file.
       return longestWaitMs / 6;
     } catch (error) {
       return this.#failed(error);
@@ -157,7 +162,7 @@ export class Renewal {
     }
     this.problem = problem;
     this.#triedAt = host.now();
-    // Never so seldom that a short life ends in between.
+    // Cap the backoff so that a short-lived certificate does not expire between attempts.
     const cap = Math.min(3_600_000, Math.max(longestWaitMs, leftMs / 20));
     const backoff = { initial: longestWaitMs / 6, cap, least: 0.5 };
     this.#waitMs = backoffMs(backoff, this.#failures++, host.random());
@@ -169,7 +174,6 @@ export class Renewal {
   }
 }
 
-/** What renewing works with. */
 export interface RenewerParts {
   readonly host: Host;
   readonly identity: Identity;
@@ -179,9 +183,9 @@ export interface RenewerParts {
   readonly stateDir: string;
   /** Read at each use. */
   readonly config: {
-    /** Whether anything is renewed. */
+    /** Whether automatic renewal is enabled. */
     readonly renew: boolean;
-    /** How long a certificate is valid that a full node issues to itself, in ms. */
+    /** The lifetime of a certificate that a full node issues to itself, in ms. */
     readonly nodeLife: number;
   };
 }
@@ -190,7 +194,7 @@ export interface RenewerParts {
 export class Renewer implements AsyncDisposable {
   /** The node's own certificate. */
   readonly certificate: Renewal;
-  /** The authority by which it certifies others. Only full nodes have one. */
+  /** The node's intermediate CA. Only full nodes have one. */
   readonly authority: Renewal;
   readonly #parts: RenewerParts;
   readonly #stop = new DisposableStack();
@@ -219,12 +223,12 @@ export class Renewer implements AsyncDisposable {
       const failed = [this.authority, this.certificate].filter((it) => it.hurry());
       if (failed.length > 0) this.#schedule(1000 * host.random());
     }));
-    // Whoever certified this node may be among them.
+    // This node's issuer may be among the removed nodes.
     this.#stop.use(host.on(nodesRemoved, async () => {
       await this.#looking;
       this.#schedule(1000 * host.random());
     }));
-    // Whole clusters start at once after a power cut.
+    // Jitter, because a whole cluster starts at once after a power cut.
     this.#schedule(longestWaitMs / 6 * host.random());
   }
 
@@ -249,7 +253,10 @@ export class Renewer implements AsyncDisposable {
     this.#schedule(Math.max(1000, Math.min(longestWaitMs, first, second)));
   }
 
-  /** Of a certificate that this node keeps in its folder; others' files are for others to renew. */
+  /**
+   * The certificate's validity period. Undefined if it is not the one in the node's folder, and so
+   * is managed externally.
+   */
   async #certificateSpan(): Promise<Span | undefined> {
     const { identity, stateDir, config } = this.#parts;
     const { credentials, self } = identity;
@@ -299,7 +306,7 @@ export class Renewer implements AsyncDisposable {
   async #authoritySpan(): Promise<Span | undefined> {
     const { identity, stateDir, config } = this.#parts;
     if (!config.renew || identity.self.type !== "sclerotia") return undefined;
-    // Below another root than that of the state folder it would be worth nothing.
+    // An intermediate CA is useless if the node trusts other roots than those in the state folder.
     const roots = await readIfThere(clusterPaths(stateDir).authority);
     if (
       roots === undefined || !haveSameCertificates(roots, identity.credentials?.authorities ?? "")
@@ -340,7 +347,7 @@ export class Renewer implements AsyncDisposable {
     } else await this.#ask({ authority: publicKey }, accept);
   }
 
-  /** Asks full nodes, one after the other, until one gives what `accept` takes. */
+  /** Asks full nodes one at a time, until `accept` takes a response. */
   async #ask(
     wanted: { readonly authority?: Uint8Array },
     accept: (certificate: string, from: string) => Promise<void>,
@@ -366,7 +373,7 @@ export class Renewer implements AsyncDisposable {
     throw new MycnetError("unavailable", failures.join("; ") || "no full node is known");
   }
 
-  /** Whom to ask, those first to whom there is a link, else in any order, so that all bear their part. */
+  /** The full nodes to ask: linked ones first, otherwise in random order to spread the load. */
   #fullNodes(): readonly string[] {
     const { host, peers } = this.#parts;
     return peers.list()
@@ -379,8 +386,8 @@ export class Renewer implements AsyncDisposable {
 }
 
 /**
- * Answers a request of another node's {@linkcode Renewer}.
- * @throws `invalid_argument`, `permission_denied`, and as the issuer does.
+ * Answers a request from another node's {@linkcode Renewer}.
+ * @throws `invalid_argument`, `permission_denied`, and the issuer's errors.
  */
 export async function answerRenewal(
   bytes: Uint8Array,

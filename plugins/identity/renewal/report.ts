@@ -1,20 +1,20 @@
 /**
- * Certificates as people are told of them: whose, until when, and by whom. The node
- * tells of those in its directory, the command line of those on this machine's disk.
+ * Certificate summaries for display. A node reports the certificates in its directory, and the
+ * command line those on the local disk.
  */
 import { X509Certificate } from "node:crypto";
 import { parseSpiffeId } from "@mycnet/protocols/identity";
 import { readExtensions, validFrom, validUntil } from "../../shared/certificates/chain.ts";
 
-/** A certificate. */
+/** The holder, issuer and validity period of a certificate. */
 export interface CertificateReport {
   /** The id of the node that holds it; undefined for the cluster's root. */
   readonly node: string | undefined;
-  /** `authority`: that by which the node certifies others. */
+  /** `authority` is a node's intermediate CA. */
   readonly what: "root" | "authority" | "certificate";
   /** The id of the full node that issued it; undefined for the cluster's root. */
   readonly by: string | undefined;
-  /** From when it is valid, in ms since the epoch. */
+  /** When it becomes valid, in ms since the epoch. */
   readonly from: number;
   /** When it expires, in ms since the epoch. */
   readonly until: number;
@@ -39,10 +39,10 @@ function holderOf(certificate: X509Certificate): string | undefined {
   return uri === undefined ? undefined : parseSpiffeId(uri)?.id;
 }
 
-/** What a running node tells. */
+/** A running node's report on certificates. */
 export interface NetworkCertificates {
-  /** Those of all nodes in the directory. */
+  /** The certificates of all nodes in the directory. */
   readonly certificates: readonly CertificateReport[];
-  /** What this node could not renew yet, and why. */
+  /** The certificates that this node has failed to renew, and why. */
   readonly problems: readonly { readonly what: string; readonly problem: string }[];
 }

@@ -70,7 +70,7 @@ export class VolumeSource implements TrustSource {
 
   async root(): Promise<Versioned<RootFiles>> {
     const { root: path } = this.places;
-    // Only sclerotia come here, and regularly: a secret that was deleted is replaced by a new one.
+    // Only sclerotia call this, and periodically, so a deleted secret is soon replaced.
     for (const secret of Object.values(this.#secrets)) {
       const { value, replace } = await this.#read(secret, privateMode);
       if (value === "") await replace(this.#host.randomBytes(32).toHex());

@@ -7,7 +7,9 @@ import type { JoinDial } from "../join_conversation.ts";
 import { volumeConfig } from "./config.ts";
 import { VolumeSource } from "./source.ts";
 
-/** Makes the step. `dial` belongs to the TLS transport, which an identity plugin may not import. */
+/**
+ * Creates the step. `dial` belongs to the TLS transport, which an identity plugin may not import.
+ */
 export function joinStep(dial: JoinDial): PrepareStep {
   return async (context) => {
     const config = parseStepConfig("volume-join", volumeConfig, context);

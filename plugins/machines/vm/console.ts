@@ -1,6 +1,6 @@
 /**
- * The end of what a guest has written to its serial port, in a ring within the replicated memory. So
- * the next primary has it too, and a reader who asks by offset sees no gap and no repetition.
+ * A guest's recent serial output. It is kept in the replicated memory, so a reader that asks by
+ * offset sees no gap and no repetition after a failover.
  */
 import { pageBytes } from "@mycnet/protocols/pages";
 import type { ConsoleOutput } from "../../../core/contracts/vm.ts";
@@ -10,20 +10,20 @@ export const consoleBytes = 256 * 1024;
 
 /** A ring buffer of recent serial console output, kept in the replicated memory. */
 export class ConsoleRing {
-  /** Bytes that the guest has written, ever. */
+  /** Total bytes written by the guest. */
   written = 0;
-  /** How many of them may be read. */
+  /** Total bytes released to readers. */
   released = 0;
   readonly #ring: Uint8Array;
   readonly #wrote: (page: number) => void;
 
-  /** @param wrote is told of each page of the ring that is written. */
+  /** @param wrote Called for each page of the ring that is written. */
   constructor(ring: Uint8Array, wrote: (page: number) => void) {
     this.#ring = ring;
     this.#wrote = wrote;
   }
 
-  /** Adds output, which cannot be read yet. */
+  /** Appends output. It cannot be read until it is released. */
   append(bytes: Uint8Array): void {
     for (let from = 0; from < bytes.length;) {
       const at = this.written % this.#ring.length;
@@ -34,7 +34,7 @@ export class ConsoleRing {
     }
   }
 
-  /** What is released and still there, from an offset on. */
+  /** Reads the released output from an offset, as far as the ring still holds it. */
   read(from: number): ConsoleOutput {
     const ring = this.#ring;
     const offset = Math.min(Math.max(from, this.written - ring.length), this.released);

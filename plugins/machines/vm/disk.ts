@@ -1,9 +1,10 @@
 /**
- * The guest's disk, served to QEMU as a network block device, so that each write is seen here.
+ * Serves the guest's disk to QEMU as a network block device (NBD), so that every write is tracked.
  *
- * It is a range of the replicated memory, and the pages that were written go with the next checkpoint.
- * QEMU waits for its requests when it stops a guest, so a checkpoint never holds half of one. The
- * protocol is NBD's (doc/proto.md there) at its simplest: the old greeting, and plain replies.
+ * The disk is a range of the replicated memory, and its dirty pages go into the next checkpoint.
+ * QEMU drains its requests when it stops a guest, so a checkpoint never holds half a request. Only
+ * the simplest form of the protocol is used: old-style negotiation and simple replies (doc/proto.md
+ * in the NBD project).
  */
 import { Buffer } from "node:buffer";
 import { pageBytes } from "@mycnet/protocols/pages";
@@ -14,16 +15,16 @@ const [READ, WRITE, FLUSH] = [0, 1, 3];
 const [HAS_FLAGS, SEND_FLUSH, EIO] = [1, 4, 5];
 const maxRequestBytes = 32 * 2 ** 20;
 
-/** What is served. */
+/** The storage behind the block device. */
 export interface Disk {
   readonly bytes: Uint8Array;
-  /** Told of each page of `bytes` that is written. */
+  /** Called for each page of `bytes` that is written. */
   wrote(page: number): void;
-  /** Makes what was written last. */
+  /** Makes completed writes durable. */
   flush(): Promise<void>;
 }
 
-/** Serves until the socket ends or a request makes no sense, and throws then. */
+/** Serves requests. Throws when the socket closes or a request is invalid. */
 export async function serveDisk(pipe: Pipe, disk: Disk): Promise<never> {
   const greeting = Buffer.alloc(152);
   greeting.write("NBDMAGIC");

@@ -1,6 +1,7 @@
 /**
- * What a machine is made of. It is decided once, from the options and what the first node can do,
- * and every backup has to build exactly the same: the state of devices fits no other.
+ * A machine's virtual hardware. It is chosen once, from the options and the first node's
+ * capabilities. Every backup must build exactly the same, because saved device state fits no other
+ * hardware.
  */
 import { createHash } from "node:crypto";
 import { resolve } from "node:path";
@@ -14,13 +15,13 @@ import { sentenceOf } from "../../../core/kit/parsing.ts";
 import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 
-/** What the machines of a node work with. */
+/** The environment shared by all machines of a node. */
 export interface Site {
   readonly host: Host;
   readonly linux: Linux;
-  /** What paths are relative to. */
+  /** The base of relative paths. */
   readonly baseDir: string;
-  /** Where disks are. */
+  /** The folder of disk files. */
   readonly folder: string;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
@@ -34,7 +35,10 @@ export interface Site {
 const mebibyte = 2 ** 20;
 const memoryBytes = z.int().min(16 * mebibyte, "must be at least 16M").multipleOf(mebibyte);
 const isPort = (text: string) => Number(text) >= 1 && Number(text) <= 65_535;
-/** Strict, since they come from other nodes too, and go into paths and QEMU's options. */
+/**
+ * Validated strictly, because these also come from other nodes and go into paths and QEMU's
+ * options.
+ */
 const shared = {
   name: z.string().regex(/^\w[\w-]{0,62}$/, "must be 1 to 63 letters, digits, - and _"),
   append: z.string().max(2047).optional(),
@@ -74,7 +78,7 @@ const bootFile = z.object({ path, sha256: z.string() });
 /** See {@linkcode Hardware}. */
 export const hardwareSchema = z.object({
   ...shared,
-  /** Tells it from earlier machines of its name, and ends its Ethernet address. */
+  /** Distinguishes the machine from earlier ones with its name. Also the end of its MAC address. */
   id: z.string().regex(/^[0-9a-f]{10}$/),
   memory: memoryBytes,
   diskBytes: z.int().min(0).multipleOf(pageBytes),
@@ -87,14 +91,14 @@ export const hardwareSchema = z.object({
 /** A virtual machine's hardware, fixed at creation and identical on every backup. */
 export type Hardware = z.output<typeof hardwareSchema>;
 
-/** Parses. @throws `invalid_argument`, naming the field. */
+/** Parses a value. @throws `invalid_argument`, naming the field. */
 export function checked<T>(schema: z.ZodType<T>, value: unknown): T {
   const { data, error } = schema.safeParse(value);
   if (error !== undefined) throw new MycnetError("invalid_argument", sentenceOf(error.issues));
   return data;
 }
 
-/** Decides on a new machine. */
+/** Chooses the hardware of a new machine. */
 export async function design(
   site: Site,
   options: z.output<typeof optionsSchema>,
@@ -102,7 +106,7 @@ export async function design(
 ): Promise<Hardware> {
   const { host, linux, config } = site;
   const { kernel, initrd, bridge } = options;
-  // Without these flags /dev/kvm may be there, and boot no ordinary kernel.
+  // Without these CPU flags, /dev/kvm may exist but cannot boot an ordinary kernel.
   const hasKvm = /\b(vmx|svm)\b/.test(linux.proc("cpuinfo")) && linux.mayOpen("/dev/kvm");
   const accelerator = config.accelerator ?? (hasKvm ? "kvm" : "tcg");
   return checked(hardwareSchema, {
@@ -117,7 +121,7 @@ export async function design(
   });
 }
 
-/** @throws why this node cannot go on with another's machine. */
+/** @throws if this node cannot take over a machine with this hardware. */
 export async function checkFits(site: Site, hardware: Hardware): Promise<void> {
   const unfit = (why: string) => new MycnetError("unavailable", `"${hardware.name}" ${why}`);
   const platform = await platformOf(site, hardware.accelerator);
@@ -134,7 +138,7 @@ export async function checkFits(site: Site, hardware: Hardware): Promise<void> {
   }
 }
 
-/** What a user should know of a machine. */
+/** Warnings about a machine's hardware, for its status. */
 export function notesOf({ network, bridge, publish, accelerator }: Hardware): string[] {
   return [
     network === "user" && bridge !== undefined &&
@@ -148,7 +152,7 @@ export function notesOf({ network, bridge, publish, accelerator }: Hardware): st
   ].filter((it) => it !== false);
 }
 
-/** Runs one of QEMU's programs to its end, and gives what it printed. */
+/** Runs one of QEMU's programs and returns its standard output. */
 export async function tool(site: Site, program: string, ...args: string[]): Promise<string> {
   const { baseDir: cwd, signal } = site;
   let output: Deno.CommandOutput;
@@ -163,7 +167,7 @@ export async function tool(site: Site, program: string, ...args: string[]): Prom
   throw new MycnetError("invalid_argument", new TextDecoder().decode(output.stderr).trim());
 }
 
-/** What has to be the same at both nodes. */
+/** Describes the QEMU version and CPU model, which must match between primary and backup. */
 async function platformOf(site: Site, accelerator: Hardware["accelerator"]): Promise<string> {
   const qemu = `QEMU ${/\d+\.\d+/.exec(await tool(site, site.config.qemu, "-version"))?.[0]}`;
   if (accelerator === "tcg") return qemu;

@@ -1,9 +1,9 @@
 /**
- * The file from which a disk is copied, which may be a stranger's or written by a guest.
+ * Validates a disk image, which may be untrusted or written by a guest.
  *
- * Most formats can name other files and addresses, whose contents `qemu-img` would copy into the
- * guest: the node's keys, for one. So it is never left to guess a format or to read a path as a
- * protocol. The header is that of docs/interop/qcow2.txt in QEMU.
+ * Most formats can reference other files and URLs, whose contents `qemu-img` would copy into the
+ * guest: the node's keys, for example. So `qemu-img` is never allowed to guess a format or to read
+ * a path as a protocol. The header layout is from docs/interop/qcow2.txt in QEMU.
  */
 import { Buffer } from "node:buffer";
 import { resolve } from "node:path";
@@ -14,16 +14,16 @@ const qcowMagic = 0x514649fb;
 const [versionAt, backingFileAt, sizeAt, featuresAt, headerBytes] = [4, 8, 24, 72, 80];
 const externalData = 4n;
 
-/** One that needs no other file. */
+/** A disk image that references no other file. */
 export interface Image {
   /** Absolute. */
   readonly path: string;
   readonly format: "raw" | "qcow2";
-  /** Of the disk that it holds. */
+  /** The virtual size of the disk. */
   readonly bytes: number;
 }
 
-/** Looks at its header. @throws `invalid_argument`. */
+/** Checks an image's header. @throws `invalid_argument`. */
 export async function inspectImage(baseDir: string, named: string): Promise<Image> {
   const path = resolve(baseDir, named);
   try {
@@ -34,7 +34,7 @@ export async function inspectImage(baseDir: string, named: string): Promise<Imag
     using file = await Deno.open(path);
     const header = Buffer.alloc(headerBytes);
     await file.read(header);
-    // The disks that guests leave are named so, and begin with whatever those have written.
+    // A guest's disk is named *.raw, and the guest controls its first bytes.
     if (path.endsWith(".raw") || header.readUInt32BE() !== qcowMagic) {
       return { path, format: "raw", bytes: size };
     }

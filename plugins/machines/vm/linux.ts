@@ -1,4 +1,4 @@
-/** What virtual machines need of Linux on x86-64 and Deno has no call for. */
+/** The Linux x86-64 system calls that virtual machines need and Deno does not offer. */
 import { Buffer } from "node:buffer";
 import { getSystemErrorName } from "node:util";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
@@ -35,26 +35,26 @@ const [MAP_SHARED, MAP_PRIVATE, MAP_FIXED, MAP_ANONYMOUS] = [1, 2, 0x10, 0x20];
 /** An open file. */
 export interface Descriptor extends Disposable {
   readonly fd: number;
-  /** By which a child opens it. */
+  /** The path by which a child process can open the file. */
   readonly path: string;
 }
 
-/** Files that lie one behind the other in memory. */
+/** Files mapped contiguously into memory. */
 export interface Mapping extends Disposable {
   /** Empty once it is disposed of. */
   readonly bytes: Uint8Array;
 }
 
-/** System calls. */
+/** Makes system calls through FFI. */
 export class Linux implements Disposable {
   readonly #libc = Deno.dlopen("libc.so.6", symbols);
   readonly #errno = new Deno.UnsafePointerView(this.#libc.symbols.__errno_location()!);
   readonly #buffer = new Uint8Array(64 * 1024);
-  /** Keeps the collector off the buffers of a call, which sees only their addresses. */
+  /** Keeps a call's buffers from being garbage collected, since only their addresses are passed. */
   #arguments: readonly (number | ArrayBufferView<ArrayBuffer>)[] = [];
   #isClosed = false;
 
-  /** Makes one. @throws an error whose `code` is the name of errno. */
+  /** Makes a system call. @throws an error whose `code` is the name of errno. */
   call(
     name: keyof typeof callNumbers,
     ...args: readonly (number | string | ArrayBufferView<ArrayBuffer>)[]
@@ -70,7 +70,7 @@ export class Linux implements Disposable {
     throw Object.assign(new Error(`${name} failed with ${code}`), { code });
   }
 
-  /** Takes charge of a file descriptor. */
+  /** Takes ownership of a file descriptor. */
   own(fd: number): Descriptor {
     const path = `/proc/${Deno.pid}/fd/${fd}`;
     return { fd, path, [Symbol.dispose]: () => void this.call("close", fd) };
@@ -91,14 +91,14 @@ export class Linux implements Disposable {
     }
   }
 
-  /** A file of zeros in memory, of which nothing is left when this process dies. */
+  /** Creates a zero-filled file in memory, which disappears with this process. */
   memoryFile(name: string, bytes = 0): Descriptor {
     const file = this.own(this.call("memfd_create", name, MFD_CLOEXEC));
     this.call("ftruncate", file.fd, bytes);
     return file;
   }
 
-  /** All of a file. */
+  /** Reads a whole file. */
   read({ fd }: Descriptor): Uint8Array {
     const parts: Uint8Array[] = [];
     for (let at = 0;;) {
@@ -109,13 +109,13 @@ export class Linux implements Disposable {
     }
   }
 
-  /** A file of /proc, which Deno reads only with all permissions. */
+  /** Reads a file in /proc, which Deno allows only with all permissions. */
   proc(path: string): string {
     using file = this.own(this.call("open", `/proc/${path}`, O_CLOEXEC));
     return new TextDecoder().decode(this.read(file));
   }
 
-  /** The room for ordinary users in the file system of a path. */
+  /** The space available to unprivileged users in a path's file system. */
   freeBytes(path: string): number {
     const statfs = new BigUint64Array(15);
     this.call("statfs", path, statfs);
@@ -123,7 +123,7 @@ export class Linux implements Disposable {
     return Number(blockBytes * available);
   }
 
-  /** Whether a process has let go of its memory, which is the first thing that a dying one does. */
+  /** Whether a process has released its memory, which is the first step of exiting. */
   isDying(pid: number): boolean {
     try {
       return parseInt(this.proc(`${pid}/statm`)) === 0;
@@ -132,7 +132,9 @@ export class Linux implements Disposable {
     }
   }
 
-  /** Maps so many bytes of each file, which are whole pages. */
+  /**
+   * Maps the given number of bytes of each file, one after another. Each size must be whole pages.
+   */
   map(files: readonly (readonly [Descriptor, number])[]): Mapping {
     const total = files.reduce((sum, [, bytes]) => sum + bytes, 0);
     const start = this.call("mmap", 0, total, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1);
@@ -144,7 +146,7 @@ export class Linux implements Disposable {
     }
     const pointer = Deno.UnsafePointer.create(BigInt(start))!;
     const buffer = Deno.UnsafePointerView.getArrayBuffer(pointer, total);
-    // Whoever still has a view gets an exception, and not the process a segmentation fault.
+    // Detach the buffer, so that a stale view throws instead of causing a segmentation fault.
     stack.defer(() => void buffer.transfer(0));
     return Object.assign(stack.move(), { bytes: new Uint8Array(buffer) });
   }

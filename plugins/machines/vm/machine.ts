@@ -1,14 +1,16 @@
 /**
- * One node's copy of a virtual machine (Cully et al., "Remus", NSDI 2008).
+ * One node's replica of a virtual machine (Cully et al., "Remus", NSDI 2008).
  *
- * As the primary it stops the guest every few milliseconds, hands the written pages, the state of the
- * devices and the frames that were sent to the replication, and lets the guest run on. The output is
- * released when the checkpoint is acknowledged, so the world has seen nothing that a backup does not
- * know. As a backup it has a QEMU waiting on the memory into which checkpoints are applied; to take
- * over is to give it the last state of the devices, and to send the last frames, perhaps once more.
+ * The primary pauses the guest every few milliseconds, checkpoints the dirty pages, the device
+ * state and the outgoing frames, and resumes it. Output is released only when its checkpoint is
+ * acknowledged, so the outside world never sees a state that the backup lacks.
  *
- * A QEMU that dies is a reason to hand over. A guest that crashes or powers off is none, since it
- * would do the same there: that goes into a checkpoint too, and the machine stays to be looked at.
+ * The backup keeps a QEMU waiting on the memory to which checkpoints are applied. To take over, it
+ * loads the last device state and sends the last frames, possibly a second time.
+ *
+ * If QEMU dies, the primary hands over. If the guest crashes or powers off, it does not, since the
+ * guest would do the same on the backup. That state is checkpointed too, and the machine stays for
+ * inspection.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
@@ -22,22 +24,25 @@ import type { Image } from "./image.ts";
 import { GuestMemory } from "./memory.ts";
 import { Qemu } from "./qemu.ts";
 
-/** Before the first checkpoint, for which those wait who have waited through a takeover, in ms. */
+/**
+ * The interval before the first checkpoint. It is short because clients have already waited through
+ * a takeover.
+ */
 const firstIntervalMs = 4;
-/** Between two tries, and between the checkpoints of a guest that has halted, in ms. */
+/** The interval between handover attempts, and between checkpoints of a halted guest. */
 const restMs = 250;
-/** For how long a guest that was taken over catches up before the next backup is filled, in ms. */
+/** How long a guest may catch up after a takeover before the next backup is filled. */
 const headStartMs = 200;
-/** How long a guest has to shut down, in ms. */
+/** The timeout of a graceful shutdown. */
 const shutdownMs = 60_000;
 
 const bytes = z.custom<Uint8Array>((it) => it instanceof Uint8Array);
-/** What goes with the pages of a checkpoint. */
+/** The data attached to a checkpoint's pages. */
 const attachment = z.object({
   state: z.enum(["running", "reset", "off", "crashed", "failed"]),
   devices: bytes,
   frames: bytes,
-  /** Bytes of the console, ever. */
+  /** Total bytes written to the console. */
   console: z.int().min(0),
 });
 type Attachment = z.output<typeof attachment>;
@@ -52,16 +57,21 @@ export class Machine implements Replica {
   #memory!: GuestMemory;
   #qemu!: Qemu;
   #primary: Primary | undefined;
-  /** Of the latest checkpoint. Without devices, the guest has yet to boot. */
+  /**
+   * The attachment of the latest checkpoint. Empty `devices` means that the guest has not booted.
+   */
   #last: Attachment = { ...nothing, state: "running", console: 0 };
-  /** Somebody wants the next checkpoint to be the last one here. */
+  /** Set while a migration is pending: the next checkpoint is the last one on this node. */
   #leaving: PromiseWithResolvers<void> | undefined;
   #unpublished: readonly string[] = [];
   #failure: string | undefined;
   #leading: Promise<void> | undefined;
   #disposed: Promise<void> | undefined;
 
-  /** Makes one that is ready to lead: from the firmware on, or from the checkpoints that it gets. */
+  /**
+   * Creates a replica that can become primary, either by booting or from the checkpoints that it
+   * receives.
+   */
   static async prepare(
     site: Site,
     hardware: Hardware,
@@ -88,7 +98,7 @@ export class Machine implements Replica {
     return this.#memory.bytes;
   }
 
-  /** Aborts when it is disposed of. */
+  /** Aborts when the replica is disposed of. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
@@ -102,7 +112,7 @@ export class Machine implements Replica {
   }
 
   applied(_checkpoint: number, attached: Uint8Array): void {
-    this.#qemu.gone.throwIfAborted(); // A backup without its standby is to be replaced.
+    this.#qemu.gone.throwIfAborted(); // A backup whose standby QEMU has died must be replaced.
     this.#last = attachment.parse(decode(attached));
   }
 
@@ -199,7 +209,7 @@ export class Machine implements Replica {
     this.#halted.resolve();
     const { state } = this.#last;
     this.#log(state === "off" ? "info" : "error", "Guest halted.", { state });
-    // Its disk and its console still want a backup.
+    // The disk and the console still need a backup.
     let pages = this.#memory.takeOtherPages();
     while (true) {
       await this.#room(primary, signal);
@@ -212,7 +222,7 @@ export class Machine implements Replica {
 
   async #begin(): Promise<void> {
     if (this.#last.state === "reset") {
-      // In a new process, since one that was a standby has no firmware to start from.
+      // Reboot in a new process, because a former standby has no firmware to start from.
       await this.#qemu[Symbol.asyncDispose]();
       this.#qemu = await Qemu.launch(this.#site, this.hardware, this.#memory, "boot");
       this.#memory.activate();
@@ -264,18 +274,21 @@ export class Machine implements Replica {
     }
   }
 
-  /** A guest that writes faster than a backup is filled has to wait. */
+  /** Keeps the guest paused while it writes faster than a backup can be filled. */
   async #room(primary: Primary, signal: AbortSignal): Promise<void> {
     while (primary.full) await this.#site.host.sleep(firstIntervalMs, signal);
   }
 
-  /** Ports that are taken are tried again: the former primary may be on the same machine. */
+  /**
+   * Opens published ports. Those in use are retried, since the former primary may be on the same
+   * machine.
+   */
   async #publish(rules: readonly string[]): Promise<void> {
     const isOpen = await Promise.all(rules.map((it) => this.#qemu.publish(it)));
     this.#unpublished = rules.filter((_, at) => !isOpen[at]);
   }
 
-  /** QEMU is gone. No checkpoint may follow while there is a backup, which has the last good one. */
+  /** Handles the loss of QEMU. No checkpoint may follow while a backup holds the last good one. */
   async #lose(primary: Primary, signal: AbortSignal, error: unknown): Promise<void> {
     const explained = this.#qemu.explain(error).then((reason) => {
       this.#failure = reason;
@@ -289,7 +302,9 @@ export class Machine implements Replica {
     this.#last = { ...this.#last, state: "failed" };
   }
 
-  /** Returns only if this is still the primary; whoever has asked for it hears why. */
+  /**
+   * Hands over to the backup. Returns only if that failed, after rejecting any pending migration.
+   */
   async #handOver(primary: Primary, signal: AbortSignal): Promise<void> {
     const leaving = this.#leaving;
     this.#leaving = undefined;

@@ -1,9 +1,9 @@
 /**
- * All that a machine remembers but its devices, as one range of pages: RAM, console, disk.
+ * A machine's state apart from its devices, as one range of pages: RAM, console and disk.
  *
- * QEMU shares the RAM, and the kernel tells what it has written. Where it cannot, the RAM is compared
- * with a copy, and then that copy is what is replicated: a page that is changed and changed back
- * between two comparisons must not reach a backup that is being filled.
+ * The RAM is shared with QEMU, and the kernel tracks its dirty pages. Where the kernel cannot, the
+ * RAM is compared with a copy, and the copy is replicated. Otherwise a page that changes and
+ * changes back between two comparisons could reach a backup that is being filled.
  */
 import { join } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
@@ -17,19 +17,19 @@ import type { Image } from "./image.ts";
 import type { Descriptor } from "./linux.ts";
 import { type Watch, watchChild } from "./watch.ts";
 
-/** Ends the name of a disk on which no guest has run at this node. */
+/** The suffix of a disk file on which no guest has run on this node. */
 export const spareSuffix = ".spare";
 const ramName = "guest";
-/** What disks leave free of their file system. */
+/** The space that disks must leave free in their file system. */
 const reserveBytes = 256 * 2 ** 20;
 
 /** A guest's RAM, console and disk as one range of replicated pages. */
 export class GuestMemory implements AsyncDisposable {
-  /** What is replicated. */
+  /** The replicated bytes. */
   bytes: Uint8Array;
   /** The file of the disk, if there is one. */
   diskPath: string | undefined;
-  /** Why pages have to be compared. */
+  /** Why dirty page tracking is unavailable, so that pages must be compared. */
   unwatched: string | undefined;
   readonly ramFile: Descriptor;
   readonly console: ConsoleRing;
@@ -38,17 +38,17 @@ export class GuestMemory implements AsyncDisposable {
   readonly #hardware: Hardware;
   readonly #owned: DisposableStack;
   readonly #ram: Uint8Array;
-  /** The files behind the RAM, and their sizes. */
+  /** The files mapped after the RAM (console and disk), and their sizes. */
   readonly #rest: [Descriptor, number][];
-  /** Pages of those that were written. */
+  /** The dirty pages of those files. */
   readonly #dirty = new Set<number>();
   #written: Watch | undefined;
   #keepsDisk = false;
 
   /**
-   * Zeros, but for the disk if it is given an image.
-   * @param isBacked whether a write is safe without reaching the platter.
-   * @throws `overloaded` where there is no room.
+   * Creates zero-filled memory, and copies the image to the disk if one is given.
+   * @param isBacked Whether a backup exists, so that disk writes need no sync.
+   * @throws `overloaded` if memory or disk space is insufficient.
    */
   static async create(
     site: Site,
@@ -61,9 +61,9 @@ export class GuestMemory implements AsyncDisposable {
     if (memory > freeBytes) throw noRoom("memory", memory, `${mebibytes(freeBytes)} are free`);
     if (diskBytes === 0) return new GuestMemory(site, hardware, isBacked, undefined);
     await Deno.mkdir(site.folder, { recursive: true, mode: 0o700 });
-    // From when this node was its primary. The present one has a newer disk, which needs the room.
+    // Remove the stale disk from when this node was primary, to make room for the current one.
     await Deno.remove(diskPathOf(site, hardware)).catch(() => {});
-    // To find out by trying would fill the file system, on which the node keeps its own state.
+    // Check first: a failed attempt would fill the file system that also holds the node's state.
     const room = Math.max(0, site.linux.freeBytes(site.folder) - reserveBytes);
     if (diskBytes > room) {
       throw noRoom("image", diskBytes, `${site.folder} can spare ${mebibytes(room)}`);
@@ -102,7 +102,7 @@ export class GuestMemory implements AsyncDisposable {
     if (diskPath !== undefined) {
       synced = owned.use(Deno.openSync(diskPath, { write: true }));
       const file = owned.use(linux.open(diskPath));
-      // A write to a mapped hole of a full file system would end the process.
+      // Allocate now: writing to a mapped hole on a full file system would kill the process.
       linux.call("fallocate", file.fd, 0, 0, diskBytes);
       this.#rest.push([file, diskBytes]);
     }
@@ -122,12 +122,15 @@ export class GuestMemory implements AsyncDisposable {
     this.#owned = owned.move();
   }
 
-  /** How much of the disk and the console the next checkpoint has to copy. */
+  /** The dirty bytes of the disk and the console, which the next checkpoint has to copy. */
   get otherBytes(): number {
     return this.#dirty.size * pageBytes;
   }
 
-  /** Follows the writes of a QEMU whose guest does not run yet, in place of the one before. */
+  /**
+   * Tracks the writes of a new QEMU process whose guest is not running yet, replacing the previous
+   * one.
+   */
   async watch(pid: number): Promise<void> {
     this.#written?.[Symbol.dispose]();
     this.#written = undefined;
@@ -140,7 +143,7 @@ export class GuestMemory implements AsyncDisposable {
     }
   }
 
-  /** A guest is about to run on it. */
+  /** Prepares for a guest to run. Without dirty page tracking, creates the copy to compare with. */
   activate(): void {
     if (this.unwatched === undefined || this.bytes.buffer !== this.#ram.buffer) return;
     const { linux } = this.#site;
@@ -149,19 +152,22 @@ export class GuestMemory implements AsyncDisposable {
     this.bytes.set(this.#ram);
   }
 
-  /** The pages that were written since the last call. The guest must stand still. @throws without QEMU. */
+  /**
+   * Returns the pages written since the last call. The guest must be paused. @throws if QEMU has
+   * exited.
+   */
   takePages(): number[] {
     return (this.#written?.take() ?? this.#compare()).concat(this.takeOtherPages());
   }
 
-  /** The same without the RAM, for when there is no QEMU. */
+  /** Like `takePages`, but without the RAM, so it works without QEMU. */
   takeOtherPages(): number[] {
     const pages = [...this.#dirty];
     this.#dirty.clear();
     return pages;
   }
 
-  /** The disk is the machine's own from now on: it gets its name, and outlives this. */
+  /** Gives the disk file its permanent name, so that it outlives this object. */
   async keepDisk(): Promise<void> {
     if (this.diskPath === undefined) return;
     const path = diskPathOf(this.#site, this.#hardware);

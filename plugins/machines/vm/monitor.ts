@@ -1,14 +1,17 @@
-/** QEMU's monitor (QMP): lines of JSON, commands answered in order, and events in between. */
+/**
+ * A client of QEMU's monitor protocol (QMP): JSON lines, with responses in command order and events
+ * in between.
+ */
 import type { Pipe } from "./pipe.ts";
 
-/** Something that has happened to the guest. */
+/** An asynchronous QMP event. */
 export interface MonitorEvent {
   readonly event: string;
   readonly timestamp: { readonly seconds: number; readonly microseconds: number };
   readonly data?: { readonly reason?: string };
 }
 
-/** A client. Commands need not wait for each other. */
+/** A QMP client. Commands may be pipelined. */
 export class Monitor {
   readonly #pipe: Pipe;
   readonly #waiting: PromiseWithResolvers<unknown>[] = [];
@@ -27,7 +30,7 @@ export class Monitor {
     }
   }
 
-  /** Has QEMU do something, and gives its answer, if it lives to give one. */
+  /** Executes a command. The promise stays pending if QEMU exits before it responds. */
   ask(execute: string, args?: object): Promise<unknown> {
     const answer = Promise.withResolvers<unknown>();
     this.#waiting.push(answer);

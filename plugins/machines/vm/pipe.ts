@@ -1,10 +1,10 @@
-/** A socket to QEMU, read by counts of bytes or by lines. */
+/** A buffered socket to QEMU. */
 import { Buffer } from "node:buffer";
 
 const readBytes = 64 * 1024;
 const maxLineBytes = 1024 * 1024;
 
-/** One reader at a time; writes keep their order. */
+/** Reads by byte count or by line. Allows one reader at a time, and keeps writes in order. */
 export class Pipe {
   readonly #socket: Pick<Deno.Conn, "read" | "write">;
   #buffer = Buffer.alloc(readBytes);
@@ -17,7 +17,7 @@ export class Pipe {
     this.#socket = socket;
   }
 
-  /** So many bytes, valid until the next read. @throws at the end of the stream. */
+  /** Reads exactly `count` bytes, valid until the next read. @throws at the end of the stream. */
   async read(count: number): Promise<Buffer> {
     while (this.#end - this.#start < count) await this.#more();
     return this.#buffer.subarray(this.#start, this.#start += count);
@@ -33,7 +33,10 @@ export class Pipe {
     throw new Error(`QEMU sent a line longer than ${maxLineBytes} bytes`);
   }
 
-  /** Writes a copy of all parts: at once if nothing is ahead, as a stopped guest may wait for it. */
+  /**
+   * Writes a copy of the parts. Starts synchronously if no write is pending, since a paused guest
+   * may be waiting.
+   */
   write(...parts: readonly Uint8Array[]): Promise<void> {
     const bytes = Buffer.concat(parts);
     const send = async () => {

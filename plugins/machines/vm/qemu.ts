@@ -1,12 +1,14 @@
 /**
- * One process of QEMU, from which nothing leaves unless it is released.
+ * A QEMU process whose output is buffered until it is released.
  *
- * Its memory and disk are the node's. Its serial port is a file that is emptied while the guest
- * stands still, which cuts it exactly at a checkpoint. A filter turns the guest's frames aside to a
- * socket, and passes on those that come back over another. The state of devices is saved by the command
- * that exists for Xen, which leaves the memory out, and a standby takes it as an incoming migration.
+ * - The node owns the guest's memory and disk.
+ * - The serial port is a file that is emptied while the guest is paused, which splits it exactly at
+ *   a checkpoint.
+ * - A filter redirects outgoing frames to one socket, and injects released frames from another.
+ * - Device state is saved with the command meant for Xen, which omits the memory. A standby loads
+ *   it as an incoming migration.
  *
- * It dies with the node, by the kernel's hand; and it is ended if it does not answer.
+ * The kernel kills the process when the node dies. It is also killed if it stops responding.
  */
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
@@ -21,37 +23,40 @@ import { Monitor, type MonitorEvent } from "./monitor.ts";
 import { Pipe } from "./pipe.ts";
 import { bringUp, joinBridge } from "./tap.ts";
 
-/** For how many seconds QEMU may not answer. */
+/** How long QEMU may take to respond before it is killed. */
 const patienceSeconds = 20;
 const pulseMs = 10;
-/** Frames beyond so many bytes a checkpoint are dropped, as a full switch drops them. */
+/** Maximum frame bytes buffered per checkpoint. Further frames are dropped, as by a full switch. */
 const maxHeldBytes = 4 * 2 ** 20;
-/** A guest that has written so much since a checkpoint waits for the next. */
+/** A guest that has written this much since a checkpoint is paused until the next. */
 const [maxDiskBytes, maxSerialBytes] = [64 * 2 ** 20, 2 ** 20];
 const maxFrameBytes = 128 * 1024;
 /** A migration ends with a description of its sections in JSON, which may be empty. */
 const emptyDescription = Uint8Array.of(6, 0, 0, 0, 2, 0x7b, 0x7d);
 
-/** Tells a node's temporary folders from others'. Its own folder may be too long for a socket. */
+/**
+ * The prefix of a node's temporary socket folders. The node's own folder may be too long for a
+ * socket path.
+ */
 export function socketsPrefix(folder: string): string {
   return `mycnet-vm-${createHash("sha256").update(folder).digest("hex").slice(0, 10)}-`;
 }
 
-/** A guest that stands still, and its output since it last did. */
+/** A paused guest's device state, and its output since the previous pause. */
 export interface Still {
   readonly devices: Uint8Array;
   readonly serial: Uint8Array;
-  /** Each behind its length, as the filter has them. */
+  /** Length-prefixed frames, in the filter's format. */
   readonly frames: Uint8Array;
 }
 
 /** A QEMU process whose output is held back until it is released. */
 export class Qemu implements AsyncDisposable {
-  /** What the guest has done to end its run. */
+  /** How the guest halted, if it has. */
   halted: "off" | "crashed" | "reset" | undefined;
-  /** For how long the guest last stood still, in ms, by QEMU's own clock. */
+  /** The length of the guest's last pause, by QEMU's clock. */
   pauseMs = 0;
-  /** True while the guest is stopped ahead of its checkpoint, for having written too much. */
+  /** True while the guest is paused before its checkpoint because it wrote too much. */
   isHeldBack = false;
   readonly #site: Site;
   readonly #hardware: Hardware;
@@ -71,7 +76,9 @@ export class Qemu implements AsyncDisposable {
   #complaints = "";
   #disposed: Promise<void> | undefined;
 
-  /** Starts one that waits to {@linkcode resume} at its firmware, or to {@linkcode restore} a guest. */
+  /**
+   * Starts a paused QEMU. Call {@linkcode resume} to boot it, or {@linkcode restore} on a standby.
+   */
   static async launch(
     site: Site,
     hardware: Hardware,
@@ -103,21 +110,24 @@ export class Qemu implements AsyncDisposable {
     return this.#child!.pid;
   }
 
-  /** Aborts when it has ended, or is being ended. */
+  /** Aborts when the process has exited or is being killed. */
   get gone(): AbortSignal {
     return this.#gone.signal;
   }
 
-  /** Has a standby go on from the state of another's devices. It announces itself to the network. */
+  /** Resumes a standby from saved device state. The guest then announces itself to the network. */
   async restore(devices: Uint8Array): Promise<void> {
     const written = this.#incoming.write(devices, emptyDescription);
     await this.#timely(Promise.all([written, this.#resumed.promise]));
   }
 
   /**
-   * Notices its death early: its sockets close only when its memory is freed, 40 ms later at 1 GiB.
-   * And stops a guest that floods: if it writes faster than its backup receives, each checkpoint
-   * would be larger than the last, until both nodes held a copy of the whole disk in their memory.
+   * Polls the process until disposed of, for two purposes:
+   *
+   * - To detect its death early. Its sockets close only after its memory is freed, 40 ms later at 1
+   *   GiB.
+   * - To pause a guest that writes faster than its backup receives. Otherwise each checkpoint would
+   *   be larger than the last, until both nodes held the whole disk in memory.
    */
   feelPulse(memory: GuestMemory): Disposable {
     const { host, linux } = this.#site;
@@ -130,12 +140,12 @@ export class Qemu implements AsyncDisposable {
     });
   }
 
-  /** Connects its tap, if it has one. */
+  /** Brings up the tap device, if there is one. */
   plugIn(): void {
     if (this.#hardware.network === "tap") bringUp(this.#site.linux, this.#tap);
   }
 
-  /** Opens a port of the user network. False: it is taken. */
+  /** Forwards a host port on the user network. Returns false if the port is in use. */
   async publish(rule: string): Promise<boolean> {
     const [guestPort, port, address = "127.0.0.1"] = rule.split(":").reverse();
     const line = `hostfwd_add net tcp:${address}:${port}-:${guestPort}`;
@@ -157,7 +167,7 @@ export class Qemu implements AsyncDisposable {
     return { devices: linux.read(this.#devices), serial, frames };
   }
 
-  /** Lets the guest go on, unless it has halted. */
+  /** Resumes the guest, unless it has halted. */
   async resume(): Promise<void> {
     this.isHeldBack = false;
     try {
@@ -167,7 +177,7 @@ export class Qemu implements AsyncDisposable {
     }
   }
 
-  /** Lets frames out. */
+  /** Sends buffered frames to the network. */
   async release(frames: Uint8Array): Promise<void> {
     if (frames.length > 0) await this.#timely(this.#network.write(frames));
   }
@@ -177,18 +187,18 @@ export class Qemu implements AsyncDisposable {
     await this.#ask("system_powerdown");
   }
 
-  /** Ends it without waiting. */
+  /** Kills the process without waiting for it. */
   kill(reason: unknown = new Error("QEMU was killed")): void {
     if (this.gone.aborted) return;
     this.#gone.abort(reason);
     try {
       this.#child?.kill("SIGKILL");
     } catch {
-      // It has ended by itself.
+      // It has already exited.
     }
   }
 
-  /** Ends it, and puts a failure into words, with its own last ones. */
+  /** Kills the process, and describes the error together with QEMU's last stderr output. */
   async explain(error: unknown): Promise<string> {
     await this[Symbol.asyncDispose]();
     return [textOf(error), this.#complaints.trim()].filter((it) => it !== "").join(": ");
@@ -224,7 +234,7 @@ export class Qemu implements AsyncDisposable {
       ...role === "boot" ? ["-S"] : ["-incoming", "defer"],
     ]);
     await this.#timely(connected);
-    // With this, it reads the next command while it carries out one, which shortens each pause.
+    // With "oob", QEMU reads the next command while it executes one, which shortens each pause.
     await this.#ask("qmp_capabilities", { enable: ["oob"] });
     if (network === "tap") joinBridge(linux, this.#tap, bridge!, host.randomBytes(5));
     if (role === "boot") return;
@@ -321,7 +331,8 @@ export class Qemu implements AsyncDisposable {
   }
 
   async #timely<T>(work: Promise<T>): Promise<T> {
-    // Beats are counted, so that a time in which this process stood still is not held against QEMU.
+    // Count ticks instead of elapsed time, so that a pause of this process does not count against
+    // QEMU.
     let seconds = 0;
     using _beat = this.#site.host.every(1000, () => {
       if (++seconds >= patienceSeconds) {

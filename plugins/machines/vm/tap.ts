@@ -1,4 +1,6 @@
-/** Taps and bridges, by the requests of netdevice(7): starting `ip` would delay a takeover. */
+/**
+ * Configures taps and bridges with the ioctls of netdevice(7). Running `ip` would delay a takeover.
+ */
 import { Buffer } from "node:buffer";
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -9,7 +11,7 @@ const [AF_INET, SOCK_DGRAM, ARPHRD_ETHER, CAP_NET_ADMIN] = [2, 2, 1, 12n];
 /** IFF_UP, IFF_BROADCAST and IFF_MULTICAST. */
 const upFlags = [0x03, 0x10];
 
-/** Whether this process has the right to make taps. */
+/** Whether this process may create tap devices. */
 export function mayMakeTaps(linux: Linux): boolean {
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(linux.proc("self/status"))![1]}`);
   return (capabilities >> CAP_NET_ADMIN & 1n) === 1n && linux.mayOpen("/dev/net/tun");
@@ -32,7 +34,7 @@ export function joinBridge(linux: Linux, tap: string, bridge: string, random: Ui
   }
 }
 
-/** Lets frames pass. */
+/** Brings a tap device up. */
 export function bringUp(linux: Linux, tap: string): void {
   request(linux, SIOCSIFFLAGS, tap, upFlags);
 }

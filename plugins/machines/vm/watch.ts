@@ -1,29 +1,35 @@
 /**
- * Has the kernel keep account of what QEMU writes to the guest's memory.
+ * Tracks QEMU's writes to guest memory with the kernel's help.
  *
- * That takes a userfaultfd which QEMU itself has made, and it has no command for one. So it is stopped
- * by ptrace while it waits in a system call, is made to run that instruction once more as
- * userfaultfd(2), and gets its registers back. A parent may do so without privileges.
+ * This needs a userfaultfd created by QEMU itself, and QEMU has no command for that. So QEMU is
+ * stopped with ptrace while it waits in a system call, made to repeat that instruction as
+ * userfaultfd(2), and given its registers back. A parent may do this without privileges.
  */
 import type { Host } from "../../../core/kernel/host.ts";
 import { userfaultFlags, WrittenPages } from "../../shared/written_pages.ts";
 import { callNumbers, type Linux } from "./linux.ts";
 
 const [SINGLESTEP, GETREGS, SETREGS, DETACH, SEIZE, INTERRUPT] = [9, 12, 13, 17, 0x4206, 0x4207];
-/** Places in `struct user_regs_struct`. */
+/** Indexes into `struct user_regs_struct`. */
 const [rax, rdi, origRax, rip] = [10, 14, 15, 16];
 const syscallInstructionBytes = 2n;
-/** What waitid(2) is told: one process, stopped or dead, and left for Deno to reap. */
+/** Arguments of waitid(2): wait until one process stops or exits, and leave it for Deno to reap. */
 const [P_PID, WSTOPPED, WEXITED, WNOWAIT] = [1, 2, 4, 0x1000000];
 const maxTries = 200;
 
-/** The writes of a child. */
+/** Tracks the dirty pages of a child process. */
 export interface Watch extends Disposable {
-  /** The pages that it has written since the last call. @throws if it has died, as they are unknown then. */
+  /**
+   * Returns the pages written since the last call. @throws if the child has died, since they are
+   * then unknown.
+   */
   take(): number[];
 }
 
-/** Watches where a child has mapped a memory file. @throws saying what is missing for that. */
+/**
+ * Tracks writes to a memory file that a child has mapped. @throws an error naming the missing
+ * prerequisite.
+ */
 export async function watchChild(
   { linux, host }: { readonly linux: Linux; readonly host: Host },
   pid: number,
@@ -50,7 +56,10 @@ export async function watchChild(
   };
 }
 
-/** The descriptor as the child knows it; undefined if that was not in a system call. */
+/**
+ * Creates a userfaultfd in the child and returns its number there. Undefined if the child was not
+ * in a system call.
+ */
 function userfaultIn(linux: Linux, pid: number): number | undefined {
   const trace = (request: number, data: BigInt64Array<ArrayBuffer> | 0 = 0) =>
     linux.call("ptrace", request, pid, 0, data);

@@ -1,6 +1,6 @@
 /**
- * The configuration of the plugin `swim`: where it gossips, under which key,
- * whom it joins, and every setting of the protocol, laid over a preset.
+ * The configuration of the `swim` plugin: addresses, keys, seeds, and protocol settings that
+ * override a preset.
  */
 import { type SwimConfig, swimPresets } from "@mycnet/protocols/swim";
 import { z } from "zod";
@@ -12,7 +12,7 @@ const address = z.string().max(300)
 const count = (least: number, most: number) => z.int().min(least).max(most);
 const span = () => requiredDuration({ maxMs: 86_400_000 });
 
-/** Settings of the protocol as a user writes them: those of {@linkcode SwimConfig}, durations without their unit. */
+/** The settings of {@linkcode SwimConfig} as a user writes them. Durations have no `Ms` suffix. */
 const tuning = {
   probeInterval: requiredDuration({ minMs: 10, maxMs: 600_000 })
     .describe("Time between probes (the SWIM protocol period)."),
@@ -165,7 +165,7 @@ export const swimConfig = z.strictObject({
 /** The parsed configuration. Durations are in ms. */
 export type SwimPluginConfig = z.output<typeof swimConfig>;
 
-/** What the machine is configured with: the preset, and what is set beside it. */
+/** The SWIM machine's configuration: the preset with the user's overrides. */
 export function machineConfig(config: SwimPluginConfig): SwimConfig {
   const preset = swimPresets[config.preset];
   const set = Object.keys(tuning)

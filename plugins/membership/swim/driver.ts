@@ -1,16 +1,13 @@
 /**
- * Drives the machines: one timer, one port, streams, and the lag of the event loop.
+ * Connects the gossip state machines to a timer, a port and streams, and measures event loop lag.
  *
- * A machine names the time at which it wants to be called. The timer is armed for
- * it, moved when it comes earlier, and when it fires too early (the wish moved to
- * later meanwhile, which every packet may do) merely armed again. Everything that
- * arrives goes straight in; nothing that a machine does may throw into a socket,
- * so what does throw is logged and counted here.
+ * The machines report when they next need to be called. The timer is moved when that time gets
+ * earlier. When it gets later, which any packet may cause, the timer fires early and is rearmed.
+ * Exceptions from a machine are logged here, so they never reach a socket.
  *
- * The lag meter is a timer of its own that compares when it fires with when it
- * should have. What it finds goes to the machine's local health: a process that
- * is late itself must not be quick to call others dead. The meter runs only for a while
- * after the machine's own timer was late, so that it does not wake an idle process.
+ * The lag meter is a separate timer that measures how late it fires. The result feeds the machine's
+ * local health, because a slow process must not be quick to declare others dead. The meter runs
+ * only for a while after the main timer was late, so it does not wake an idle process.
  */
 import { SerfError } from "@mycnet/protocols/serf";
 import type { SwimStream } from "@mycnet/protocols/swim";
@@ -25,7 +22,6 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 import type { GossipPort } from "./failover_port.ts";
 import type { Layer } from "./layer.ts";
 
-/** What a driver works with. */
 export interface DriverParts {
   readonly host: Host;
   readonly port: GossipPort;
@@ -38,7 +34,7 @@ const lagOnsetShare = 0.2;
 /** The lag meter stops after this many punctual measurements. */
 const lagMeterRounds = 40;
 
-/** What Serf's machine refuses, as errors of ours. */
+/** Maps Serf's error codes to mycnet's. */
 const codes: Readonly<Record<string, ErrorCode>> = {
   leaving: "closed",
   too_large: "too_large",
@@ -47,7 +43,7 @@ const codes: Readonly<Record<string, ErrorCode>> = {
   too_many_queries: "overloaded",
 };
 
-/** Drives one layer. Made before the layer, which sends through it. */
+/** Drives one layer. It is created before the layer, which sends through it. */
 export class GossipDriver implements Disposable {
   /** Packets that could not be sent. */
   dropped = 0;
@@ -73,7 +69,7 @@ export class GossipDriver implements Disposable {
     );
   }
 
-  /** Takes traffic from now on. */
+  /** Starts passing incoming traffic to the layer. */
   start(layer: Layer): void {
     const { swim } = layer;
     this.#layer = layer;
@@ -98,7 +94,7 @@ export class GossipDriver implements Disposable {
     try {
       if (!this.#port.send(to, bytes)) this.dropped++;
     } catch {
-      this.dropped++; // Too large for the socket, or an address that is none.
+      this.dropped++; // The packet is too large for the socket, or the address is invalid.
     }
   }
 
@@ -106,8 +102,8 @@ export class GossipDriver implements Disposable {
   readonly open: StreamDriver["open"] = (stream) => this.#streamDriver.open(stream);
 
   /**
-   * Runs something that calls the machines, and arms the timer anew. What it throws
-   * is logged, and the result false.
+   * Runs a call into the machines and rearms the timer. If the call throws, logs the error and
+   * returns false.
    */
   enter(run: (nowMs: number) => void): boolean {
     if (this.#ended) return true;
@@ -124,7 +120,7 @@ export class GossipDriver implements Disposable {
     }
   }
 
-  /** Runs a command of the machines, which may be refused: what it throws is the caller's. */
+  /** Like `enter`, but returns the command's result and throws its errors to the caller. */
   command<T>(run: (layer: Layer, nowMs: number) => T): T {
     if (this.#layer === undefined || this.#ended) {
       throw new MycnetError("closed", "membership has stopped");
@@ -141,7 +137,7 @@ export class GossipDriver implements Disposable {
     }
   }
 
-  /** Arms the timer for what the machines want now. */
+  /** Arms the timer for the machines' next deadline. */
   rearm(): void {
     if (!this.#ended) this.#timer.by(this.#layer?.protocol.nextTimerMs);
   }
@@ -175,7 +171,7 @@ export class GossipDriver implements Disposable {
     });
   }
 
-  /** Takes nothing in any more and ends every stream. */
+  /** Stops accepting traffic and closes all streams. */
   [Symbol.dispose](): void {
     this.#ended = true;
     this.#lagTimer?.[Symbol.dispose]();
@@ -183,23 +179,24 @@ export class GossipDriver implements Disposable {
   }
 }
 
-// Streams of gossip over connections.
+// Runs gossip streams over connections.
 //
-// The machine says what is said; here bytes go in and out. A stream is dialled
-// (or was accepted), told what arrives, asked for what to write after each call,
-// and closed once it is done and everything is written. One write is under way
-// at a time. At its deadline a stream is told that it timed out and its
-// connection is destroyed, so none outlives it. Of more than `maxAccepted` that were
-// accepted, those that get on least are ended before.
+// The machine decides the content; this code moves the bytes. After each call, a stream's output is
+// written, one write at a time. The connection is closed once the stream is done and flushed, and
+// destroyed at the stream's deadline. Above `maxAccepted` inbound streams, those with the least
+// progress are ended early.
 
-/** Accepted streams, for longer than a moment. By default the machine answers twice as many. */
+/**
+ * Maximum inbound streams, apart from brief bursts. By default the machine allows twice as many.
+ */
 const maxAccepted = 64;
 
-/** What streams are driven with. */
 export interface StreamParts {
   readonly host: Host;
   readonly port: Pick<Port, "dial">;
-  /** Runs something that calls the machine. False: it threw, which it must not, and that was logged. */
+  /**
+   * Runs a call into the machine. Returns false if the call threw, which is a bug and was logged.
+   */
   readonly enter: (run: (nowMs: number) => void) => boolean;
 }
 
@@ -217,7 +214,7 @@ export class StreamDriver implements Disposable {
     this.#shortage = parts.host.on(shortage, () => newcomers.thin(newcomers.size >> 1));
   }
 
-  /** Connects and drives a stream of the machine's. */
+  /** Dials and drives an outbound stream. */
   open(stream: SwimStream): void {
     if (this.#ended) return;
     void this.#start(stream, () => {}).dial();
@@ -236,7 +233,7 @@ export class StreamDriver implements Disposable {
     running.attach(connection, false);
   }
 
-  /** Ends all of them. */
+  /** Ends all streams. */
   [Symbol.dispose](): void {
     this.#ended = true;
     this.#shortage[Symbol.dispose]();
@@ -304,7 +301,7 @@ class RunningStream {
     this.#pump();
   }
 
-  /** Ends it at once; the machine is not told, since it ends too. */
+  /** Ends the stream at once, without telling the machine, which is stopping too. */
   end(): void {
     this.#finish();
     this.#connection?.destroy();
@@ -332,7 +329,7 @@ class RunningStream {
     this.#enter((nowMs) => this.#stream.handleClosed(error, nowMs));
   }
 
-  /** Ends it, and tells the machine why. */
+  /** Ends the stream, and reports the reason to the machine. */
   fail(reason: string): void {
     if (this.#over) return;
     this.#closed(reason);
@@ -346,7 +343,7 @@ class RunningStream {
     this.#gone();
   }
 
-  /** A machine that threw over this stream is done with it. */
+  /** Ends the stream if the machine throws. */
   #enter(run: (nowMs: number) => void): void {
     if (!this.#parts.enter(run)) this.end();
   }

@@ -1,9 +1,9 @@
 /**
- * The membership of this node: the contract over the machines.
+ * Implements the membership contract on the gossip state machines.
  *
- * Commands go down into the layer; what the layer tells becomes topics, hints,
- * memory, and calls of handlers. Handlers of events and queries are the user's:
- * they run outside the machine's call, and what they throw is logged.
+ * Commands are passed to the layer. The layer's events become topics, peer hints, persisted state
+ * and handler calls. User handlers of events and queries run outside the machine's call, and their
+ * exceptions are logged.
  */
 import type { SerfJoinReply, SerfQuery } from "@mycnet/protocols/serf";
 import type { GossipKeyring } from "@mycnet/protocols/swim";
@@ -39,13 +39,12 @@ import { generationOf, type Spoken, succeeds, type Tags } from "./tags.ts";
 /** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
 const longPauseProbes = 4;
 
-/** Tags that differ at run time from the configuration's. */
+/** Run-time overrides of the configured tags. An undefined value removes a tag. */
 type TagChanges = Readonly<Record<string, string | undefined>>;
 
-/** Addresses that one call joins. */
+/** Maximum addresses in one `join` call. */
 const maxJoined = 256;
 
-/** What it is made with. */
 interface GossipParts {
   readonly host: Host;
   /** This node's id. */
@@ -57,15 +56,15 @@ interface GossipParts {
   readonly port: Pick<FailoverPort, "update" | "remove">;
   readonly keyring: GossipKeyring;
   readonly keys: KeySource;
-  /** Between two probes, for how often a member should answer. */
+  /** The probe interval, from which the expected time between a member's acks is derived. */
   readonly probeIntervalMs: number;
-  /** All tags of this node, with the user's changes laid over. @throws when they do not fit. */
+  /** Returns all of this node's tags, with the overrides applied. @throws if they are too large. */
   readonly tags: (changes: TagChanges) => Tags;
-  /** What was changed by {@linkcode Gossip.setTags}, by earlier instances too. */
+  /** The overrides made by {@linkcode Gossip.setTags}. They survive a restart of the plugin. */
   readonly tagChanges: Record<string, string | undefined>;
   /** Raises this node's generation above another. False if that cannot be done. */
   readonly surpass: (generation: number) => boolean;
-  /** Makes the machines. */
+  /** Creates the layer. */
   readonly layer: (handler: LayerHandler) => Layer;
 }
 
@@ -90,7 +89,7 @@ export class Gossip implements Membership, MemberStates {
   #toldPartition = false;
   #toldTags: string;
   #left: Promise<void> | undefined;
-  /** Since when there are others. */
+  /** When this node last stopped being the only member. */
   #companyMs = 0;
 
   constructor(parts: GossipParts) {
@@ -113,7 +112,10 @@ export class Gossip implements Membership, MemberStates {
     return this.#nameLost;
   }
 
-  /** True when others are there and none has probed this node for long, as each should once in a round: they do not reach it where it says. */
+  /**
+   * True if there are other members but none has probed this node for a long time. They probably
+   * cannot reach its advertised address.
+   */
   get unreached(): boolean {
     const { swim } = this.layer;
     const sinceMs = Math.max(this.#companyMs, swim.probedMs);
@@ -169,7 +171,7 @@ export class Gossip implements Membership, MemberStates {
     await this.depart();
   }
 
-  /** Leaves so that nobody takes it for a failure; the next start is no rejoining. */
+  /** Leaves gracefully without persisting the leave, so the next run rejoins the known members. */
   depart(): Promise<void> {
     return this.#left ??= new Promise((resolve) =>
       this.#parts.driver.command((layer, nowMs) => layer.leave(nowMs, resolve))
@@ -177,7 +179,7 @@ export class Gossip implements Membership, MemberStates {
   }
 
   async forceLeave(id: string, prune = false): Promise<void> {
-    await Promise.resolve(); // Refusals reject.
+    await Promise.resolve(); // Makes errors reject instead of throwing synchronously.
     if (this.layer.member(id) === undefined) {
       throw noMember(id, this.members());
     }
@@ -189,7 +191,7 @@ export class Gossip implements Membership, MemberStates {
     const changes = { ...this.#parts.tagChanges, ...tags };
     const all = this.#parts.tags(changes);
     const told = JSON.stringify(all);
-    // Saying the same again would cost everybody a rumour.
+    // Unchanged tags would cost every member a needless broadcast.
     if (told !== this.#toldTags) {
       this.#parts.driver.command((layer, nowMs) => layer.setTags(all, nowMs));
     }
@@ -204,7 +206,7 @@ export class Gossip implements Membership, MemberStates {
     return this.#toldTags !== before;
   }
 
-  /** This node gossips at another address from now on. */
+  /** Advertises a new gossip address. */
   move(address: string): void {
     this.#parts.driver.command((layer, nowMs) =>
       layer.swim.updateAddress(...endpointOf(address), nowMs)
@@ -262,7 +264,7 @@ export class Gossip implements Membership, MemberStates {
           protocol.keys(operation, bytes, nowMs, resolve)
         ),
     );
-    // Plain objects, whatever members are called.
+    // Copied into plain objects, which is safe for any member name.
     return {
       members,
       replies,
@@ -276,7 +278,7 @@ export class Gossip implements Membership, MemberStates {
     return this.layer.protocol.distanceMs(a, b);
   }
 
-  /** Category `topology` of the metrics. */
+  /** The metrics of the category `topology`. */
   metrics(): Readonly<Record<string, number>> {
     return topologyMetrics(this.layer, {
       partitions: this.#partitions,
@@ -401,7 +403,10 @@ export class Gossip implements Membership, MemberStates {
     host.emit(memberEvent, { type, member: this.#shown(member) });
   }
 
-  /** A partition shows as several members lost within a suspicion, at least a third of the view. */
+  /**
+   * Detects a partition: at least two members, and a third of the view, fail within
+   * `partitionWithinMs`.
+   */
   #noteFailure(name: string): void {
     const { host } = this.#parts;
     const now = host.now();
@@ -422,9 +427,12 @@ export class Gossip implements Membership, MemberStates {
   }
 }
 
-/** A member is probed about once a period, by whomever; that none comes for so many has a chance of e^-30. */
+/**
+ * A member is probed about once per period, so this many periods without a probe have a probability
+ * of e^-30.
+ */
 const unprobedPeriods = 30;
-/** Failures so close together may have one cause, in ms. */
+/** Failures within this window may have a common cause. */
 const partitionWithinMs = 30_000;
 
 const sentences: Readonly<Record<MemberEvent["type"], string>> = {
@@ -437,22 +445,22 @@ const sentences: Readonly<Record<MemberEvent["type"], string>> = {
   reaped: "Member reaped.",
 };
 
-// What the user hangs on events and queries. Handlers run outside the machine's
-// call, so that they may call it, and what they throw is logged.
+// Dispatches user events and queries. Handlers run outside the machine's call, so they may call the
+// machine. Their exceptions are logged.
 
-/** Answers a query, or not. */
+/** Returns the response to a query, or undefined to send none. */
 export type QueryHandler = (
   message: GossipMessage,
 ) => Uint8Array | undefined | Promise<Uint8Array | undefined>;
 
-/** The handlers of one node. */
+/** The event and query handlers of one node. */
 export class UserHandlers {
   readonly #host: Host;
   readonly #enter: (run: (nowMs: number) => void) => void;
   readonly #events = new Map<string, Set<(message: GossipMessage) => void>>();
   readonly #queries = new Map<string, QueryHandler>();
 
-  /** @param enter runs something that calls the machines. */
+  /** @param enter Runs a call into the machines. */
   constructor(host: Host, enter: (run: (nowMs: number) => void) => void) {
     this.#host = host;
     this.#enter = enter;
@@ -462,7 +470,8 @@ export class UserHandlers {
   onEvent(name: string, handler: (message: GossipMessage) => void): Disposable {
     let handlers = this.#events.get(name);
     if (handlers === undefined) this.#events.set(name, handlers = new Set());
-    const own = (message: GossipMessage) => handler(message); // The same one may be added twice.
+    // Wrapped so that one function can be registered twice.
+    const own = (message: GossipMessage) => handler(message);
     handlers.add(own);
     return {
       [Symbol.dispose]: () => {
@@ -490,7 +499,7 @@ export class UserHandlers {
     };
   }
 
-  /** A user event arrived. */
+  /** Dispatches a user event. */
   event(message: GossipMessage): void {
     const host = this.#host;
     host.emit(userEvent, message);
@@ -506,7 +515,7 @@ export class UserHandlers {
     }
   }
 
-  /** A query arrived. */
+  /** Dispatches a query, and sends the handler's response. */
   async query(query: SerfQuery): Promise<void> {
     const host = this.#host;
     const { name, payload, time } = query;
@@ -527,20 +536,20 @@ export class UserHandlers {
   }
 }
 
-/** What is counted outside the machines. */
+/** The counters that are kept outside the machines. */
 export interface OwnCounts {
-  /** Partitions that were suspected. */
+  /** Suspected partitions. */
   readonly partitions: number;
-  /** Packets that did not leave. */
+  /** Packets that could not be sent. */
   readonly dropped: number;
-  /** Times that somebody used this node's id. */
+  /** Times that another member used this node's id. */
   readonly conflicts: number;
 }
 
-/** Those that rise and fall. */
+/** The topology metrics that are gauges. */
 export const topologyGauges: readonly string[] = ["members", "members_alive", "local_health_score"];
 
-/** Names in snake_case to numbers. */
+/** Collects the topology metrics under their snake_case names. */
 export function topologyMetrics(
   { swim, protocol }: Layer,
   own: OwnCounts,
@@ -581,7 +590,7 @@ export function topologyMetrics(
   };
 }
 
-/** The error about an id that no member has. */
+/** The error for an unknown member id. */
 export function noMember(id: string, members: readonly Member[]): MycnetError {
   const hint = didYouMean(id, members.map((it) => it.id));
   return new MycnetError("not_found", `unknown member ${JSON.stringify(id)}${hint}`, {

@@ -1,19 +1,17 @@
 /**
- * Finding the others, for as long as it takes.
+ * Finds and joins other members, retrying indefinitely.
  *
- * Candidates are the configured addresses, what discovery finds, and everybody
- * who was known before, in this life or an earlier one. While this node is alone
- * all of them are tried, soon and then ever more rarely. In company, one that
- * should be there and is not is tried every so often: a seed that never answered,
- * or a former member that is not alive here. So two halves of a cluster find each
- * other again whichever of them was reachable last, and however long it took.
- * Those who left are not looked for.
+ * The candidates are the configured addresses, discovered nodes, and members known from this or an
+ * earlier run, except those that left. While this node is the only member, it tries all of them
+ * with exponential backoff. Otherwise it periodically tries a few that are missing: seeds that
+ * never answered, and former members that are not alive. So a partition heals however long it
+ * lasted.
  *
- * An address at which somebody should gossip, and nobody does, is trouble while
- * this node is alone. One that was merely guessed is not: it may be of a node that
- * does not gossip. It is tried all the same, and said once. Where somebody does gossip, but under
- * a key that this node does not hold, that is trouble in any company: this node has missed a change
- * of the keys, perhaps with others.
+ * Failures degrade health in two cases:
+ *
+ * - This node is the only member and a known gossip address does not answer. A guessed address may
+ *   belong to a node that does not gossip, so its failure is only logged once.
+ * - A member uses a key that this node lacks, which means that this node missed a key rotation.
  */
 import type { SerfJoinReply, SerfMember } from "@mycnet/protocols/serf";
 import { foreignKey } from "@mycnet/protocols/swim";
@@ -26,39 +24,40 @@ import { backoffMs } from "../../../core/kit/time.ts";
 import type { Layer } from "./layer.ts";
 import { smallClusterNodes } from "../../shared/cluster_size.ts";
 
-/** The first pause while alone, in ms; doubled up to the interval. */
+/** The first retry delay while this is the only member. It doubles up to the reconnect interval. */
 const firstRetryMs = 500;
-/** Addresses tried at a time while alone. */
+/** Maximum addresses tried per round while this is the only member. */
 const maxAtOnce = 16;
-/** In company: former members, and seeds, tried at a time. */
+/** Maximum former members, and maximum seeds, tried per round while there are other members. */
 const maxInCompany = 2;
 
 /** In a large cluster a newly linked node gets time to join by itself, in ms per member. */
 const graceMsPerMember = 100;
 const maxGraceMs = 10_000;
 
-/** How a node gets the key that others use. */
+/** The remedy for a missed key rotation. */
 const keyRemedy =
   "unless that node was removed (`mycnet remove` lists removed nodes), run `mycnet keyring " +
   "list` on a member, then `mycnet keyring install` and `use` with its primary key here; or " +
   "copy its gossip.keyring and restart this node";
 
-/** What a joiner works with. */
 interface JoinerParts {
   readonly host: Host;
   readonly layer: Layer;
-  /** Where this node gossips now, `host:port`. */
+  /** This node's current gossip address, `host:port`. */
   readonly address: () => string;
-  /** What the configuration, discovery and links come to. */
+  /** The candidates from the configuration, discovery and links. */
   readonly seeds: () => Candidates;
-  /** Who was known, by name. */
+  /** Previously known members and their addresses. */
   readonly known: () => readonly (readonly [name: string, address: string])[];
-  /** Where removed nodes gossiped. A new node may be there, but a failure is no trouble. */
+  /**
+   * The gossip addresses of removed nodes. A new node may use one, but failures there are ignored.
+   */
   readonly removed?: () => readonly string[];
   readonly intervalMs: number;
   /** False once this node leaves. */
   readonly active: () => boolean;
-  /** Runs something that calls the machines. */
+  /** Runs a call into the machines. */
   readonly enter: (run: () => void) => void;
 }
 
@@ -69,12 +68,12 @@ export class Joiner implements Disposable {
   readonly #reached = new Set<string>();
   #timer: Timer | undefined;
   #graceTimer: Timer | undefined;
-  /** Rounds alone, since this node was alone or something changed. */
+  /** Consecutive rounds as the only member. It sets the backoff. */
   #rounds = 0;
   #busy = false;
   #ended = false;
   #tried: readonly string[] = [];
-  /** What was tried, or could have been, on no better ground than a guess. */
+  /** The candidate addresses that are only guesses. */
   #guesses: ReadonlySet<string> = new Set();
   #guessTold = false;
   #trouble: string | undefined;
@@ -84,12 +83,12 @@ export class Joiner implements Disposable {
     this.#parts = parts;
   }
 
-  /** Why this node is apart from others although it was told where they should be; undefined if it is not. */
+  /** Why this node cannot join the members that it was given, or undefined. */
   get trouble(): string | undefined {
     return this.#keyTrouble ?? (this.#alone ? this.#trouble : undefined);
   }
 
-  /** Begins, or begins anew: something changed that promises success. */
+  /** Starts a round at once and resets the backoff. Called when a join may succeed now. */
   start(): void {
     if (this.#ended) return;
     this.#rounds = 0;
@@ -147,7 +146,7 @@ export class Joiner implements Disposable {
     enter(() => layer.protocol.join(targets, host.now(), { done }));
   }
 
-  /** The trouble that failures amount to, if they do. */
+  /** The health problem that these failures indicate, if any. */
   #judge(errors: readonly (readonly [address: string, reason: string])[]): string | undefined {
     const first = errors.find(([address]) => !this.#guesses.has(address));
     if (first !== undefined) return `failed to join any member; ${first[0]}: ${first[1]}`;
@@ -162,7 +161,7 @@ export class Joiner implements Disposable {
     return undefined;
   }
 
-  /** Whether somebody gossips there under another key. */
+  /** Detects failures caused by an unknown gossip key. */
   #judgeKeys(errors: readonly (readonly [address: string, reason: string])[]): void {
     const address = errors.find(([, why]) => why.includes(foreignKey))?.[0];
     const known = this.#keyTrouble !== undefined;
@@ -181,13 +180,13 @@ export class Joiner implements Disposable {
     const { host, intervalMs } = this.#parts;
     const initial = alone ? firstRetryMs : intervalMs;
     this.#rounds = alone ? this.#rounds + 1 : 0;
-    // Spread out, so that a cluster that lost power does not knock in step.
+    // Jitter, so that the nodes of a cluster that lost power do not retry in lockstep.
     const backoff = { initial, cap: intervalMs, least: 0.5 };
     const waitMs = backoffMs(backoff, Math.max(0, this.#rounds - 1), host.random());
     this.#timer = host.after(waitMs, () => this.#round());
   }
 
-  /** While alone: a random choice of all. */
+  /** The targets while this is the only member: a random sample of all candidates. */
   #everybody(): string[] {
     const { address, seeds, known } = this.#parts;
     this.#reached.clear();
@@ -199,7 +198,7 @@ export class Joiner implements Disposable {
     return this.#choice([...all], maxAtOnce);
   }
 
-  /** In company: some of those who should be there and are not. */
+  /** The targets while there are other members: a random sample of the missing ones. */
   #missing(): string[] {
     const { address, layer, seeds, known } = this.#parts;
     const { swim } = layer;
@@ -218,7 +217,7 @@ export class Joiner implements Disposable {
     return [...new Set(chosen)];
   }
 
-  /** At most `count` of them, chosen at random. */
+  /** A random sample of at most `count` addresses. */
   #choice(from: readonly string[], count: number): string[] {
     const { host } = this.#parts;
     const left = [...from];
@@ -230,30 +229,29 @@ export class Joiner implements Disposable {
   }
 }
 
-// Gossip addresses of nodes that are no members yet.
+// Candidate gossip addresses from discovery.
 //
-// From discovery: sources speak of nodes, mostly of where they
-// take links; a source that knows where a node gossips says so in its metadata
-// under `gossip`, and for the others the port is tried at which a node with this
-// one's configuration would gossip: a guess, which is nobody's fault when it is wrong.
+// Discovery sources mostly report link addresses. A source that knows a node's gossip address puts
+// it in the metadata key `gossip`. For other nodes the port is guessed, assuming that they are
+// configured like this one.
 
-/** Addresses of one source that are looked at, of each kind. */
+/** Maximum addresses used per source, for known and for guessed ones. */
 const maxAddresses = 256;
-/** How long to wait after a source's watch broke, in ms. */
+/** The retry delay after a source's watch fails. */
 const retryMs = 30_000;
 
-/** The gossip port of a node that takes links at a port; undefined if there can be none. */
+/** Maps a link port to the corresponding gossip port, or undefined if there is none. */
 type GossipPort = (linkPort: number) => number | undefined;
 
-/** Addresses to try, by how it is known that somebody gossips there. */
+/** Gossip addresses to try. */
 export interface Candidates {
-  /** Somebody says so: a person, a source, or the node itself. */
+  /** Addresses given by the configuration, a discovery source or the node itself. */
   readonly told: readonly string[];
-  /** By the rule for the port alone. */
+  /** Addresses derived from a link port. */
   readonly guessed: readonly string[];
 }
 
-/** Where a discovered node may gossip. Never throws. */
+/** The candidate addresses of a discovered node. Never throws. */
 export function candidatesOf(node: DiscoveredNode, gossipPort: GossipPort): Candidates {
   const told = node.metadata?.gossip;
   return told === undefined
@@ -261,7 +259,7 @@ export function candidatesOf(node: DiscoveredNode, gossipPort: GossipPort): Cand
     : { told: [told], guessed: [] };
 }
 
-/** Where a node would gossip that takes links at these addresses. Never throws. */
+/** Guesses gossip addresses from link addresses. Never throws. */
 function guessedFrom(addresses: readonly string[], gossipPort: GossipPort): string[] {
   const found = new Set<string>();
   for (const address of addresses) {
@@ -270,25 +268,24 @@ function guessedFrom(addresses: readonly string[], gossipPort: GossipPort): stri
       const beside = gossipPort(port);
       if (host !== "" && beside) found.add(formatHostPort(host, beside));
     } catch {
-      // No address that gossip could use.
+      // Not an address that gossip can use.
     }
   }
   return [...found];
 }
 
-/** What following a source needs. */
 interface FollowParts {
   readonly host: Host;
   readonly source: Discovery;
   /** The id of this node, which is left out. */
   readonly self: string;
-  /** What is tried where none is told. */
+  /** Guesses the port of nodes that report no gossip address. */
   readonly gossipPort: GossipPort;
-  /** Runs with the whole list, now and at every change. */
+  /** Called with the whole list, initially and at every change. */
   readonly found: (candidates: Candidates) => void;
 }
 
-/** Follows a source until disposed. */
+/** Watches a discovery source until disposed of. */
 export function followSource(parts: FollowParts): AsyncDisposable {
   const abort = new AbortController();
   const done = run(parts, abort.signal);
@@ -325,26 +322,26 @@ async function run(parts: FollowParts, signal: AbortSignal): Promise<void> {
   }
 }
 
-// Gossip addresses out of links. A hello says where its sender gossips, and that is
-// tried for a peer that is no member yet; without it the port is guessed, as for a
-// node out of discovery: the link may have been made before the peer gossiped. Once
-// a linked peer is a member, or has said where it gossips, nothing is left to guess
-// about the addresses where it takes links.
+// Candidate gossip addresses from links.
+//
+// A peer that is not a member is tried at the gossip address in its hello. The link may predate the
+// peer's gossip, so without that address the port is guessed. Guesses for a peer are dropped once
+// it is a member or has reported its address.
 
-/** Linked peers that are no members, of which the addresses are tried: one leads to the others. */
+/** Maximum linked non-members that are tried. One is enough to reach the others. */
 const maxStrangers = 16;
 
-/** What is looked at. */
+/** The inputs of {@linkcode candidatesNow}. */
 interface LinkedParts {
   readonly peers: readonly PeerInfo[];
-  /** What discovery found, one entry a source. */
+  /** The candidates from discovery, one entry per source. */
   readonly found: Iterable<Candidates>;
-  /** What gossip says of a node; undefined for one that it does not know. */
+  /** A node's state in gossip, or undefined if it is unknown. */
   readonly stateOf: (id: string) => SerfMember["state"] | undefined;
   readonly gossipPort: GossipPort;
 }
 
-/** True for a peer that should be a member and is none: not known to gossip, or given up by it. */
+/** Whether a peer should be a member but is unknown to gossip or considered dead. */
 export function isStranger(
   type: PeerInfo["type"],
   state: SerfMember["state"] | undefined,
@@ -352,7 +349,7 @@ export function isStranger(
   return type !== "hyphae" && (state === undefined || state === "dead");
 }
 
-/** Where to look for members: at what discovery found, and at strangers. */
+/** Combines the candidates from discovery and from linked non-members. */
 export function candidatesNow({ peers, found, stateOf, gossipPort }: LinkedParts): Candidates {
   const told = new Set<string>();
   const guessed = new Set<string>();

@@ -1,12 +1,10 @@
 /**
- * Where gossip keys come from and where changes of them go, and the cipher under them.
+ * Loads, persists and rotates gossip keys, and implements their cipher.
  *
- * A keyring file is a JSON array of keys in base64, the one in use first, which
- * is also how Serf keeps one. `mycnet init` makes it. When the keys are changed
- * in the running cluster the file is rewritten as a whole, readable by its owner
- * alone, so that a restart begins with what the cluster uses by then. A key that
- * stands in the configuration is nobody's to rewrite: changes then last until
- * the restart, and the log says so.
+ * A keyring file is a JSON array of base64 keys with the primary key first, as in Serf.
+ * `mycnet init` creates it. When the running cluster changes its keys, the file is rewritten
+ * atomically and readable only by its owner, so a restart uses the current keys. A key in the
+ * configuration is never rewritten: changes then last until the restart, and a warning is logged.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { resolve } from "node:path";
@@ -29,7 +27,7 @@ import { createCipheriv, createDecipheriv, timingSafeEqual } from "node:crypto";
 import { ghash } from "@noble/ciphers/_polyval.js";
 import { parseSettings } from "../../shared/settings_json.ts";
 
-/** A key from its base64; undefined unless it is 16, 24 or 32 bytes. */
+/** Decodes a base64 key. Returns undefined unless it is 16, 24 or 32 bytes. */
 export function parseKey(text: string): Uint8Array | undefined {
   try {
     const key = Uint8Array.fromBase64(text);
@@ -39,32 +37,32 @@ export function parseKey(text: string): Uint8Array | undefined {
   }
 }
 
-/** A key as it is written. */
+/** Encodes a key as base64. */
 export function formatKey(key: Uint8Array): string {
   return Uint8Array.from(key).toBase64();
 }
 
-/** What the configuration says about keys. */
+/** The key settings of the plugin's configuration. */
 interface KeyConfig {
   readonly encryptKey?: string | undefined;
   readonly keyringPath?: string | undefined;
   readonly insecure: boolean;
 }
 
-/** The keys of this node. */
+/** Supplies this node's gossip keys, and persists changes to them. */
 export interface KeySource {
-  /** The keys at the start, the one in use first. Empty: plain text. */
+  /** The keys at startup, primary first. Empty if gossip is unencrypted. */
   readonly keys: readonly Uint8Array[];
-  /** The ring has changed: keeps it. Resolves to whether a restart will know it. */
+  /** Persists a changed keyring. Resolves to false if the write failed. */
   changed(ring: GossipKeyring): Promise<boolean>;
-  /** Resolves when all changes are kept. */
+  /** Resolves when all pending writes have ended. */
   settled(): Promise<void>;
 }
 
 /**
- * Finds the keys.
- * @throws {MycnetError} `gossip_key_missing` when there is none and gossip may not be in plain
- * text, `config_invalid` for a damaged file.
+ * Loads the keys from the configuration or the keyring file.
+ * @throws {MycnetError} `gossip_key_missing` if there is no key and `insecure` is not set,
+ * `config_invalid` for a damaged file.
  */
 export async function loadKeys(
   config: KeyConfig,
@@ -84,7 +82,7 @@ export async function loadKeys(
           "Gossip keys changed, but the key is set in the configuration; update it before " +
             "restarting.",
         );
-        return Promise.resolve(true); // As far as that is up to this node.
+        return Promise.resolve(true); // There is nothing for this node to write.
       },
       settled: () => Promise.resolve(),
     };
@@ -92,7 +90,7 @@ export async function loadKeys(
   const path = config.keyringPath === undefined
     ? clusterPaths(stateDir).gossipKeyring
     : resolve(baseDir, config.keyringPath);
-  // One that the configuration places may be read by Serf agents as well.
+  // A file at a configured path is not encrypted, because Serf agents may read it too.
   const write = config.keyringPath === undefined
     ? (text: string) => writeSecret(path, text, host)
     : (text: string) => writeWhole(path, text, privateMode, host.id().slice(0, 8));
@@ -182,14 +180,16 @@ class KeyringFile implements KeySource {
   }
 }
 
-/** Until a new key is used, in ms: by then others have heard of it over their links. */
+/** The delay before a new key becomes primary. Other nodes learn it over their links meanwhile. */
 const installMs = 2000;
-/** Until the former keys are not understood any more, in ms. */
+/** How long the old keys are still accepted after that. */
 const farewellMs = 10_000;
-/** Until keys that could not be kept are written again, in ms. */
+/** The retry delay after a failed write of the keys. */
 const rewriteMs = 60_000;
 
-/** Puts another key in the place of all, without a moment at which members do not understand each other. */
+/**
+ * Rotates to a single new key in stages, so that members can always decrypt each other's messages.
+ */
 export class KeyReplacement implements GossipKeys, Disposable {
   static {
     freeMethods(this);
@@ -200,7 +200,7 @@ export class KeyReplacement implements GossipKeys, Disposable {
   readonly #changed: () => Promise<boolean>;
   readonly #stop = new AbortController();
 
-  /** @param changed runs after each change of the ring, and resolves to whether that is kept. */
+  /** @param changed Persists the keyring after each change. Resolves to whether that succeeded. */
   constructor(host: Host, ring: GossipKeyring, changed: () => Promise<boolean>) {
     this.#host = host;
     this.#ring = ring;
@@ -233,20 +233,20 @@ export class KeyReplacement implements GossipKeys, Disposable {
   }
 }
 
-// AES-GCM (NIST SP 800-38D), synchronous, as gossip wants it: 12 bytes of nonce
-// first, 16 of tag last.
+// Synchronous AES-GCM (NIST SP 800-38D) in gossip's layout: a 12-byte nonce first, a 16-byte tag
+// last.
 //
-// The runtime's node:crypto has no AES-192-GCM. Keys of 24 bytes are rare, but Serf
-// takes them, and a keyring that refuses one key blocks a rotation. So for them the
-// mode is put together out of AES-192-CTR and GHASH. (The `gcm` of @noble/ciphers
-// would do, but loading its tables takes every node 15 ms of its start.)
+// Deno's node:crypto has no AES-192-GCM. Keys of 24 bytes are rare, but Serf accepts them, and a
+// node that refuses a key blocks its rotation. For those keys the mode is built from AES-192-CTR
+// and GHASH. The `gcm` of @noble/ciphers would work, but loading its tables adds 15 ms to every
+// node's start.
 
 const nonceBytes = 12;
 const tagBytes = 16;
 
 const algorithm = (key: Uint8Array) => key.length === 16 ? "aes-128-gcm" : "aes-256-gcm";
 
-/** @param randomBytes for nonces: a key must never see one twice. */
+/** Creates the cipher. @param randomBytes Generates nonces, which must never repeat for a key. */
 export function gcmCipher(randomBytes: (length: number) => Uint8Array): GossipCipher {
   return {
     seal(key, plain, additional) {
@@ -286,7 +286,7 @@ export function gcmCipher(randomBytes: (length: number) => Uint8Array): GossipCi
   };
 }
 
-/** AES-192-CTR from the counter of `first`. */
+/** AES-192-CTR, with the block counter starting at `first`. */
 function counter192(
   key: Uint8Array,
   nonce: Uint8Array,
@@ -314,7 +314,7 @@ function tag192(
   return counter192(key, nonce, 1, hash.digest());
 }
 
-/** One whole run of a cipher; without its end the runtime would keep it. */
+/** Runs a cipher to completion. Without `final` the runtime would retain it. */
 function whole(cipher: ReturnType<typeof createCipheriv>, bytes: Uint8Array): Uint8Array {
   const out = cipher.update(bytes);
   cipher.final();

@@ -29,44 +29,47 @@ export type LayerMember = Pick<
   "name" | "address" | "tags" | "state" | "incarnation" | "sinceMs"
 >;
 
-/** What a layer tells. None may throw. */
+/** The callbacks of a layer. None may throw. */
 export interface LayerHandler {
-  /** A datagram to send; the bytes are valid during the call only. */
+  /** Sends a datagram. The bytes are valid only during the call. */
   packet(to: string, bytes: Uint8Array): void;
-  /** A stream to open. */
+  /** Opens a stream. */
   open(stream: SwimStream): void;
-  /** Something happened to a member. */
+  /** A member's state or tags changed. */
   member(type: MemberEvent["type"], member: LayerMember): void;
   /** A direct probe was answered. */
   answered(name: string, nowMs: number): void;
-  /** The process stood still. */
+  /** This process was paused. */
   paused(ms: number): void;
-  /** Our incarnation rose. */
+  /** This node's incarnation increased. */
   incarnation(incarnation: number): void;
-  /** A user event arrived; the bytes are the receiver's to keep. */
+  /** A user event arrived. The handler may keep the bytes. */
   userEvent(name: string, payload: Uint8Array, time: number): void;
   /** A query arrived. */
   query(query: SerfQuery): void;
   /** The keys were changed. */
   keyring(): void;
-  /** Somebody's state was refused as a whole: it is of another kind of cluster, or of another one. */
+  /** A remote state was rejected, because it is from another cluster or uses another protocol. */
   refused(address: string, reason: string): void;
-  /** Somebody uses our name at this address. */
+  /** Another member at this address uses this node's name. */
   conflict(address: string): void;
-  /** Another one has our name: a later start of this node, or the one that others voted for. */
+  /** Another process has won this node's name, as a later run or by the members' vote. */
   nameLost(): void;
-  /** The vote about our name went to us. */
+  /** This node won the vote on its name. */
   nameKept(): void;
-  /** Whether a member at another address speaks later than the one that is known; undefined if that cannot be told. */
+  /**
+   * Whether an announcement from another address supersedes the known one. Undefined if that is
+   * unknown.
+   */
   succeeds(other: Spoken, known: Spoken): boolean | undefined;
-  /** Why somebody may not be a member, or undefined. */
+  /** Returns why a node may not be a member, or undefined to admit it. */
   admit(name: string, tags: Tags): string | undefined;
 }
 
-/** What a layer is made with. */
+/** The options of a layer. */
 export interface LayerParts {
   readonly name: string;
-  /** `host:port` as others reach this node; the host a literal IP address. */
+  /** The advertised `host:port`. The host is an IP address. */
   readonly address: string;
   readonly config: SwimConfig;
   readonly incarnation: number;
@@ -80,7 +83,7 @@ export interface LayerParts {
   readonly tombstoneMs: number;
 }
 
-/** An address as SWIM wants it. @throws {TypeError} unless it is literal. */
+/** Converts an address to SWIM's form. @throws {TypeError} unless the host is an IP address. */
 export function endpointOf(address: string): readonly [ip: Uint8Array, port: number] {
   const { host, port } = parseHostPort(address);
   const ip = parseIp(host);

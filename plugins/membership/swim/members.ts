@@ -1,4 +1,7 @@
-/** Members as others see them: as the contract shows them, as hints to the peers, and their phi. */
+/**
+ * Views of members for the rest of the node: the contract's `Member`, query replies, peer hints and
+ * phi values.
+ */
 import { PhiAccrualDetector } from "@mycnet/protocols/phi";
 import {
   MemberCoalescer,
@@ -24,13 +27,13 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 import type { LayerMember } from "./layer.ts";
 import { readTags } from "./tags.ts";
 
-/** What is known of a member beside what the machines say. */
+/** The fields of a member that do not come from the layer's record. */
 interface MemberExtras {
   readonly phi: number | undefined;
   readonly distanceMs: number | undefined;
 }
 
-/** A member as the contract shows it. */
+/** Converts a layer's member to the contract's type. */
 export function shownMember(host: Host, member: LayerMember, extras: MemberExtras): Member {
   const { name, address, state, incarnation, tags, sinceMs } = member;
   const now = host.now();
@@ -49,9 +52,9 @@ export function shownMember(host: Host, member: LayerMember, extras: MemberExtra
 }
 
 /**
- * The replies of one query, in the order of their arrival. The machine bounds how
- * many there can be. Leaving the loop, or the signal, ends the query.
- * @param ask sends it.
+ * Iterates over the replies to a query in arrival order. The machine bounds their number. Leaving
+ * the loop, or aborting the signal, ends the query.
+ * @param ask Sends the query.
  */
 export function repliesOf(
   ask: (listener: SerfQueryListener) => SerfQueryHandle,
@@ -104,15 +107,15 @@ export function repliesOf(
   };
 }
 
-// Changes of members for handlers that would rather hear of many at once: the
-// machine of protocols/serf/coalesce.ts on the host's clock, one for each handler.
+// Batched member events: one coalescer (protocols/serf/coalesce.ts) per handler, on the host's
+// clock.
 
 /** The longest that changes may be held back, in ms. */
 const longestMs = 600_000;
 
 /**
- * Follows the members until disposed. What the handler throws is logged.
- * @throws {MycnetError} `invalid_argument` for times that are none.
+ * Calls the handler with batches of member changes until disposed of. Its exceptions are logged.
+ * @throws {MycnetError} `invalid_argument` if a time is out of range.
  */
 export function followCoalesced(
   host: Host,
@@ -145,17 +148,21 @@ export function followCoalesced(
   };
 }
 
-// Members as hints to the peers: who is alive, and where it takes links. What
-// gossip says of a node is shown until its handshake tells; a member that is dead
-// or has left is no hint any more. A name under which a member takes links may mean
-// nothing here; the address at which it gossips is known to work.
+// Passes live members and their link addresses to the peers plugin as hints.
+//
+// A node is described by its gossip tags until its handshake replaces them. The hint is withdrawn
+// when the member dies or leaves. A host name in a link address may not resolve here, but the
+// member's gossip host is known to work.
 
 interface MemberHint {
   readonly key: string;
   readonly hint: Disposable;
 }
 
-/** Addresses for links, and after those with a name the same ports at the host where the member gossips. */
+/**
+ * Returns the link addresses, followed by a copy of each named one with the gossip host's IP
+ * address.
+ */
 function withLiterals(linkAddresses: readonly string[], gossip: string): readonly string[] {
   const { host } = parseHostPort(gossip);
   const literal = linkAddresses.flatMap((address) => {
@@ -174,7 +181,7 @@ export class MemberHints implements Disposable {
   readonly #log: Logger;
   readonly #held = new Map<string, MemberHint>();
 
-  /** @param cluster members of another one are no peers. */
+  /** @param parts Members of a cluster other than `cluster` get no hints. */
   constructor(
     parts: {
       readonly self: string;
@@ -189,7 +196,7 @@ export class MemberHints implements Disposable {
     this.#log = parts.log;
   }
 
-  /** A member came, changed or went. */
+  /** Adds, replaces or withdraws a member's hint. */
   update({ name, address, state, tags }: LayerMember): void {
     if (name === this.#self) return;
     const facts = state === "alive" || state === "suspect" ? readTags(name, tags) : undefined;
@@ -217,34 +224,35 @@ export class MemberHints implements Disposable {
     }
   }
 
-  /** A member is forgotten. */
+  /** Withdraws a member's hint. */
   remove(name: string): void {
     this.#held.get(name)?.hint[Symbol.dispose]();
     this.#held.delete(name);
   }
 
-  /** Withdraws all. */
+  /** Withdraws all hints. */
   [Symbol.dispose](): void {
     for (const { hint } of this.#held.values()) hint[Symbol.dispose]();
     this.#held.clear();
   }
 }
 
-// The accrual detectors of all members (Hayashibara 2004), fed by the answers to
-// probes. Probing is randomised round-robin, so each member answers about once in
-// as many periods as there are others; that is where a detector starts. What it
-// says is advice for balancing and for people: membership does not ask it.
+// Phi accrual failure detectors (Hayashibara 2004) for all members, fed by probe acks.
+//
+// Probing is randomised round-robin, so with n other members each answers about once per n periods.
+// That is a detector's initial interval. Phi is only advice for load balancing and operators;
+// membership does not use it.
 
-/** Intervals remembered of each member: 8 bytes each. */
+/** Intervals remembered per member, 8 bytes each. */
 const window = 32;
-/** The share of a mean interval that is forgiven as jitter of the round-robin order. */
+/** The fraction of the mean interval that is tolerated as jitter of the round-robin order. */
 const jitterShare = 0.5;
 
 /** Keeps a phi accrual failure detector for each member. */
 export class PhiBoard {
   readonly #detectors = new Map<string, PhiAccrualDetector>();
 
-  /** A member answered; `usualMs` is how often one does. */
+  /** Records an ack. `usualMs` is the expected interval between acks. */
   heard(name: string, nowMs: number, usualMs: number): void {
     let detector = this.#detectors.get(name);
     if (detector === undefined) {
@@ -258,17 +266,16 @@ export class PhiBoard {
     detector.heard(nowMs);
   }
 
-  /** How suspect its silence is; undefined before it ever answered. */
+  /** A member's phi, or undefined if it has never answered. */
   phi(name: string, nowMs: number): number | undefined {
     return this.#detectors.get(name)?.phi(nowMs);
   }
 
-  /** A member is gone. */
   forget(name: string): void {
     this.#detectors.delete(name);
   }
 
-  /** This process stood still. */
+  /** Discounts a pause of this process. */
   excuse(ms: number): void {
     for (const detector of this.#detectors.values()) detector.excuse(ms);
   }

@@ -1,14 +1,13 @@
 /**
- * What a member must not forget: its incarnation, the Lamport clocks, where others
- * were, and whether it was told to leave. Serf keeps the same in its snapshot.
+ * The gossip state that survives a restart, like Serf's snapshot.
  *
- * The incarnation has to grow over restarts, or rumours of the old process would
- * outrank the new one; so the first one is durable before anything is sent. Who
- * was known is what lets a member find back after everybody else has restarted
- * at the addresses of old, and what lets a partition heal however long it took. The
- * clocks keep what happened before a restart from being told as news after it. Who
- * was told to leave seeks nobody by itself at its next start; to be stopped is not
- * to be told to leave.
+ * - The incarnation must grow across restarts, or broadcasts about the old process would outrank
+ *   the new one. The first one is durable before anything is sent.
+ * - The known members let a node rejoin after all others have restarted at their old addresses, and
+ *   let a partition heal however long it lasted.
+ * - The Lamport clocks keep events from before a restart from being delivered as new.
+ * - A node that was told to leave does not rejoin the known members at its next start. Stopping
+ *   does not count as leaving.
  *
  * A new incarnation is written at once, and other changes together within a second. In a large
  * cluster new members wait longer: each write has two fsyncs, and the file already names enough
@@ -23,29 +22,29 @@ import { textOf } from "@mycnet/protocols/text";
 import { jsonFields } from "../../../core/kit/parsing.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
 
-/** Others that are remembered; whoever was heard of longest ago goes first. */
+/** Maximum remembered members. The least recently seen is evicted first. */
 export const maxKnown = 1024;
 /** The name of the file. */
 export const memoryFile = "gossip.json";
 const writeAfterMs = 1000;
-/** A new member is saved after so many ms per live member, within these limits. */
+/** A new member is saved after `perMemberMs` per live member, but at most `maxMs`. */
 const memberDelay = { perMemberMs: 100, maxMs: 30_000 };
-/** When a write that failed is tried again. */
+/** The retry delay after a failed write. */
 const retryAfterMs = 30_000;
 
 interface MemoryRecord {
   readonly version: number;
   readonly incarnation: number;
   readonly clocks: SerfClocks;
-  /** It was told to leave, and has not been among others since. Absent: false. */
+  /** True if the node was told to leave and has not rejoined since. Default false. */
   readonly left?: boolean;
-  /** Names and addresses, the one that was heard of last at the end. */
+  /** Names and addresses, most recently seen last. */
   readonly known: readonly (readonly [name: string, address: string])[];
 }
 
 const noClocks: SerfClocks = { member: 0, event: 0, query: 0 };
 
-/** Reads what was written; undefined if it makes no sense. */
+/** Parses the file. Returns undefined if it is malformed. */
 function parse(text: string): MemoryRecord | undefined {
   const value: Partial<MemoryRecord> = jsonFields(text);
   if (!isCount(value.incarnation)) return undefined;
@@ -76,7 +75,7 @@ export class GossipMemory implements AsyncDisposable {
   readonly #timer: LazyTimer;
   #writing: Promise<void> | undefined;
   #dirty = false;
-  /** The last write failed, which was said. */
+  /** True if the last write failed, which has been logged. */
   #failing = false;
   #ended = false;
   #readClocks: () => SerfClocks = () => this.#clocks;
@@ -92,8 +91,8 @@ export class GossipMemory implements AsyncDisposable {
   }
 
   /**
-   * Reads it and makes the new incarnation durable. Where the disk does neither, the member
-   * begins as it can, and is at worst taken for its earlier start until it has denied that.
+   * Loads the state and makes the new incarnation durable. If the disk fails, the node starts
+   * anyway; at worst it is mistaken for its previous run until it refutes that.
    * @throws `format_too_new`.
    */
   static async load(store: Store, host: Host): Promise<GossipMemory> {
@@ -119,7 +118,7 @@ export class GossipMemory implements AsyncDisposable {
     return memory;
   }
 
-  /** The first incarnation of this process, then what {@linkcode GossipMemory.incarnated} said. */
+  /** The current incarnation. */
   get incarnation(): number {
     return this.#incarnation;
   }
@@ -129,44 +128,44 @@ export class GossipMemory implements AsyncDisposable {
     return this.#clocks;
   }
 
-  /** Who was known, the one that was heard of last at the end. */
+  /** The known members, most recently seen last. */
   get known(): readonly (readonly [name: string, address: string])[] {
     return [...this.#known];
   }
 
-  /** True once this node was told to leave, in this life or an earlier one, until it is among others again. */
+  /** True from a leave, in this or an earlier run, until the node rejoins. */
   get hasLeft(): boolean {
     return this.#left;
   }
 
-  /** Has the clocks read at each write from now on. */
+  /** Sets the function that supplies the clocks at each write. */
   followClocks(read: () => SerfClocks): void {
     this.#readClocks = read;
   }
 
-  /** The incarnation rose. */
+  /** Persists a higher incarnation at once. */
   incarnated(incarnation: number): void {
     this.#incarnation = incarnation;
     this.#dirty = true;
     this.#start();
   }
 
-  /** This node was told to leave. */
+  /** Records that this node was told to leave. */
   left(): void {
     this.#left = this.#dirty = true;
     this.#start();
   }
 
-  /** This node is among others. */
+  /** Records that this node has rejoined. */
   returned(): void {
     if (!this.#left) return;
     this.#left = false;
     this.#later();
   }
 
-  /** A member is there, as one of `liveCount`. */
+  /** Records a live member. `liveCount` sets the delay of the write. */
   saw(name: string, address: string, liveCount: number = 1): void {
-    // Deleted first, so that the order of the map is the order of the latest news.
+    // Deleted first, so that the map stays ordered by recency.
     this.#known.delete(name);
     this.#known.set(name, address);
     if (this.#known.size > maxKnown) this.#known.delete(this.#known.keys().next().value!);
@@ -174,21 +173,21 @@ export class GossipMemory implements AsyncDisposable {
     this.#later(Math.min(maxMs, Math.max(writeAfterMs, perMemberMs * liveCount)));
   }
 
-  /** A member is gone for good: it left, or was removed. */
+  /** Forgets a member that left or was removed. */
   forget(name: string): void {
     if (this.#known.delete(name)) this.#later();
   }
 
-  /** The clocks went on. */
+  /** Schedules a write because the clocks advanced. */
   ticked(): void {
     this.#later();
   }
 
-  /** Writes what is not written yet. */
+  /** Writes any pending changes. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#ended = true;
     this.#timer[Symbol.dispose]();
-    this.#dirty = true; // The clocks, if nothing else.
+    this.#dirty = true; // The clocks may have changed.
     this.#start();
     await this.#writing;
   }

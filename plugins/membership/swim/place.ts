@@ -1,23 +1,23 @@
 /**
- * Where this node gossips, as others reach it. The peers decide by which address of the machine;
- * gossip carries it as bytes, so a name is resolved, anew every minute. Machines move: then the
- * members are told.
+ * The gossip address that this node advertises.
+ *
+ * The peers plugin chooses among the machine's addresses. Gossip carries the address as bytes, so a
+ * host name is resolved, and again every minute. A changed address is announced to the members.
  */
 import { addressesChanged, type Peers } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
 
-/** Between two times that an advertised name is resolved, in ms. */
+/** How often an advertised host name is resolved. */
 const resolveMs = 60_000;
 
-/** What it works with. */
 interface PlaceParts {
   readonly host: Host;
   readonly peers: Pick<Peers, "literalAddress">;
-  /** Where the port is bound. */
+  /** The bound address. */
   readonly bound: string;
-  /** What the configuration says now. */
+  /** Returns the configured address to advertise, if any. */
   readonly advertised: () => string | undefined;
 }
 
@@ -25,7 +25,7 @@ interface PlaceParts {
 export class Place implements Disposable {
   /** `host:port`, the host a literal IP address. */
   address: string;
-  /** Runs when it is another one. */
+  /** Called when the address changes. */
   onMoved: ((address: string) => void) | undefined;
   readonly #parts: PlaceParts;
   readonly #undo = new DisposableStack();
@@ -38,7 +38,9 @@ export class Place implements Disposable {
     this.#undo.use(parts.host.every(resolveMs, () => parts.advertised() !== undefined && look()));
   }
 
-  /** Finds it, and follows it until disposed. @throws as `Peers.literalAddress`. */
+  /**
+   * Determines the address, and tracks it until disposed of. @throws Like `Peers.literalAddress`.
+   */
   static async find(parts: PlaceParts): Promise<Place> {
     const { peers, bound, advertised } = parts;
     return new Place(parts, await peers.literalAddress(bound, advertised()));
@@ -57,23 +59,26 @@ export class Place implements Disposable {
       this.address = address;
       this.onMoved?.(address);
     } catch {
-      // The name did not resolve this time: what was told stands.
+      // The name did not resolve this time, so keep the current address.
     }
   }
 }
 
-// Where gossip listens unless it is told: at the host where the node takes links, 946
-// ports above. So the usual 7000 gives Serf's usual 7946, several nodes on one machine
-// that differ in `node.bindAddress` differ in both ports, and whoever knows where a
-// node takes links can guess where it gossips. Who is linked need not: hello tells.
+// By default gossip listens on the link host, 946 ports above the link port. The usual 7000 then
+// gives Serf's usual 7946, and nodes on one machine need to differ only in `node.bindAddress`. A
+// node's gossip address can also be guessed from its link address; linked peers report it in their
+// hello.
 
-/** From the port for links to the port for gossip. */
+/** The offset from the link port to the gossip port. */
 export const gossipAboveLinks = 946;
-/** Where a node gossips that takes no links. */
+/** The gossip address of a node that accepts no links. */
 const aloneAddress = "0.0.0.0:7946";
 const highestPort = 65_535;
 
-/** The gossip port beside a port for links; undefined where there is none. 0, for any free one, stays 0. */
+/**
+ * The gossip port for a link port, or undefined if it is out of range. Port 0 (any free port) stays
+ * 0.
+ */
 export function portBeside(linkPort: number): number | undefined {
   if (linkPort === 0) return 0;
   const port = linkPort + gossipAboveLinks;
@@ -81,8 +86,8 @@ export function portBeside(linkPort: number): number | undefined {
 }
 
 /**
- * Where to gossip beside `node.bindAddress`.
- * @throws {MycnetError} `config_invalid` when there is no port so far above.
+ * The default gossip address for `node.bindAddress`.
+ * @throws {MycnetError} `config_invalid` if the port is out of range.
  */
 export function addressBeside(bindAddress: string | undefined): string {
   if (bindAddress === undefined) return aloneAddress;

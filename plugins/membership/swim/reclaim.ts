@@ -11,10 +11,12 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 
 /** The pause between two push/pulls, in ms. */
 const pauseMs = 3000;
-/** So many answers in a row outlast a refuted suspicion and a quick restart of the other process. */
+/**
+ * This many consecutive answers outlast a refuted suspicion and a quick restart of the other
+ * process.
+ */
 const quietAnswers = 3;
 
-/** What a {@linkcode Reclaimer} works with. */
 interface ReclaimerParts {
   readonly host: Host;
   /** Does a push/pull with one member. Resolves with whether it answered. */

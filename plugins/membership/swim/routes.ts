@@ -42,7 +42,6 @@ const bodies = {
   ),
 };
 
-/** The dependencies of the routes. */
 export interface RouteParts {
   readonly host: Host;
   readonly membership: Membership;

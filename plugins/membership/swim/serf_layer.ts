@@ -118,7 +118,10 @@ export class SerfLayer implements Layer {
     }
   }
 
-  /** A rise of the incarnation alone, as after a quick restart, is no event: Serf's machine does not hear of it. */
+  /**
+   * Takes the incarnation from SWIM. Serf's machine gets no event if only that changes, as after a
+   * quick restart.
+   */
   #current(member: SerfMember): SerfMember {
     const incarnation = this.swim.member(member.name)?.incarnation ?? member.incarnation;
     return incarnation === member.incarnation ? member : { ...member, incarnation };

@@ -1,24 +1,20 @@
 /**
- * What a node says of itself in gossip, as Serf tags.
+ * Describes a node in gossip, as Serf tags.
  *
- * | tag       | holds                                                            |
- * |-----------|------------------------------------------------------------------|
- * | `type`    | sclerotia or rhizomorph                                          |
- * | `cluster` | the cluster's id                                                 |
- * | `dc`      | the datacenter, if known                                         |
- * | `rack`    | the rack, if known                                               |
- * | `cap`     | capacity: `cpus:memoryBytes:diskBytes`, unknown ones left empty  |
- * | `link`    | where it takes links: `scheme://host:port`, separated by a space |
- * | `ver`     | the version of the runtime                                       |
- * | `svc`     | a hash of the record of what it serves; none if nothing          |
- * | `gen`     | the generation of this start, in base 36                         |
+ * - `type`: sclerotia or rhizomorph.
+ * - `cluster`: the cluster's id.
+ * - `dc`, `rack`: the datacenter and the rack, if known.
+ * - `cap`: the capacity as `cpus:memoryBytes:diskBytes`, with unknown values left empty.
+ * - `link`: the link addresses as `scheme://host:port`, separated by spaces.
+ * - `ver`: the version of the runtime.
+ * - `svc`: a hash of the node's service record; absent if it serves nothing.
+ * - `gen`: the generation of this process run, in base 36.
+ * - `mycnet.rel`: the release. A user's tag of that name replaces it.
  *
- * The tag `mycnet.rel` holds the release. A user's tag of that name replaces it.
- *
- * All of it, and the user's own tags, has to fit memberlist's 512 bytes of metadata. What does not fit
- * is left out, the least needed first: further link addresses, then capacity, release, version, the hash, rack,
- * datacenter, generation. Whatever arrives is a hint: anybody with the key may have written it, so what
- * does not parse is as if not there.
+ * These and the user's tags must fit into memberlist's 512 bytes of metadata. If they do not, tags
+ * are dropped in this order: extra link addresses, capacity, release, version, service hash, rack,
+ * datacenter, generation. Received tags are only hints, since anyone with the key may have written
+ * them. Values that do not parse are ignored.
  */
 import { isNodeId, isNodeType, type NodeCapacity, type NodeType } from "@mycnet/protocols/identity";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -29,7 +25,7 @@ import { currentRelease, releaseTag } from "../../shared/release.ts";
 /** Tags by name. */
 export type Tags = Readonly<Record<string, string>>;
 
-/** What this node says of itself. */
+/** The properties of a node that its tags carry. */
 export interface NodeFacts {
   readonly type: NodeType;
   readonly cluster: string;
@@ -38,19 +34,19 @@ export interface NodeFacts {
   readonly capacity?: NodeCapacity | undefined;
   /** `scheme://host:port`. */
   readonly linkAddresses: readonly string[];
-  /** Of the runtime. */
+  /** The version of the runtime. */
   readonly version: string;
-  /** The hash of its services' record. */
+  /** The hash of the node's service record. */
   readonly services?: string | undefined;
-  /** Of this start. Told, and not read back: see {@linkcode succeeds}. */
+  /** The generation of this run. `readTags` omits it: see {@linkcode succeeds}. */
   readonly generation?: number | undefined;
 }
 
-/** The most that metadata may hold, in bytes. */
+/** Maximum size of a member's metadata. */
 export const maxMetaBytes = 512;
-/** Link addresses of one member that are looked at. */
+/** Maximum link addresses per member. */
 const maxAddresses = 8;
-/** The tags that belong to the runtime. */
+/** The tag names that the runtime reserves. */
 const ownTags: readonly string[] = [
   "type",
   "cluster",
@@ -63,7 +59,10 @@ const ownTags: readonly string[] = [
   "gen",
 ];
 
-/** The most that tags take on the wire: a magic byte, a map's head, and each string with its head. */
+/**
+ * An upper bound on the encoded size of tags: a magic byte, the map header, and each string with
+ * its header.
+ */
 export function tagsBytes(tags: Tags): number {
   const encoder = new TextEncoder();
   const stringBytes = (text: string) => {
@@ -76,8 +75,8 @@ export function tagsBytes(tags: Tags): number {
 }
 
 /**
- * The tags of this node.
- * @throws {MycnetError} `config_invalid` when the user's tags take a name of the runtime's, or do not fit.
+ * Builds this node's tags.
+ * @throws {MycnetError} `config_invalid` if the user's tags use a reserved name or do not fit.
  */
 export function nodeTags(facts: NodeFacts, users: Tags): Tags {
   for (const name of Object.keys(users)) {
@@ -118,21 +117,21 @@ export function nodeTags(facts: NodeFacts, users: Tags): Tags {
   return all();
 }
 
-/** What a member said of itself, and how late. */
+/** A member's announcement of its tags at one incarnation. */
 export interface Spoken {
   readonly name?: string;
   readonly tags: Tags;
   readonly incarnation: number;
 }
 
-/** The generation of the process that spoke, if its tags tell it. */
+/** The generation of the announcing process, if its tags have one. */
 export function generationOf({ tags: { gen = "" } }: Spoken): number | undefined {
   return /^[0-9a-z]{1,11}$/.test(gen) ? parseInt(gen, 36) : undefined;
 }
 
 /**
- * Whether one word of a node is later than another: by a later start, or later by the same start.
- * Undefined where one of them does not tell its start.
+ * Whether one announcement is later than another: by generation, and then by incarnation. Undefined
+ * if either has no generation.
  */
 export function succeeds(one: Spoken, other: Spoken): boolean | undefined {
   const [generation, otherGeneration] = [one, other].map(generationOf);
@@ -142,7 +141,7 @@ export function succeeds(one: Spoken, other: Spoken): boolean | undefined {
     : generation > otherGeneration;
 }
 
-/** What a member's tags say of it; undefined for a member that is no node of this runtime. */
+/** Parses a member's tags. Returns undefined if it is not a mycnet node. */
 export function readTags(id: string, tags: Tags): NodeFacts | undefined {
   const { type, cluster, dc, rack, cap, link = "", ver = "" } = tags;
   if (!isNodeId(id) || !isNodeType(type) || !isNodeId(cluster)) return undefined;
@@ -187,12 +186,12 @@ function parseCapacity(text: string): NodeCapacity | undefined {
   };
 }
 
-/** Between two times, in ms. */
+/** Minimum time between tag broadcasts. */
 const everyMs = 1000;
 
 /**
- * When to say anew what this node says of itself: at once, and then not again for a
- * second. Each time costs every member a rumour, however often something changes.
+ * Throttles broadcasts of this node's tags to one at once and then at most one a second, since each
+ * reaches every member.
  */
 export class TagUpdates implements Disposable {
   readonly #host: Host;
@@ -207,7 +206,7 @@ export class TagUpdates implements Disposable {
     this.#say = say;
   }
 
-  /** Something may have changed. */
+  /** Reports that the tags may have changed. */
   changed(): void {
     if (this.#ended) return;
     if (this.#timer !== undefined) {

@@ -1,9 +1,10 @@
 /**
- * The links to one node, for as long as there is a channel to it.
+ * The links to one node, kept while a channel to it is open.
  *
- * All ways are dialled at once, and one link is enough. Each that fails or is lost is dialled
- * again behind the scenes. When the last is lost, or none has answered for `silenceTimeout`, the bundle
- * ends with its channels. Silence is counted in checks, so a pause of this process is not taken for it.
+ * All paths are dialled at once, and one link is enough. Failed and lost links are redialled in the
+ * background. When the last link is lost, or none has answered for `silenceTimeout`, the bundle
+ * ends with its channels. Silence is counted in checks, so a pause of this process is not mistaken
+ * for it.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -19,12 +20,11 @@ import { backOff, regularly } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/within.ts";
 import type { ExchangeConfig } from "./config.ts";
 
-/** Addresses of the node itself that are used. */
+/** Maximum direct addresses used. */
 const maxAddresses = 4;
-/** How long a link rests after `maxRetryAttempts`, in ms. */
+/** How long dialling pauses after `maxRetryAttempts` failures. */
 const restMs = 600_000;
 
-/** What a bundle works with. */
 export interface BundleSetup {
   readonly host: Host;
   readonly config: ExchangeConfig;
@@ -34,14 +34,14 @@ export interface BundleSetup {
   ended(): void;
 }
 
-/** The links by one address. */
+/** The links to one address. */
 interface Way {
   readonly links: Set<PrivateLink>;
-  /** Aborts when the address is not dialled any more. */
+  /** Aborts when the address is no longer dialled. */
   readonly wanted: AbortController;
   /** Why the latest dial failed. */
   problem?: string;
-  /** Of links that are gone. */
+  /** Bytes sent over links that have closed. */
   pastBytes: number;
   measuredBytes: number;
   throughput: number;
@@ -49,10 +49,10 @@ interface Way {
 
 /** The links over all paths to one node, kept while a channel to it is open. */
 export class Bundle {
-  /** By id. */
+  /** The open channels, by id. */
   readonly channels = new Map<string, { end(error: MycnetError): void }>();
   readonly striping: Striping<PrivateLink, Parcel & { readonly id: string }>;
-  /** Changes when links come, and when chunks leave or arrive. */
+  /** Signalled when a link comes up, and when chunks are sent or acknowledged. */
   readonly progress = new Condition();
   readonly #setup: BundleSetup;
   readonly #ways = new Map<string, Way>();
@@ -92,7 +92,7 @@ export class Bundle {
     );
   }
 
-  /** Sends what is queued, once the caller is done: its writers are not to wait for that. */
+  /** Sends the queued chunks in a microtask, so that the caller's writers do not wait for it. */
   flush(): void {
     if (this.#isDue) return;
     this.#isDue = true;
@@ -116,7 +116,7 @@ export class Bundle {
     this.flush();
   }
 
-  /** A channel is over. The other end is told, of the last one by the end of the links. */
+  /** Removes a channel and tells the other end. The last channel ends the bundle. */
   leave(id: string): void {
     this.channels.delete(id);
     this.striping.withdraw((parcel) => parcel.id === id);
@@ -133,7 +133,7 @@ export class Bundle {
     this.#setup.ended();
     for (const channel of this.channels.values()) channel.end(error);
     for (const { wanted } of this.#ways.values()) wanted.abort();
-    // Not before the word of the last channel has had its turn to leave.
+    // Deferred, so that the last channel's `memory.end` is sent first.
     void this.#setup.host.barrier().then(() => {
       for (const link of this.#links.values()) void link.destroy(error.message);
     });
@@ -159,12 +159,12 @@ export class Bundle {
   #addresses(): string[] {
     const { peers, transports, node, config } = this.#setup;
     const known = peers.get(node)?.addresses ?? [];
-    // A seed is often written without the scheme that the node itself tells it with.
+    // A seed is often configured without the scheme that the node advertises.
     const isAlias = (address: string) => known.some((it) => it.endsWith(`://${address}`));
     const straight = known.filter((it) => !isAlias(it) && !it.startsWith("relay://"))
       .slice(0, maxAddresses);
     if (![...transports].some(({ scheme }) => scheme === "relay")) return straight;
-    // Those that work stay, and those that do not make room.
+    // Keep working relays, and replace failed ones with untried ones.
     const rank = (address: string) => {
       const way = this.#ways.get(address);
       return way === undefined ? 1 : way.links.size > 0 || way.problem === undefined ? 0 : 2;
