@@ -1,9 +1,9 @@
 /**
- * A map for entries that come and go by the thousand a second.
+ * A map for entries that are added and deleted thousands of times a second.
  *
- * V8 replaces a `Map`'s table as deleted entries pile up, and the old table points to the new one. Once
- * one table has been promoted to the old generation, it keeps all later ones and their entries alive
- * until a full collection. Starting a new `Map` now and then cuts that chain.
+ * V8 replaces a `Map`'s table as deleted entries pile up, and the old table points to the new one.
+ * Once one table has been promoted to the old generation, it keeps all later ones and their entries
+ * alive until a full collection. Periodically starting a new `Map` cuts that chain.
  * @module
  */
 

@@ -1,13 +1,18 @@
 /**
- * Which of two machines has a name that both were given.
+ * Resolves conflicts between two machines that were assigned the same node name.
  *
- * Full nodes give names without asking each other, or nobody could join while some are away. So two of
- * them may give one name to two machines at a time. Certificates say how good a claim to the name is, in
- * a number that renewals repeat: a time in seconds since 1970, negative for whoever came with a token for
- * anybody. Of those the first has the better claim; whoever a person named has a better one than they, and
- * of two the latest, which takes the place of the other. Who got the name after it was removed has a better
- * one than who had it before. Everybody compares in the same way, so the same
- * machine is refused everywhere, however late it meets the other.
+ * Full nodes assign names without coordinating, so that joining works while some are down. Two of
+ * them may therefore assign the same name concurrently. Each certificate carries a claim, which
+ * renewals keep: the time of assignment in seconds since 1970, negated if the join token was not
+ * bound to a name. The winner is:
+ *
+ * 1. the machine that got the name after a later removal of that name;
+ * 2. otherwise a machine that an operator named, and of two such the later, which replaces the
+ *    other;
+ * 3. otherwise the earlier machine.
+ *
+ * All nodes compare in the same way, so they reject the same machine whenever they see the
+ * conflict.
  */
 import type { CertifiedName } from "./removals.ts";
 
@@ -27,7 +32,7 @@ export function claimOf(nowMs: number, isNamed: boolean): number {
  */
 export function compareClaims(a: CertifiedName, b: CertifiedName): number {
   if (a.key === b.key) return 0;
-  if (a.removals !== b.removals) return b.removals - a.removals; // The other is who was removed.
+  if (a.removals !== b.removals) return b.removals - a.removals; // The one with fewer was removed.
   if (a.claim === undefined || b.claim === undefined) return 0;
   return b.claim - a.claim || (a.key < b.key ? -1 : 1);
 }

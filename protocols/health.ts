@@ -45,27 +45,27 @@ export const defaultHealthLimits: HealthLimits = Object.freeze({
   failureThreshold: 3,
 });
 
-/** Checks that are remembered. */
+/** The number of checks in the window. */
 const remembered = 100;
-/** An answer counts for one part of so many. */
+/** A latency sample has a weight of one over this number. */
 const smoothed = 8;
-/** What stands in the window for a check that failed. */
+/** Marks a failed check in the window. */
 const failure = -1;
-/** What is degraded is well again below this share of the limit for latency... */
+/** A slow peer recovers at this fraction of the latency limit. */
 const latencyRecovery = 0.75;
-/** ...and from this share of the limit for loss on. */
+/** A lossy peer recovers at this fraction of the loss limit. */
 const lossRecovery = 0.5;
 
 /** Derives one peer's health status, latency and loss from its last 100 checks. */
 export class HealthTracker {
   readonly #limits: () => HealthLimits;
-  /** The latest, in a ring. */
+  /** A ring buffer of the latest check durations. */
   readonly #tookMs = new Float32Array(remembered);
   #next = 0;
   #count = 0;
   #failures = 0;
   #inRow = 0;
-  /** Up to as many as are smoothed. */
+  /** The number of passed checks, capped at the smoothing divisor. */
   #passes = 0;
   #latencyMs: number | undefined;
   #slow = false;
@@ -79,7 +79,7 @@ export class HealthTracker {
     this.#limits = limits;
   }
 
-  /** A check passed. */
+  /** Records a passed check and its duration. */
   passed(tookMs: number): void {
     this.#inRow = 0;
     this.#passes = Math.min(this.#passes + 1, smoothed);
@@ -88,7 +88,7 @@ export class HealthTracker {
     this.#note(tookMs);
   }
 
-  /** A check failed. */
+  /** Records a failed check. */
   failed(): void {
     this.#inRow++;
     this.#note(failure);
@@ -173,9 +173,9 @@ export class HealthTracker {
   }
 }
 
-/** How long the highest bandwidth that was seen counts, in ms, down to 1/e. */
+/** The time in which the peak bandwidth decays to 1/e, in ms. */
 const bandwidthLastsMs = 300_000;
-/** Bandwidth is measured over at least so long, in ms. */
+/** The minimum duration of a bandwidth sample, in ms. */
 const bandwidthEveryMs = 1000;
 
 /**

@@ -48,14 +48,10 @@ export interface NodeDescription extends Principal {
   readonly metadata?: Readonly<Record<string, string>>;
 }
 
-// SPIFFE ids: how a certificate names a node.
-//
-// `spiffe://<cluster>/<node type>/<node id>` stands in the certificate's
-// subject alternative names. Parsing is strict: what is not exactly of this
-// form names nobody (SPIFFE ID specification, section 2, narrowed to the
-// alphabet of our ids).
+// The SPIFFE ID is one of the certificate's subject alternative names. Parsing is strict: it
+// follows section 2 of the SPIFFE ID specification, narrowed to the alphabet of node ids.
 
-// "." and ".." are no names: section 2.2 forbids them, and as folders they would be other things.
+// Section 2.2 forbids "." and "..", which would also be unsafe as directory names.
 const idPattern = /^(?!\.{1,2}$)[a-z0-9._-]{1,63}$/;
 const spiffePattern = /^spiffe:\/\/([^/]+)\/([a-z]+)\/([^/]+)$/;
 
@@ -99,11 +95,8 @@ export function idProblem(field: string, value: unknown): string {
   return `${field}: 1 to 63 characters of a-z, 0-9, ".", "_" and "-" expected, found ${shown}`;
 }
 
-// Checks that an unknown value is a node's description of itself.
-//
-// Descriptions come out of other nodes' hellos, so nothing is taken on trust:
-// every known field is checked, unknown fields are dropped (a newer node may
-// send more), and a problem is told as the field and what would be right.
+// Descriptions arrive in other nodes' hellos, so every known field is validated. Unknown fields are
+// dropped, since a newer node may send more.
 
 /** A valid value, or a message that names the invalid field. */
 export type CheckResult<T> =

@@ -1,15 +1,15 @@
 /**
- * Tells whether what clients saw of an object could have come from one that does one thing at a time.
+ * A linearizability checker for histories of concurrent operations.
  *
- * Each operation of a history began and ended at some time. The history is *linearizable* if every
- * operation can be given a moment in between at which it took effect at once, so that all answers are
- * right (Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects", 1990).
+ * A history is *linearizable* if each operation can be assigned an instant between its invocation
+ * and its response at which it takes effect, such that all responses are correct (Herlihy and Wing,
+ * "Linearizability: a correctness condition for concurrent objects", 1990).
  *
- * The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993): take an
- * operation that may have been the next one, and if its answer is right go on from there; if one must
- * have been over by now and cannot be fitted in, take the last one back. Lowe's addition ("Testing for
- * linearizability", 2017) keeps it from trying in vain what it has tried: the same operations in another
- * order that lead to the same state. What is done on different keys is looked at apart.
+ * The search is Wing and Gong's ("Testing and verifying concurrent objects", 1993). It linearizes
+ * an operation that could be next and continues if the response is correct. It backtracks when it
+ * reaches the response of an operation that is not linearized. Lowe's memoization ("Testing for
+ * linearizability", 2017) skips orders of the same operations that lead to the same state.
+ * Independent keys are checked separately.
  */
 
 /** One client operation in a history. */
@@ -162,26 +162,26 @@ export class History<I, O> {
   }
 }
 
-/** How many operations an explanation shows of the order that it found. */
+/** The number of operations of the valid order that an explanation shows. */
 const shownOperations = 8;
 
-/** One search. Operations that ended before `untilMs` must be explained, others may be of use. */
+/** One search. Operations that ended before `until` are required; the others are optional. */
 class Search<S, I, O> {
   steps = 0;
   readonly #model: SequentialModel<S, I, O>;
   readonly #maxSteps: number;
-  /** Those that must be explained in the order of their beginnings, then the others in theirs. */
+  /** The required operations and then the optional ones, each sorted by invocation time. */
   readonly #operations: readonly Operation<I, O>[];
   readonly #required: number;
-  /** Whether each has its place. */
+  /** 1 for each linearized operation. */
   readonly #placed: Uint8Array;
-  /** All before this one have. */
+  /** All operations before this index are linearized. */
   #first = 0;
-  /** The operations that have, in their order, and the states before each. */
+  /** The linearized operations in order, with the possible states before each. */
   readonly #stack: { readonly at: number; readonly states: readonly S[] }[] = [];
   readonly #seen = new Set<string>();
-  // Beginnings and ends in the order of time, as a list from which what has its place is taken out.
-  // An event is 1 + 2 * the number of its operation, and 1 more for an end; 0 is before the first.
+  // A linked list of invocations and responses in time order, without the linearized operations.
+  // Operation i has the events 1 + 2i (invocation) and 2 + 2i (response); 0 is the list head.
   readonly #next: Int32Array;
   readonly #previous: Int32Array;
 
@@ -199,7 +199,7 @@ class Search<S, I, O> {
     this.#operations = [...required, ...inTime.filter((it) => !isRequired(it))];
     this.#required = required.length;
     this.#placed = new Uint8Array(operations.length);
-    // What ends when another begins may be before or after it, so beginnings come first.
+    // Operations that touch at one instant are concurrent, so invocations sort first.
     const events = this.#operations.flatMap(({ begin, end }, at) => [
       { time: begin, isEnd: 0, event: 1 + 2 * at },
       ...at < required.length ? [{ time: end!, isEnd: 1, event: 2 + 2 * at }] : [],
@@ -214,12 +214,12 @@ class Search<S, I, O> {
     }
   }
 
-  /** What has its place, in that order. */
+  /** The linearized operations, in order. */
   get order(): readonly Operation<I, O>[] {
     return this.#stack.map(({ at }) => this.#operations[at]!);
   }
 
-  /** Searches. Returns the first operation to end that has no place, if there is one. */
+  /** Runs the search. Returns the earliest-ending operation that cannot be linearized, if any. */
   run(): Operation<I, O> | undefined {
     let states: readonly S[] = [this.#model.initial];
     let left = this.#required;
@@ -242,7 +242,7 @@ class Search<S, I, O> {
         }
         continue;
       }
-      // This one is over, so it must have its place by now.
+      // This is the response of an operation that is not linearized: backtrack.
       const operation = this.#operations[at]!;
       if (stuck === undefined || operation.end! > stuck.end!) stuck = operation;
       const last = this.#stack.pop();
@@ -256,7 +256,7 @@ class Search<S, I, O> {
     return undefined;
   }
 
-  /** The states that an operation may lead to, each once. */
+  /** Returns the distinct states that an operation may lead to. */
   #after(states: readonly S[], { input, output }: Operation<I, O>): readonly S[] {
     const after = states.flatMap((it) => this.#model.step(it, input, output));
     if (after.length < 2) return after;
@@ -270,8 +270,8 @@ class Search<S, I, O> {
   }
 
   /**
-   * Names what has its place. That is all up to some operation, and of the later ones only some that
-   * began before it ended; so the name is short, however long the history.
+   * Returns a key for the set of linearized operations. The set is a prefix plus some operations
+   * concurrent with the first one outside it, so the key stays short in a long history.
    */
   #placedKey(): string {
     while (this.#first < this.#required && this.#placed[this.#first] === 1) this.#first++;
@@ -310,7 +310,7 @@ class Search<S, I, O> {
     }
   }
 
-  /** Undoes the last `takeOut`: the events still know their neighbours. */
+  /** Undoes the last `takeOut`. The removed events still point to their neighbours. */
   #putBack(at: number): void {
     for (const event of this.#eventsOf(at).reverse()) {
       this.#next[this.#previous[event]!] = event;

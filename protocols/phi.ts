@@ -66,7 +66,7 @@ export class PhiAccrualDetector {
     this.#intervals = new Float64Array(window);
     this.#minDeviationMs = minDeviationMs;
     this.#acceptablePauseMs = acceptablePauseMs;
-    // Two intervals around the expected one, a quarter away: a mean and a deviation to begin with.
+    // Two initial samples, 25 % either side of the expected interval, give a mean and a deviation.
     this.#add(firstIntervalMs * 0.75);
     this.#add(firstIntervalMs * 1.25);
   }
@@ -79,7 +79,7 @@ export class PhiAccrualDetector {
   /** The standard deviation of the intervals, in ms, at least the configured minimum. */
   get deviationMs(): number {
     const mean = this.meanMs;
-    // Rounding may leave a hair less than nothing.
+    // Rounding can make the variance slightly negative.
     const variance = Math.max(0, this.#squares / this.#count - mean * mean);
     return Math.max(this.#minDeviationMs, Math.sqrt(variance));
   }
@@ -121,7 +121,7 @@ export class PhiAccrualDetector {
     if (this.#next === 0) this.#recount();
   }
 
-  /** Once in a window, so that errors of rounding never add up. */
+  /** Recomputes the sums once per window, so that rounding errors do not accumulate. */
   #recount(): void {
     this.#sum = 0;
     this.#squares = 0;
@@ -133,16 +133,16 @@ export class PhiAccrualDetector {
   }
 }
 
-/** -log10 of the upper tail of the standard normal distribution at `z`, without underflow however late it is. */
+/** Returns -log10 of the standard normal upper tail at `z`, without underflow for large `z`. */
 function minusLog10Tail(z: number): number {
   if (z < 0) return -Math.log1p(-Math.exp(lnTail(-z))) / Math.LN10;
   return -lnTail(z) / Math.LN10;
 }
 
 /**
- * The natural logarithm of the tail at z >= 0. Near the middle by the power series
- * of the distribution (Abramowitz and Stegun 26.2.11), further out by Laplace's
- * continued fraction (26.2.14), which needs fewer terms the larger z is.
+ * Returns the natural logarithm of the tail at z >= 0. Uses the power series for small z
+ * (Abramowitz and Stegun 26.2.11), and otherwise Laplace's continued fraction (26.2.14), which
+ * converges faster as z grows.
  */
 function lnTail(z: number): number {
   const lnDensity = -z * z / 2 - Math.log(2 * Math.PI) / 2;

@@ -86,7 +86,7 @@ export function refusalOf(
   act: Exclude<Act, "call">,
   what: string,
 ): string | undefined {
-  // Whoever is taken for a member of the group can hand out any lock, and make up any value.
+  // A member of the Raft group can grant any lock and forge any value.
   if (act === "serve" && what === "mycnet.coordination" && type !== "sclerotia") {
     return `"${id}" is a ${type}, and only full nodes take part in consensus`;
   }

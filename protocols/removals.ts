@@ -1,14 +1,13 @@
 /**
- * Which nodes were removed from the cluster, as a set that only grows.
+ * The nodes removed from the cluster, as a grow-only set.
  *
- * A removal is of an id, and counts how often that id was removed. Certificates say how many
- * removals of their node's id their issuer knew of; one that knew of fewer than are known now is the
- * removed node's. So a new machine may have the old name, and no issuer that has not heard of the
- * removal yet brings the old one back. What a removed full node certified others by is its own
- * certificate as well, so those others go with it, except for those that whoever removed it spared.
+ * The set counts the removals of each id. A certificate records how many removals of its id the
+ * issuer knew of, and is revoked if the set has more. So a new machine can reuse a name, and an
+ * issuer that has not yet learned of a removal cannot readmit the old machine. Removing a full node
+ * also revokes the certificates that it issued, except those explicitly spared.
  *
- * Two sets are united by taking the higher count of each id, in any order and any number of times,
- * with the same result. Nothing in them is a date, and nothing is ever taken back.
+ * Sets merge by taking the higher count of each id, which is commutative and idempotent. They
+ * contain no timestamps, and removals are never undone.
  */
 import { isCount, isNodeId, isNodeType, isRecord, type NodeType } from "./identity.ts";
 
@@ -185,7 +184,7 @@ const order = (a: string, b: string) => a < b ? -1 : a > b ? 1 : 0;
 const textOf = ({ id, type, key }: SparedNode) => `${id} ${type} ${key}`;
 const isSame = (a: SparedNode, b: SparedNode) => textOf(a) === textOf(b);
 
-/** All of several lists once, in the order of their texts, cut at a limit. */
+/** Returns the union of several lists, sorted by `text` and truncated to `limit`. */
 function unite<T>(lists: readonly (readonly T[])[], text: (it: T) => string, limit: number): T[] {
   const all = new Map(lists.flat().map((it) => [text(it), it]));
   return [...all].sort(([a], [b]) => order(a, b)).slice(0, limit).map(([, it]) => it);

@@ -1,6 +1,6 @@
-/** What the tests of several protocols share. */
+/** Helpers shared by the tests of several protocols. */
 
-/** Numbers in [0, 1) that a seed repeats (mulberry32). */
+/** Returns a seeded generator of numbers in [0, 1) (mulberry32). */
 export function seeded(seed: number): () => number {
   let state = seed >>> 0;
   return () => {

@@ -1,10 +1,9 @@
 /**
- * Any value as text: the one place that turns what somebody threw into words.
+ * Converts any thrown value to a string for logs and error messages.
  *
- * A handler may fail with anything: an object without a prototype, a revoked
- * proxy, an Error whose `message` is a getter that throws. Whoever reports that
- * failure must not fail itself, so nothing here throws, whatever it is given,
- * and what comes out is short enough for a log line or a frame.
+ * A handler may throw anything: an object without a prototype, a revoked proxy, or an Error whose
+ * `message` getter throws. Reporting a failure must not fail too, so these functions never throw.
+ * Their results are short enough for a log line or a frame.
  */
 
 /**
@@ -12,7 +11,7 @@
  * units.
  */
 export const maxTextLength = 8192;
-/** How many properties of an object are looked at before the rest is left out. */
+/** The maximum number of properties shown of an object. */
 const maxValues = 100;
 
 /**

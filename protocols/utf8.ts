@@ -1,16 +1,15 @@
 /**
- * UTF-8 (RFC 3629) without TextEncoder, which the language itself does not have.
+ * UTF-8 (RFC 3629) without TextEncoder, which is not part of ECMAScript.
  *
- * Strings on the hot path are short and ASCII, so the loops favour that: one
- * comparison a character. Encoding replaces lone surrogates by U+FFFD, as the
- * Encoding standard does; decoding is fatal: overlong forms, surrogates, values
- * above U+10FFFF and truncated sequences all throw, so that a text has one
- * encoding and two nodes never read it differently.
+ * The loops are optimized for short ASCII strings, with one comparison per character. Encoding
+ * replaces lone surrogates with U+FFFD, as the Encoding standard does. Decoding throws on overlong
+ * forms, surrogates, values above U+10FFFF and truncated sequences, so each string has one encoding
+ * and all nodes read it alike.
  */
 
 const { charCodeAt } = String.prototype;
 
-/** How many bytes `text` takes. */
+/** Returns the UTF-8 length of `text`, in bytes. */
 export function utf8Length(text: string): number {
   let length = text.length;
   for (let i = 0; i < text.length; i++) {
@@ -27,8 +26,8 @@ export function utf8Length(text: string): number {
 }
 
 /**
- * Writes `text` into `target` at `offset` and returns the offset after it.
- * The caller makes room: at most three bytes for each UTF-16 code unit.
+ * Writes `text` into `target` at `offset` and returns the offset after it. `target` needs up to
+ * three bytes for each UTF-16 code unit.
  */
 export function writeUtf8(target: Uint8Array, offset: number, text: string): number {
   // Not `text.length` and `text.charCodeAt`: codec/plain.ts says why.
@@ -72,7 +71,7 @@ export function encodeUtf8(text: string): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * The text that `bytes` encode between `start` and `end`.
+ * Decodes the bytes from `start` to `end`.
  * @throws {TypeError} if they are not well-formed UTF-8.
  */
 export function decodeUtf8(bytes: Uint8Array, start = 0, end: number = bytes.length): string {

@@ -1,20 +1,18 @@
 /**
- * Circuit breakers: a server that only fails is left alone for a while (Nygard, "Release it!",
- * 2007).
+ * Circuit breakers, which stop calls to a failing server for a while (Nygard, "Release it!", 2007).
  *
- * Each server of a service has one. `closed`: calls go there. After `failureThreshold` failures in
- * a row it is `open`, and none do. After `timeoutMs` it is `half_open`: one call at a time tries
- * the server; `successThreshold` answers in a row close the breaker, a failure opens it again. An
- * answer to a call that was made before it opened changes nothing.
+ * Each server of a service has one breaker. It starts `closed` and admits calls. After
+ * `failureThreshold` consecutive failures it is `open` and rejects them. After `timeoutMs` it is
+ * `half_open` and admits one trial call at a time: `successThreshold` consecutive successes close
+ * it, and a failure opens it again. While it is open, responses to earlier calls are ignored.
  *
- * What a client sees as ten broken servers is often one broken network, or a request that none can
- * serve. If all breakers opened then, nobody would be left to ask, and all that they would do is to
- * turn trouble into an outage. So no more than `maxOpenShare` of a service's servers are cut off at
- * once, as with Envoy's `max_ejection_percent`; but a single server never is.
+ * Ten failing servers often mean one broken network, or a request that no server can handle.
+ * Opening every breaker would turn that into an outage. So at most `maxOpenShare` of a service's
+ * servers are ejected at once, as with Envoy's `max_ejection_percent`, and the last server never
+ * is.
  *
- * A server that fails under load fails for all its clients in the same moment. If they all came back
- * in the same moment too, it would fail again, and so on. So each stays away for another time, up to
- * half as long again.
+ * An overloaded server fails for all clients at once, and would fail again if they all returned at
+ * once. So each client adds up to 50 % of jitter to `timeoutMs`.
  */
 
 /** Circuit breaker thresholds. */
@@ -72,7 +70,7 @@ export class Breaker {
   readonly #group: BreakerGroup;
   readonly #spread: number;
   #state: "closed" | "open" | "half_open" = "closed";
-  /** Failures in a row of a closed one, answers in a row of a half-open one. */
+  /** Consecutive failures while closed; consecutive successes while half-open. */
   #inRow = 0;
   #untilMs = 0;
   #trying = false;
@@ -105,7 +103,7 @@ export class Breaker {
       this.#inRow = 0;
       this.#trying = false;
     }
-    // Of fewer servers than there were, those that are cut off may be too many.
+    // If servers have left, more breakers may be open than the limit allows.
     if (this.#group.open > this.#group.mostOpen) return true;
     return this.#state === "half_open" && !this.#trying;
   }

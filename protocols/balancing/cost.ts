@@ -1,28 +1,26 @@
 /**
- * What it costs to ask a server, and the cheaper of two that are drawn.
+ * The cost function of the load balancer, and selection by the power of two choices.
  *
- *     cost = (1 + connections)^a x latency^b x (1 + load)^c x distance^d x round trip^e / bandwidth^f
+ * ```text
+ * cost = (1 + connections)^a x latency^b x (1 + load)^c x distance^d x round trip^e / bandwidth^f
+ * ```
  *
- * A product, since a weighted sum lets a server that is ten times as slow make up for it by being
- * near and idle, and each call that falls for that is one of the slowest in a hundred. Only the
- * order of costs counts, and a power of all of them keeps it: exponents of 0.3 and 0.2 choose as 3
- * and 2 do. An exponent of 0 leaves its factor out, so that "least connections", "latency" and the
- * like are this formula with other exponents.
+ * The cost is a product. In a weighted sum, a server that is ten times slower could compensate by
+ * being near and idle, and its calls would dominate the 99th percentile. Only the order of costs
+ * matters, so exponents of 0.3 and 0.2 choose as 3 and 2 do. An exponent of 0 omits its factor, so
+ * "least connections", "latency" and similar strategies are this formula with other exponents.
  *
- * Two servers are drawn at random and the cheaper one is asked (Mitzenmacher, "The power of two
- * choices in randomized load balancing", 2001): the longest queue then grows with log log n rather
- * than log n / log log n, the work is the same for ten servers and for a thousand, and many clients
- * with the same old news do not all run to the one server that it praises, as they do where each
- * takes the cheapest of all. Servers are drawn in proportion to their weights, and what is under
- * way is counted by weight too, so one of half the weight is drawn half as often and carries half
- * as much.
+ * Two servers are drawn at random and the cheaper one is called (Mitzenmacher, "The power of two
+ * choices in randomized load balancing", 2001). The longest queue then grows with log log n instead
+ * of log n / log log n, and selection takes constant time. It also avoids herding, in which clients
+ * with the same stale data all pick the cheapest server. Draws are proportional to weight, and
+ * requests in flight are divided by weight, so half the weight means half the load.
  *
- * Latencies that differ by less than half, or by a quarter of a millisecond, count as the same. To
- * follow chance would leave the last of equal servers without work, since it loses against all
- * others.
+ * Latencies within 50 % plus 0.25 ms of each other count as equal. Otherwise noise would starve one
+ * of several equal servers, because it would lose every comparison.
  *
- * A server whose latency nobody knows gets one call, and no more before the answer is here:
- * that is Finagle's rule (`PeakEwma.scala`), and spares a server that has just started the rush.
+ * A server with unknown latency gets one call, and no more until it responds. This is Finagle's
+ * rule (`PeakEwma.scala`), and protects a server that has just started from a burst.
  */
 
 /** A server's load-balancing metrics. */
@@ -66,11 +64,13 @@ export interface Exponents {
   readonly byCapacity?: boolean;
 }
 
-/** More than any cost that is known: for servers of which the first answer is awaited. */
+/** Higher than any known cost. Applies to servers whose first response is pending. */
 const unknownCost = 1e30;
-/** Round trips count in steps of this: less is the noise of busy machines, and no distance. */
+/** Round trips are quantized to this step. Smaller differences are scheduling noise. */
 const roundTripStepMs = 5;
-/** Draws after which a light server is taken all the same: then there is hardly a heavy one. */
+/**
+ * Bounds the rejection sampling by weight, which would be slow if nearly all servers were light.
+ */
 const mostDraws = 8;
 
 /** A server that costs 1. */
@@ -93,7 +93,7 @@ function isUnknown(server: Choosable, exponents: Exponents): boolean {
   return server.latencyMs === 0 && exponents.latency !== 0;
 }
 
-/** How many times the cost of `b` that of `a` is, which takes half the powers of the two costs. */
+/** Returns cost(a) / cost(b), which needs half as many exponentiations as computing both costs. */
 function costBeside(a: Choosable, b: Choosable, exponents: Exponents, byLatency: boolean): number {
   const { connections, latency, load, distance, roundTrip = 0, bandwidth } = exponents;
   const queueA = 1 + a.inFlight / weightOf(a, exponents);
@@ -129,19 +129,19 @@ export function cheaperOfTwo(
   const other = draw(servers, index, exponents, random);
   const one = servers[index];
   const two = servers[other];
-  // Of two that cost the same the first drawn, so that an idle cluster shares by weight.
+  // Ties go to the first drawn, so that an idle cluster shares calls by weight.
   if (isUnknown(one, exponents) || isUnknown(two, exponents)) {
     return costOf(two, exponents) < costOf(one, exponents) ? other : index;
   }
   return costBeside(two, one, exponents, !alike(one, two)) < 1 ? other : index;
 }
 
-/** True for latencies whose difference is chance. */
+/** True if the difference between two latencies is noise. */
 function alike({ latencyMs: oneMs }: Choosable, { latencyMs: otherMs }: Choosable): boolean {
   return Math.abs(oneMs - otherMs) < 0.5 * Math.min(oneMs, otherMs) + 0.25;
 }
 
-/** One server by weight, but not the one at `except` (-1: any). */
+/** Draws a server's index by weight, excluding the index `except` (-1 for none). */
 function draw(
   servers: readonly Choosable[],
   except: number,

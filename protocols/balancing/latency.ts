@@ -1,35 +1,30 @@
 /**
- * How long a server takes to answer, by a moving average that is sensitive to peaks.
+ * A peak-sensitive moving average of a server's latency, after Finagle's `PeakEwma.scala`.
  *
- * An answer counts by the time that has passed since the last: after `tauMs` the average before it
- * has a weight of 1/e (Eckner, "Algorithms for unevenly spaced time series", 2012). One that is
- * slower than the average counts for three tenths at least, so that a server that gets slow is
- * noticed within a few answers, however fast they come, and is trusted again bit by bit. In
- * Finagle, whose idea this is (`PeakEwma.scala`), it replaces the average; but then the average is
- * that of the longest queues, and a server ten times as slow as the others looks worth a call
- * whenever they have three under way: it got 1 % of the calls, and 0.35 % gets it this way.
- * While nobody asks, the average sinks towards nothing: so a server that was slow is tried again.
- * After `tauMs` it sinks faster and faster. Otherwise one call that took a second, because its server
- * stood still, would leave that server without work for more than a minute.
- *
- * The first three answers count for no more than the fastest of them, and until then nothing is
- * known: what a server does for the first time it does slowly, compiling its code for one.
- *
- * A failure is no fast answer. Taken for one, it makes the broken server the most attractive of
- * all: reported of nginx's ingress (pull request 9882) and of Linkerd (proxy, pull
- * request 4537). Each doubles the average instead, up to the time that its caller would have
- * waited: a single one is soon forgotten, and a server that only fails costs the most after a few.
+ * - A sample is weighted by the time since the previous one: after `tauMs` the old average has a
+ *   weight of 1/e (Eckner, "Algorithms for unevenly spaced time series", 2012).
+ * - A sample above the average has a weight of at least 0.3, so a slowdown shows within a few
+ *   responses and recovery is gradual. In Finagle such a sample replaces the average. The average
+ *   then tracks the longest queues, and a server that is ten times slower looks worth a call
+ *   whenever the others have three in flight: it got 1 % of the calls, against 0.35 % with this
+ *   rule.
+ * - Without samples the average decays towards 0, so a slow server is tried again. The decay
+ *   accelerates after `tauMs`. Otherwise one pause of a second would leave a server idle for over a
+ *   minute.
+ * - The latency is unknown until three responses have arrived, and starts at the fastest of them.
+ *   First requests are slow, for example because of JIT compilation.
+ * - A failure doubles the average, up to the caller's timeout. Counting it as a fast response would
+ *   make a broken server the most attractive, as reported for nginx's ingress (pull request 9882)
+ *   and Linkerd (proxy, pull request 4537).
  */
 
-/** What an answer that is slower than the average counts for, at least. */
+/** The minimum weight of a sample above the average. */
 const peakWeight = 0.3;
-/** How many answers there must be before anything is known. */
+/** The number of responses before the latency is known. */
 const firstAnswers = 3;
-/**
- * No answer counts as one that took no time: clocks stand still within a turn of the event loop.
- */
+/** The minimum sample. The clock does not advance within one turn of the event loop. */
 const leastMs = 0.01;
-/** What a server's first failure counts as, at least. */
+/** The minimum latency recorded for a failure. */
 const leastFailureMs = 1;
 
 /** A peak-sensitive exponentially weighted moving average of one server's latency. */

@@ -1,16 +1,16 @@
 /**
- * How long all but a few answers take, without keeping any.
+ * Estimates a high latency quantile without storing samples.
  *
- * A frugal estimate (Ma, Muthukrishnan and Sandler, "Frugal streaming for estimating quantiles",
- * 2013): each answer that takes longer pushes it up by much, each other one pulls it down by little,
- * and so it comes to rest where as many take longer as should.
+ * The method is frugal streaming (Ma, Muthukrishnan and Sandler, "Frugal streaming for estimating
+ * quantiles", 2013). A sample above the estimate raises it by a large step, and any other lowers it
+ * by a small one, so the estimate settles at the quantile.
  */
 
-/** The part of answers that take no longer. */
+/** The estimated quantile. */
 const share = 0.95;
-/** How far one answer moves it at most. */
+/** The maximum relative change per sample. */
 const step = 0.1;
-/** Answers before it says anything. */
+/** The number of samples before there is an estimate. */
 const leastSeen = 20;
 
 /** A streaming estimate of a high latency quantile, in constant memory. */

@@ -1,9 +1,9 @@
 /**
- * How often each caller may ask.
+ * Per-caller rate limits, using the generic cell rate algorithm (ITU-T I.371, 1993).
  *
- * The generic cell rate algorithm (ITU-T I.371, 1993): of each caller all that is remembered is when
- * its requests would be used up if they were made at an even pace. Who is ahead of that by more than
- * a burst has to wait, and learns for how long. Whoever asks slowly enough is forgotten.
+ * The only state per caller is its theoretical arrival time: when its requests so far would end if
+ * they were evenly spaced. A caller that is more than a burst ahead is told how long to wait.
+ * Callers whose time has passed are forgotten.
  */
 
 /** A per-caller rate limit. */
@@ -14,7 +14,7 @@ export interface Rate {
   readonly burst?: number | undefined;
 }
 
-/** Callers that are remembered at least, before those are sought that can be forgotten. */
+/** The minimum number of tracked callers that triggers a sweep of idle ones. */
 const leastSweep = 1000;
 
 /** A per-caller rate limiter that uses the generic cell rate algorithm (GCRA). */
@@ -23,7 +23,7 @@ export class RateLimiter {
   readonly rate: Rate;
   readonly #everyMs: number;
   readonly #aheadMs: number;
-  /** By caller, the time up to which its requests are spread. */
+  /** The theoretical arrival time of each caller. */
   readonly #spread = new Map<string, number>();
   #sweepAt = leastSweep;
 
@@ -39,7 +39,7 @@ export class RateLimiter {
   take(caller: string, nowMs: number): number {
     const fromMs = Math.max(nowMs, this.#spread.get(caller) ?? nowMs);
     const waitMs = fromMs - nowMs - this.#aheadMs;
-    // What is less than a microsecond is rounding.
+    // Less than a microsecond is a rounding error.
     if (waitMs > 0.001) return waitMs;
     this.#spread.set(caller, fromMs + this.#everyMs);
     if (this.#spread.size >= this.#sweepAt) this.#forget(nowMs);

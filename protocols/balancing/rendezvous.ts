@@ -1,11 +1,10 @@
 /**
- * Rendezvous hashing: who belongs to whom, agreed on by all without a word.
+ * Rendezvous hashing, by which all nodes compute the same assignment without communicating.
  *
- * Everybody can compute a score for each pair, and the highest wins (Thaler and Ravishankar, "A
- * name-based mapping scheme for rendezvous", 1996). If a server leaves, only what was its own goes
- * elsewhere, evenly over the others; if one joins, it takes its part from all. Two things are
- * decided by it: which servers a client uses at all ({@linkcode subset}), and which server has the
- * calls of one affinity ({@linkcode AffinityTable}).
+ * Each pair of key and server has a score, and the highest wins (Thaler and Ravishankar, "A
+ * name-based mapping scheme for rendezvous", 1996). If a server leaves, only its keys move, evenly
+ * to the others. A new server takes keys evenly from all. It is used to select a client's servers
+ * ({@linkcode subset}) and the server of an affinity key ({@linkcode AffinityTable}).
  */
 
 /** A 32-bit string hash, the same on every node (FNV-1a with MurmurHash3's finalizer). */
@@ -66,7 +65,7 @@ export interface Keeper {
 /** As many as in Redis Cluster: enough for a thousand servers, in 32 KiB. */
 const slots = 2 ** 14;
 const nobody = 0xffff;
-/** Servers that are asked for room before the first has it all the same. */
+/** The number of full servers to try before falling back to the key's first owner. */
 const mostTried = 16;
 
 /**
@@ -89,7 +88,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
   #servers: readonly Keeper[] = [];
   #hashes = new Uint32Array(0);
   #shares = new Float64Array(0);
-  /** Requests under way for a weight of 1, as of the last count. */
+  /** Requests in flight per unit of weight, as of the last count. */
   #average = 0;
   #uncounted = 0;
 
@@ -113,7 +112,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
    */
   select(servers: readonly T[], key: string, busy = -1): number {
     if (servers !== this.#servers) this.#follow(servers);
-    // Counting all of them costs as much as a sixteenth of them at each choice.
+    // Recounts once per n / 16 selections, so the amortized cost is constant.
     if (--this.#uncounted <= 0) this.#count(servers);
     let hash = hashText(key);
     const first = this.#owner(hash % slots);

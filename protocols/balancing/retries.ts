@@ -1,16 +1,16 @@
 /**
- * How many calls of a service may be repeated at all, whatever each call may do.
+ * A retry budget per service, which applies on top of each call's own retry policy.
  *
- * A server that is overloaded refuses or fails calls, and callers that all try again give it more
- * to do when it can do least. So a client repeats at most a fifth of what servers answer, and a
- * burst beyond that; then failures reach the callers at once. After Finagle's retry budgets and the
- * retry throttling of gRPC (proposal A6). A lost link is no sign of overload, and draws on none of
- * it: a server that restarts has no load, and all who waited for it may ask again.
+ * Retries add load to a server exactly when it is overloaded. So a client retries at most a fifth
+ * as many calls as were answered, plus a burst. After that, failures reach the callers at once.
+ * Modelled on Finagle's retry budgets and gRPC's retry throttling (proposal A6).
+ *
+ * Retries after a lost link do not use the budget: a restarting server is not overloaded.
  */
 
 /** A per-service retry budget, which limits retries to a fraction of responses plus a burst. */
 export class RetryAllowance {
-  /** In answers, for services that have used some of it. */
+  /** The remaining budget, counted in responses. Services with a full budget have no entry. */
   readonly #left = new Map<string, number>();
   readonly #answersPerRetry: number;
   readonly #burst: number;

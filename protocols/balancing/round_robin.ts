@@ -1,12 +1,11 @@
 /**
- * Round robin, all alike or by their shares.
+ * Plain and weighted round robin.
  *
- * The turn is kept as the id that had it last, not as an index, so that a server that joins or
- * leaves shifts nobody else's: next is the first id after it, in the order of ids, and then from
- * the beginning. A server with a share of 0.4 takes two turns in five rounds and lets the
- * others pass: those in which the whole part of `round x share` grows. So its calls are spread
- * evenly over time, as nginx's smooth weighted round robin has it; but where that looks at every
- * server for every choice, this looks at as many as pass, as gRPC's static stride scheduler does.
+ * The position is stored as the last server's id, not as an index, so servers that join or leave do
+ * not shift the others. A server with a share of 0.4 is selected in two of five rounds: those in
+ * which the integer part of `round x share` grows. Its calls are thus spread evenly over time, as
+ * in nginx's smooth weighted round robin. nginx visits every server for each selection; this visits
+ * only the skipped ones, like gRPC's static stride scheduler.
  */
 
 /** A server in a {@linkcode RoundRobin}. */
@@ -15,9 +14,9 @@ export interface TurnTaker {
   readonly id: string;
 }
 
-/** Rounds that may pass without anybody taking a turn, as where all shares are small. */
+/** The maximum rounds to search for one selection, in case all shares are small. */
 const idleRounds = 16;
-/** Spreads the servers of one share over the rounds: the golden ratio's fraction. */
+/** The golden ratio's fractional part. It staggers servers with equal shares across rounds. */
 const golden = 0.618033988749895;
 
 /** Weighted round robin that keeps its position when servers join or leave. */
@@ -64,7 +63,7 @@ export class RoundRobin<T extends TurnTaker> {
   }
 }
 
-/** How many ids are not above one, by halving. */
+/** Returns the number of servers whose id is at most `id`, by binary search. */
 function upTo(servers: readonly TurnTaker[], id: string): number {
   let low = 0;
   let high = servers.length;

@@ -68,7 +68,7 @@ export interface RoutingRule {
   readonly fallback?: "fail" | "next";
 }
 
-/** What rules can read of a call. */
+/** The parts of a call that rules can read. */
 export interface RoutedCall {
   /** The method name. */
   readonly method?: string | undefined;
@@ -80,7 +80,7 @@ export interface RoutedCall {
   readonly input?: unknown;
 }
 
-/** What destinations can read of a node. */
+/** The parts of a node that destinations can read. */
 export interface RoutedNode {
   /** The version of the service on the node. */
   readonly version: number;
@@ -117,7 +117,7 @@ interface Condition {
 
 interface CompiledRule {
   readonly position: number;
-  /** All but the first, which its {@linkcode Run} looks up. */
+  /** All conditions but the first, which the rule's index looks up. */
   readonly conditions: readonly Condition[];
   readonly when: RuleMatch["when"];
   readonly sticky: Reader | undefined;
@@ -135,8 +135,8 @@ const unconditional: Condition = {
 };
 
 /**
- * Consecutive rules, indexed by their first condition. That reads the same field in all of them, or
- * metadata under any key: a call has few keys, however many the rules name.
+ * Consecutive rules, indexed by their first condition. That condition reads the same field in all
+ * of them, or metadata under any key: a call has few keys, however many the rules name.
  */
 class Run {
   readonly #first: Condition;

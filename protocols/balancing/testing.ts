@@ -1,10 +1,10 @@
 /**
- * A cluster in virtual time, to see what a way of choosing comes to: servers that do one thing at a
- * time, and a client whose calls come at random.
+ * A queueing simulation in virtual time for comparing balancing strategies. Each server handles one
+ * request at a time, and calls arrive at random.
  */
 import { type Choosable, PeakEwma } from "./mod.ts";
 
-/** One server of the cluster. */
+/** A simulated server. */
 export class TestServer implements Choosable {
   readonly id: string;
   inFlight = 0;
@@ -13,14 +13,14 @@ export class TestServer implements Choosable {
   distance = 1;
   bandwidth = 0;
   weight = 1;
-  /** What a request takes it, on average. */
+  /** The mean service time. */
   serviceMs = 1;
-  /** True: it refuses at once. */
+  /** If true, requests fail immediately. */
   failing = false;
-  /** Requests that came here. */
+  /** The number of requests received. */
   asked = 0;
   readonly latency: PeakEwma;
-  /** When it has done all that it was given. */
+  /** When the server's queue will be empty. */
   freeAtMs = 0;
 
   constructor(id: string, given: Partial<TestServer> = {}, tauMs?: number) {
@@ -30,28 +30,28 @@ export class TestServer implements Choosable {
   }
 }
 
-/** So many of them, with ids in order. */
+/** Creates servers, sorted by id. */
 export function testServers(count: number): TestServer[] {
   return Array.from({ length: count }, (_, at) => new TestServer(`s${`${at}`.padStart(4, "0")}`));
 }
 
-/** How a run is made. */
+/** The parameters of a simulation. */
 export interface Run {
   readonly calls: number;
-  /** Between two calls, on average. */
+  /** The mean interval between calls. */
   readonly everyMs: number;
   readonly select: (servers: readonly TestServer[]) => number;
   readonly random: () => number;
-  /** Of a request, for a server's average. Default: exponential. */
+  /** Samples a service time, given its mean. Default: exponential. */
   readonly takes?: (serviceMs: number) => number;
 }
 
-/** Makes the calls; returns how long each answered one took, in ascending order. */
+/** Runs the simulation. Returns the latencies of the successful calls, in ascending order. */
 export function run(servers: readonly TestServer[], given: Run): Float64Array {
   const { calls, everyMs, select, random } = given;
   const takes = given.takes ?? ((ms) => -ms * Math.log(1 - random()));
   const patienceMs = 5000;
-  /** Answers on their way: the earliest last. */
+  /** Responses in flight, the earliest last. */
   const due: { atMs: number; sentMs: number; server: TestServer }[] = [];
   const times: number[] = [];
   const answer = () => {

@@ -1,24 +1,22 @@
 /**
- * Work that waits for the time of one busy process: what is begun next, and what is refused.
+ * The request queue of a busy process, which decides what runs next and what is shed.
  *
- * Who has twice as much to do as it can, and does it in order, does all of it too late. So each
- * piece of work may wait for half of the time that it has. Then it is refused, and whoever asked
- * for it has the other half for another server. What counts is how long work waits, and not how
- * much there is (CoDel: Nichols and Jacobson, "Controlling queue delay", 2012): a burst that can be
- * done in time is done.
+ * An overloaded process that works in order finishes everything too late. So an item may wait for
+ * half of its timeout. It is then rejected, which leaves the caller the other half to try another
+ * server. The limit is on waiting time, not queue length, so a burst that can finish in time is
+ * accepted (CoDel: Nichols and Jacobson, "Controlling queue delay", 2012).
  *
- * First come is first served while that works. Once something of a caller had to be refused, its
- * newest work comes first until nothing of it waits: served in order, all of it would be begun at
- * its last moment (adaptive LIFO: Maurer, "Fail at scale", 2015). What is urgent passes the rest by
- * the rules of a link's lanes, and so it is the rest that waits too long. Within a priority callers
- * have equal parts of the time, however much each asks for (deficit round robin: Shreedhar and
- * Varghese, 1995).
+ * Items normally run in FIFO order. Once one of a caller's items has expired, its newest items run
+ * first until its queue is empty; otherwise each would start at its last moment (adaptive LIFO:
+ * Maurer, "Fail at scale", 2015). Priorities are scheduled like a link's lanes, so low priorities
+ * expire first. Within a priority, callers get equal shares of time (deficit round robin: Shreedhar
+ * and Varghese, 1995).
  */
 import { priorities, type Priority, Turns } from "../frame/mod.ts";
 
-/** What a caller may take in its turn, in ms. */
+/** The time that a caller may use per round, in ms. */
 const quantumMs = 1;
-/** Turns that a caller may owe: one long piece of work does not keep it out for ever. */
+/** Caps a caller's deficit, so that one long item does not starve its later ones. */
 const mostOwedMs = 100;
 
 /** A handle to work that is or was queued. */
@@ -42,14 +40,14 @@ export class WorkItem<T> {
   }
 }
 
-/** The work of one caller and one priority, the oldest first. */
+/** The items of one caller at one priority, as a linked list from oldest to newest. */
 interface Line<T> {
   readonly lane: number;
   readonly caller: string;
   oldest: WorkItem<T> | undefined;
   newest: WorkItem<T> | undefined;
   newestFirst: boolean;
-  /** What is left of its turn, in ms; below 0 it owes some. */
+  /** The rest of the caller's quantum, in ms. Negative if it has used more. */
   leftMs: number;
 }
 
@@ -58,7 +56,7 @@ interface Line<T> {
  * must bound its size.
  */
 export class WorkQueue<T> {
-  /** By priority and caller; in a lane the first caller has its turn. */
+  /** The queues by priority and caller. The first caller of each map is served next. */
   readonly #lanes: readonly Map<string, Line<T>>[] = priorities.map(() => new Map());
   readonly #turns: Turns = new Turns(quantumMs);
   readonly #waits = (lane: number): boolean => this.#lanes[lane]!.size > 0;
@@ -135,13 +133,13 @@ export class WorkQueue<T> {
     return undefined;
   }
 
-  /** The caller whose turn it is. */
+  /** Returns the queue of the caller to serve next. */
   #turnOf(lines: Map<string, Line<T>>): Line<T> {
     for (const [caller, line] of lines) {
       if (line.leftMs > 0 || lines.size === 1) return line;
       line.leftMs += quantumMs;
       lines.delete(caller);
-      lines.set(caller, line); // Behind the others; the loop comes to it again.
+      lines.set(caller, line); // Moves it to the end, where the loop visits it again.
     }
     throw new Error("the queue is empty");
   }

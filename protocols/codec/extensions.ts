@@ -1,5 +1,5 @@
 /**
- * The values that MessagePack does not have, as extension types.
+ * MessagePack extension types for JavaScript values that the format lacks.
  *
  * | type | value            | payload                              |
  * |------|------------------|--------------------------------------|
@@ -10,9 +10,8 @@
  * | 3    | BigInt           | its decimal digits                   |
  * | 4    | Error            | a map: name, message, code           |
  *
- * Everything else that is not a plain object, a list or a Uint8Array is refused
- * by name, because it would arrive as something other than it was. The payload
- * of a type that this version does not know is an error.
+ * Any other object that is not a plain object, an array or a Uint8Array is rejected, because it
+ * would be decoded as a different type. Decoding an unknown extension type is an error.
  */
 import { decodeTimestampExtension, encodeTimestampExtension, ExtData } from "@msgpack/msgpack";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
@@ -27,26 +26,28 @@ export class CodecError extends Error {
 }
 
 const types = { undefined: 0, map: 1, set: 2, bigint: 3, error: 4, timestamp: -1 } as const;
-// Digits of a BigInt: parsing takes quadratic time, so what is absurd is refused.
+// The maximum digits of a BigInt, since parsing takes quadratic time.
 const maxDigits = 1024;
 
-/** Encodes and decodes what is inside an extension; bound to the codec's own functions. */
+/** Encodes and decodes the values nested inside an extension. */
 export interface Inner {
-  /** Encodes a value of one level deeper. */
+  /** Encodes a nested value. */
   encode(value: unknown): Uint8Array;
-  /** Decodes one. */
+  /** Decodes a nested value. */
   decode(bytes: Uint8Array): unknown;
 }
 
 /** Decoding refuses this key, which could replace a prototype. So encoding does too. */
 export const forbiddenKey = 'a field named "__proto__" cannot be encoded; rename it, or use a Map';
 
-/** Stands for undefined on its way through the library, which would write null and ask no extension. */
+/**
+ * A placeholder for undefined, which the library would write as null without calling an extension.
+ */
 const undefinedMark = new class Undefined {}();
 
 /**
- * A value as the library is to get it: with a mark in place of each undefined, and texts well-formed,
- * since it writes half a surrogate pair one way in short texts and another way in long ones.
+ * Prepares a value for the library: replaces undefined with the placeholder, and makes strings
+ * well-formed, since the library encodes lone surrogates differently in short and long strings.
  * @throws {CodecError} when nested more than `maxDepth` deep, or for a key `__proto__`.
  */
 export function marked(value: unknown, maxDepth: number): unknown {
@@ -62,7 +63,7 @@ export function marked(value: unknown, maxDepth: number): unknown {
   );
 }
 
-/** A value that has no encoding. The codec finds its path and says what it is. */
+/** Thrown for a value that has no encoding. The codec then finds its path for the error message. */
 export class Unencodable extends Error {}
 
 /** The library's `ExtensionCodecType`, written out because declarations may not import the library. */
@@ -74,7 +75,7 @@ interface ExtensionCodec {
   decode(data: Uint8Array, type: number): unknown;
 }
 
-/** The extension codec that the library is given. */
+/** Creates the extension codec for the library. */
 export function extensions(inner: Inner): ExtensionCodec {
   return {
     tryToEncode(value: unknown): ExtData | null {
@@ -124,7 +125,7 @@ export function extensions(inner: Inner): ExtensionCodec {
   };
 }
 
-/** True for what MessagePack itself has a form for: lists, plain objects, bytes. */
+/** True for null, arrays, plain objects and byte arrays, which MessagePack supports natively. */
 export function isPlain(value: unknown): boolean {
   if (Array.isArray(value)) return true;
   if (typeof value !== "object" || value === null) return value === null;
@@ -141,7 +142,7 @@ export function isShortBigInt(value: unknown): value is bigint {
   return typeof value === "bigint" && value.toString().length <= maxDigits;
 }
 
-/** True for a Date that is a moment. */
+/** True for a Date other than `Invalid Date`. */
 export function isValidDate(value: unknown): boolean {
   return Object.prototype.toString.call(value) === "[object Date]" &&
     Number.isFinite(Number(value));
@@ -165,7 +166,7 @@ function decodeError(value: unknown): Error {
   }
   const error = new Error(message);
   error.name = name;
-  // It happened elsewhere: where it was decoded says nothing.
+  // The error was thrown on another node, so a stack from here would mislead.
   delete error.stack;
   if (typeof code === "string" || typeof code === "number") Object.assign(error, { code });
   return error;

@@ -44,7 +44,7 @@ export const codecLimits = {
   bytes: 16 * 1024 * 1024,
 } as const;
 
-// An encoder keeps its buffer; after a large value it is not worth keeping.
+// An encoder reuses its buffer unless it has grown beyond this size.
 const keptBytes = 256 * 1024;
 
 let extensionDepth = 0;
@@ -71,7 +71,7 @@ export function encode(value: unknown, name: string = "value"): Uint8Array<Array
     const bytes = plainEncoder.encode(value, true);
     if (bytes !== undefined) return bytes;
   } catch {
-    // The long way says what is wrong.
+    // The slow path reports the error.
   }
   return encodeRest(value, name).slice();
 }
@@ -85,7 +85,7 @@ export function encodeShared(value: unknown, name: string = "value"): Uint8Array
     const bytes = plainEncoder.encode(value);
     if (bytes !== undefined) return bytes;
   } catch {
-    // The long way says what is wrong.
+    // The slow path reports the error.
   }
   return encodeRest(value, name);
 }
@@ -132,7 +132,7 @@ function decodeWith(bytes: Uint8Array, views: boolean): unknown {
   try {
     return plainDecoder.decode(bytes, views);
   } catch {
-    // The long way says what is wrong.
+    // The slow path reports the error.
   }
   try {
     return decodeInner(bytes);
@@ -147,7 +147,9 @@ function decodeInner(bytes: Uint8Array): unknown {
   return binaries ? ownBytes(value) : value;
 }
 
-/** Replaces the library's views of its input by copies. Extensions have been here before. */
+/**
+ * Replaces the library's views of its input with copies. Values in extensions are already copied.
+ */
 function ownBytes(value: unknown): unknown {
   if (value instanceof Uint8Array) return new Uint8Array(value);
   if (Array.isArray(value)) {
@@ -170,7 +172,7 @@ function newEncoder(): Encoder {
   });
 }
 
-/** Extensions recurse through the library; they may not do so for ever. */
+/** Runs a nested encode or decode, limiting the recursion of extensions. */
 function deeper<T>(run: () => T): T {
   if (extensionDepth >= codecLimits.extensionDepth) throw new CodecError(tooManyExtensions);
   extensionDepth++;
@@ -183,7 +185,7 @@ function deeper<T>(run: () => T): T {
 
 const tooManyExtensions = `Maps and Sets are nested more than ${codecLimits.extensionDepth} deep`;
 
-/** Says where in a value the trouble is, or nothing if there is none to be found. */
+/** Returns a message with the path of the first value that cannot be encoded, if there is one. */
 function findUnencodable(value: unknown, path: string, depth: number): string | undefined {
   const first = (entries: Iterable<readonly [string, unknown]>): string | undefined => {
     for (const [step, inner] of entries) {
@@ -243,22 +245,18 @@ function messageOf(error: unknown): string {
     : error.message;
 }
 
-// Looks over MessagePack bytes before they are decoded.
-//
-// The library trusts the lengths it reads: five bytes may make it allocate four
-// thousand million elements, and nesting is limited by memory alone. One pass
-// over the heads (nothing is copied, texts are skipped) refuses what is
-// truncated, claims more elements than there are bytes, nests too deeply, or
-// has something behind its end. It also tells whether any binary is inside,
-// since the library hands out binaries as views of its input.
-
 /**
- * Looks over one value. True if there are binaries in it.
- * @throws {CodecError} saying what is wrong and at which byte.
+ * Validates the structure of one MessagePack value before the library decodes it.
+ *
+ * The library trusts lengths: five bytes can make it allocate four billion elements, and only
+ * memory limits nesting. This pass reads only the headers. It rejects input that is truncated,
+ * announces more elements than it has bytes, nests too deeply or has trailing bytes.
+ * @returns true if the value contains byte arrays, which the library returns as views of its input.
+ * @throws {CodecError} with the problem and its offset.
  */
 function scan(bytes: Uint8Array, maxDepth: number): boolean {
   const end = bytes.length;
-  // How many values are still to come on each level; maps count both keys and values.
+  // The number of values remaining at each outer level. Maps count both keys and values.
   const open: number[] = [];
   let wanted = 1;
   let at = 0;
@@ -354,7 +352,9 @@ function scan(bytes: Uint8Array, maxDepth: number): boolean {
   }
 }
 
-/** The offset behind a payload whose length stands at `at` in `size` bytes, before `extra` more. */
+/**
+ * Returns the offset after a length field of `size` bytes at `at`, `extra` bytes and the payload.
+ */
 function payloadEnd(bytes: Uint8Array, at: number, size: number, extra: number): number {
   return at + size + extra + uint(bytes, at, size);
 }

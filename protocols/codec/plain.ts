@@ -1,32 +1,28 @@
 /**
- * The short way from plain values to bytes and back, beside the library's. Each leaves to
- * that what is not plain, and gives up as a whole where something is wrong, so that there is
- * one place that explains errors (codec.ts).
+ * The fast path of the codec, which encodes and decodes plain values without the library.
+ *
+ * Other values are passed to the library one at a time. On any error the fast path gives up
+ * entirely, so that error messages are produced in one place (mod.ts).
  */
 import { decodeUtf8 } from "../utf8.ts";
 
-/** Encodes what is not plain, a whole value. Throws for what has no encoding. */
+/** Encodes a value that is not plain. Throws if it has no encoding. */
 export type EncodeRest = (value: unknown) => Uint8Array;
 
 /** Nested too deeply; the codec finds out where. */
 const tooDeep = new Error("nested too deeply");
 
 const firstBytes = 4096;
-/** Longer texts are written faster by the library, which has the platform's encoder. */
+/** Longer strings are faster in the library, which uses the platform's encoder. */
 const longestWritten = 96;
 const { charCodeAt } = String.prototype;
 
 /**
- * The short way from plain values to bytes.
+ * Encodes plain values: null, undefined, booleans, numbers, short ASCII strings, byte arrays,
+ * arrays and plain objects.
  *
- * Most of what travels is made of null, undefined, booleans, numbers, short texts, bytes,
- * lists and plain objects. One pass over such a value writes the very bytes that
- * the library would, at less than half its price: it counts no text before
- * writing it, asks no codec for extensions, and keeps its buffer and its view.
- * Whatever else there is inside (a Map, a Date, a long or broken text) it leaves
- * to the library, a value at a time; what has no encoding at all, or is nested
- * too deeply, it gives up as a whole, so that there is one place that explains
- * errors (codec.ts).
+ * The output is identical to the library's, at less than half the cost: strings are not measured
+ * before they are written, no extension codec is consulted, and the buffer and its view are reused.
  */
 export class PlainEncoder {
   readonly #rest: EncodeRest;
@@ -46,10 +42,10 @@ export class PlainEncoder {
   }
 
   /**
-   * The bytes of a value, valid until the next call. Undefined where the long way has to be
-   * taken: while a call is under way already (a getter inside the value encodes something
-   * itself), or when somebody has given every object a key.
-   * @param own true: the bytes are the caller's to keep.
+   * Returns the encoded value, valid until the next call. Returns undefined if the slow path is
+   * needed: in a reentrant call (from a getter inside the value), or if `Object.prototype` has an
+   * enumerable property.
+   * @param own if true, the caller may keep the bytes.
    * @throws what `rest` throws, or an error when nested too deeply.
    */
   encode(value: unknown, own = false): Uint8Array<ArrayBuffer> | undefined {
@@ -60,7 +56,7 @@ export class PlainEncoder {
       this.#value(value, 0);
       const bytes = new Uint8Array(this.#buffer, 0, this.#at);
       if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
-      this.#renew(firstBytes); // Large ones take their buffer with them: cheaper than a copy.
+      this.#renew(firstBytes); // Handing over a large buffer is cheaper than copying it.
       return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
     } finally {
       this.#entered = false;
@@ -68,7 +64,7 @@ export class PlainEncoder {
   }
 
   #value(value: unknown, depth: number): void {
-    // A chain, since a switch calls a function to find the type.
+    // Not a switch, which would call a function to find the type.
     if (typeof value === "string") this.#text(value);
     else if (typeof value === "number") this.#number(value);
     else if (typeof value === "object") this.#object(value, depth);
@@ -123,7 +119,7 @@ export class PlainEncoder {
     else this.#widen(start, count);
   }
 
-  /** Replaces the one byte that was left for the head of a map by a longer one. */
+  /** Replaces the one byte reserved for a map's header with a longer header. */
   #widen(start: number, count: number): void {
     const end = this.#at;
     const more = count < 0x10000 ? 2 : 4;
@@ -134,7 +130,10 @@ export class PlainEncoder {
     this.#at = end + more;
   }
 
-  /** The head of a list or a map: the short form's first byte, and the first of the long forms. */
+  /**
+   * Writes an array or map header. `short` and `long` are the type bytes of the fix and 16-bit
+   * forms.
+   */
   #count(count: number, short: number, long: number): void {
     this.#reserve(5);
     const bytes = this.#bytes;
@@ -151,8 +150,9 @@ export class PlainEncoder {
   }
 
   #text(text: string): void {
-    // V8 has a dozen kinds of strings. Once it has seen five here, it looks `length` and
-    // `charCodeAt` up in a table for each letter, unless it is sure of a string and of the function.
+    // V8 has a dozen string representations. After seeing five here, it does a megamorphic lookup
+    // of `length` and `charCodeAt` per character, unless it knows the value's type and the
+    // function.
     const { length } = `${text}`;
     if (length > longestWritten) return this.#other(text);
     this.#reserve(2 + length);
@@ -165,7 +165,7 @@ export class PlainEncoder {
     }
     for (let i = 0; i < length; i++) {
       const unit = charCodeAt.call(text, i);
-      // Its length in bytes is not what stands before it: what has been written does not count.
+      // Not ASCII, so the length in the header is wrong. The bytes written so far are discarded.
       if (unit >= 0x80) return this.#other(text);
       bytes[at++] = unit;
     }
@@ -265,7 +265,7 @@ export class PlainEncoder {
   }
 }
 
-/** True if loops over keys, which are faster than lists of them, would find more than an object's own. */
+/** True if `for...in`, which is faster than `Object.keys`, would also find inherited keys. */
 function everyObjectHasKeys(): boolean {
   for (const _ in Object.prototype) return true;
   return false;
@@ -273,35 +273,32 @@ function everyObjectHasKeys(): boolean {
 
 const scratch = new DataView(new ArrayBuffer(8));
 const scratchBytes = new Uint8Array(scratch.buffer);
-/** Longer texts are read faster by the library, which has the platform's decoder. */
+/** Longer strings are faster in the library, which uses the platform's decoder. */
 const longestRead = 200;
-/** Slots for keys, a power of two. */
+/** The size of the key cache, a power of two. */
 const slots = 512;
-/** The bytes of a key that one byte announces. */
+/** The maximum length of a fixstr, in bytes. */
 const longestKey = 31;
 
-/** The long way has to be taken. One error for all: nobody reads its stack, which costs much. */
+/** Signals that the slow path is needed. It is shared, since capturing a stack is expensive. */
 const unreadable = new Error("not plain, or not well-formed");
 
-/** Decodes what is not plain: the bytes of one whole value. Throws at what is malformed. */
+/** Decodes one value that is not plain. Throws if it is malformed. */
 export type DecodeRest = (bytes: Uint8Array) => unknown;
 
 /**
- * The short way from bytes to plain values.
+ * Decodes plain values: null, undefined, booleans, numbers, strings, byte arrays, arrays, and maps
+ * with short string keys.
  *
- * One pass reads and checks at once what `scan` and the library do in two, at
- * less than half their price: null, undefined, booleans, numbers, texts, bytes, lists, and
- * maps whose keys are short texts. Keys come out of a small table, since the
- * same few are read all the time. Extensions and long texts are left to the
- * library, a value at a time. At anything else (a key that is a number), and at
- * whatever is not as it should be, it gives up as a whole, so that there is one
- * place that explains errors (codec.ts). Nothing that it returns shares memory
- * with its input, unless views are asked for.
+ * One pass validates and decodes, at less than half the cost of `scan` plus the library. Keys are
+ * cached, since the same few recur. Extensions and long strings are passed to the library. Other
+ * input, such as a numeric key, throws. The result shares no memory with the input, unless views
+ * are requested.
  */
 export class PlainDecoder {
   readonly #rest: DecodeRest;
   readonly #maxDepth: number;
-  /** Keys that were read, and beside each its bytes, which are compared faster than its letters. */
+  /** Cached keys. Their bytes are stored too, since bytes compare faster than characters. */
   readonly #keys: string[] = new Array(slots).fill("");
   readonly #keyBytes = new Uint8Array(slots * longestKey);
   #bytes: Uint8Array = scratchBytes;
@@ -315,9 +312,9 @@ export class PlainDecoder {
   }
 
   /**
-   * The value.
-   * @param views true: bytes in it may be views of the input.
-   * @throws where the long way has to be taken, and what `rest` throws.
+   * Decodes one value.
+   * @param views if true, byte arrays in the result may be views of the input.
+   * @throws if the slow path is needed, and what `rest` throws.
    */
   decode(bytes: Uint8Array, views = false): unknown {
     this.#bytes = bytes;
@@ -410,7 +407,8 @@ export class PlainDecoder {
 
   #list(count: number, depth: number): unknown[] {
     this.#mayHold(count, count, depth);
-    // An empty list that is added to takes room for 17 items. A large count is not believed beforehand.
+    // Appending to an empty array allocates 17 slots. A large count is not trusted for
+    // preallocation.
     const list: unknown[] = count > 0 && count < 16 ? new Array(count) : [];
     for (let i = 0; i < count; i++) list[i] = this.#value(depth + 1);
     return list;
@@ -426,12 +424,12 @@ export class PlainDecoder {
     return map;
   }
 
-  /** No more values than there are bytes, and no deeper than is allowed. */
+  /** Throws if a container announces more values than there are bytes, or is nested too deeply. */
   #mayHold(count: number, values: number, depth: number): void {
     if (values > this.#end - this.#at || count > 0 && depth >= this.#maxDepth) throw unreadable;
   }
 
-  /** A short text as a key, unless it would do harm. */
+  /** Reads a key, which must be a fixstr other than `__proto__`. */
   #key(): string {
     const bytes = this.#bytes;
     const head = bytes[this.#at++]!;
@@ -449,7 +447,7 @@ export class PlainDecoder {
     }
     const key = textOf(bytes, start, length);
     if (key === "__proto__") throw unreadable;
-    // `length` counts bytes: a key that is not ASCII differs from it, and is made anew each time.
+    // Only ASCII keys are cached, since the lookup compares a string's length with a byte count.
     if (key.length === length) {
       this.#keys[slot] = key;
       for (let i = 0; i < length; i++) knownBytes[at + i] = bytes[start + i]!;
@@ -463,7 +461,7 @@ export class PlainDecoder {
 
   #binary(length: number): Uint8Array {
     const start = this.#skip(length);
-    // Not by `subarray` and `slice`: those of a Buffer give Buffers, which share memory.
+    // Avoids `subarray` and `slice`: on a Buffer both return a Buffer that shares memory.
     const view = new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + start, length);
     if (this.#views) return view;
     const own = new Uint8Array(length);
@@ -471,7 +469,10 @@ export class PlainDecoder {
     return own;
   }
 
-  /** A value whose head has been read up to its length, which took `size` bytes; `extra` count besides. */
+  /**
+   * Passes a value to the library. Its type byte and length field of `size` bytes are already read;
+   * `length + extra` bytes follow.
+   */
   #other(size: number, length: number, extra: number): unknown {
     const start = this.#at - size - 1;
     this.#skip(length + extra);
@@ -486,14 +487,14 @@ export class PlainDecoder {
     return (bytes[at]! << 24 | bytes[at + 1]! << 16 | bytes[at + 2]! << 8 | bytes[at + 3]!) >>> 0;
   }
 
-  /** Puts the next bytes where a view reads them. */
+  /** Copies the next bytes to the scratch view. */
   #scratch(size: number): DataView {
     const at = this.#skip(size);
     for (let i = 0; i < size; i++) scratchBytes[i] = this.#bytes[at + i]!;
     return scratch;
   }
 
-  /** Goes past the next bytes, which must be there; returns where they begin. */
+  /** Skips `length` bytes and returns their offset. Throws if the input is too short. */
   #skip(length: number): number {
     const start = this.#at;
     if (length > this.#end - start) throw unreadable;
@@ -502,26 +503,26 @@ export class PlainDecoder {
   }
 }
 
-/** Where a key is looked for: the same few bytes of it tell most keys of one program apart. */
+/** Returns a key's cache slot. Its length and three of its bytes distinguish most keys. */
 function slotOf(bytes: Uint8Array, start: number, length: number): number {
   if (length === 0) return 0;
   const last = start + length - 1;
   return length * 7 + bytes[start]! + bytes[start + last >> 1]! * 5 + bytes[last]! * 11 & slots - 1;
 }
 
-/** A short text. Throws at one that is not well-formed: the library is more lenient, and counts. */
+/** Decodes a short string. Throws on invalid UTF-8, so that the more lenient library decides. */
 function textOf(bytes: Uint8Array, start: number, length: number): string {
   const end = start + length;
   let text = "";
   let at = start;
-  // Four at a time, since adding to a text makes another one.
+  // Four characters at a time, since each concatenation allocates.
   for (; at + 4 <= end; at += 4) {
     const a = bytes[at]!, b = bytes[at + 1]!, c = bytes[at + 2]!, d = bytes[at + 3]!;
     if ((a | b | c | d) >= 0x80) return decodeUtf8(bytes, start, end);
     text += String.fromCharCode(a, b, c, d);
   }
   if (at === end) return text;
-  // One to three are left: the first, the middle and the last are all of them.
+  // One to three bytes remain, so the first, middle and last cover them all.
   const a = bytes[at]!, b = bytes[at + end >> 1]!, c = bytes[end - 1]!;
   if ((a | b | c) >= 0x80) return decodeUtf8(bytes, start, end);
   if (end - at === 1) return text + String.fromCharCode(a);

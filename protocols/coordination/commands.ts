@@ -1,10 +1,9 @@
 /**
- * What a coordination group decides on, and what comes of it.
+ * The commands in a coordination group's Raft log, and their results.
  *
- * A command is what the log holds: every voter applies the same ones in the same order, so they say
- * all that counts, and no clock or chance plays in. They travel as MessagePack lists, whose first
- * item is the kind. What came from outside is judged once, by {@linkcode transactionFault}, before it
- * is put into the log; from there on it is our own.
+ * Every voter applies the same commands in the same order, so applying one must not depend on a
+ * clock or on randomness. A command is encoded as a MessagePack array whose first item is the kind.
+ * External input is validated once, by {@linkcode transactionFault}, before it enters the log.
  */
 import { CodecError, decode, encode } from "../codec/mod.ts";
 
@@ -68,11 +67,11 @@ export interface Transaction {
 
 /** A command in the Raft log. */
 export type CoordinationCommand =
-  /** Begins a session. Its id is the revision that comes of it. */
+  /** Opens a session. Its id is the resulting revision. */
   | { readonly kind: "open"; readonly owner: string; readonly ttlMs: number }
-  /** Ends sessions, and deletes what is bound to them. */
+  /** Closes sessions and deletes their bound entries. */
   | { readonly kind: "close"; readonly sessions: readonly number[] }
-  /** Writes, once, however often it is in the log. */
+  /** Applies a transaction exactly once, even if the log contains it several times. */
   | {
     readonly kind: "commit";
     readonly session: number;
@@ -85,17 +84,17 @@ export type CoordinationCommand =
 
 /** The reason a command was rejected. */
 export type CommandRefusal =
-  /** There is no such session, or no longer. */
+  /** The session does not exist or has ended. */
   | "no_session"
-  /** The session has said that it knows the answer. */
+  /** The session has already acknowledged this commit's result. */
   | "answered"
-  /** It writes a key that is bound to somebody else, who alone may. */
+  /** The transaction writes a key that is bound to another session. */
   | "bound"
-  /** It writes a table of the runtime's own, which nodes of its type do not keep. */
+  /** The transaction writes a runtime table that the node's type may not write. */
   | "reserved"
-  /** It asks for a lock that somebody may still hold by the word of the group before a recovery. */
+  /** The transaction requests a lock that may still be held from before a recovery. */
   | "early"
-  /** Too many sessions, too many commits without an answer, or no room for what is to be written. */
+  /** The limit on sessions, unacknowledged commits or state size is reached. */
   | "full";
 
 /** The result of a command. */
@@ -180,7 +179,7 @@ export function packTransaction(
 }
 
 function packWrites(writes: readonly TableWrite[]): unknown[] {
-  // Lists here are made at their length: one that is pushed to takes room for 17 items, and most have one write.
+  // Preallocated: pushing to an empty array allocates 17 slots, and most lists have one write.
   const flat = new Array<unknown>(4 * writes.length);
   let at = 0;
   for (const { table, key, value, bound } of writes) {
@@ -213,7 +212,7 @@ function unpack(compared: any[], then: unknown[], other: unknown[]): Transaction
   return { if: comparisons, then: unpackWrites(then), else: unpackWrites(other) };
 }
 
-/** Writes that follow each other share the name of their table, which is then hashed and kept once. */
+/** Consecutive writes share one string for the table name, so it is hashed and stored once. */
 let lastTable = "";
 
 // deno-lint-ignore no-explicit-any -- as above.
@@ -290,7 +289,7 @@ export function nameFault(name: unknown, path: string): string | undefined {
   if (typeof name !== "string" || name.length === 0 || name.length > nameLength) {
     return `${path}: must be a string of 1 to ${nameLength} characters`;
   }
-  // These do not come out of the log as they went in, so members would differ in what they hold.
+  // Other names change when they are encoded and decoded, so the members' states would diverge.
   if (name.isWellFormed() && !name.startsWith("\ufeff")) return undefined;
   return `${path}: contains a lone surrogate, or starts with a byte order mark`;
 }

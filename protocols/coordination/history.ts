@@ -1,28 +1,28 @@
 /**
- * The latest changes, for those who watch and were away for a moment.
+ * A bounded history of recent changes, for watchers that were briefly disconnected.
  *
- * It is no part of the state: each voter remembers what it applied itself, up to a bound, and whoever
- * asks for more is told to begin anew with the present values.
+ * The history is not part of the replicated state: each voter records the changes that it applied.
+ * A watcher that needs older changes must restart from the current values.
  *
- * Nearly all of it is never asked for. So only the very latest changes are objects, and those before
- * them blocks of bytes: to keep them as objects cost the collector more than it cost to apply them.
+ * Most changes are never requested, so only the newest are objects and the rest are encoded in
+ * blocks. Keeping them all as objects cost more in garbage collection than applying them.
  */
 import { decode, encodeShared } from "../codec/mod.ts";
 import type { DeletedEntry, TableChange, TableEntry } from "./state.ts";
 
-/** Into so many blocks what is remembered is cut. */
+/** The number of blocks that the capacity is divided into. */
 const blocks = 128;
 
 type ChangedEntry = TableEntry | DeletedEntry;
 
-/** Whole changes that followed each other. */
+/** Consecutive complete changes, encoded. */
 interface Block {
-  /** Of the last one. */
+  /** The revision of the last change. */
   readonly revision: number;
   readonly tables: ReadonlySet<string>;
   /** See {@linkcode pack}. */
   readonly bytes: Uint8Array;
-  /** What it counts for, in bytes. */
+  /** The size counted against the capacity, in bytes. */
   readonly size: number;
 }
 
@@ -38,7 +38,7 @@ export interface TableChanges {
 export class TableHistory {
   readonly #maxBytes: number;
   readonly #blocks: Block[] = [];
-  /** What came after the blocks. */
+  /** The entries that are newer than all blocks. */
   #latest: ChangedEntry[] = [];
   #latestSize = 0;
   #size = 0;
@@ -73,7 +73,8 @@ export class TableHistory {
     if (size > this.#maxBytes) return void (this.#forgotten = revision);
     const tables = new Set(latest.map((it) => it.table));
     const packed = pack(latest);
-    // New buffers that last bring the next full collection nearer, so one of the usual size is used again.
+    // Reuses the evicted buffer, since long-lived allocations bring the next full collection
+    // nearer.
     const room = Math.max(packed.length, Math.ceil(this.#maxBytes / blocks));
     const bytes = new Uint8Array(
       freed?.byteLength === room ? freed : new ArrayBuffer(room),
@@ -106,7 +107,9 @@ export class TableHistory {
   }
 }
 
-/** One flat list, six items an entry; valid until anything else is encoded. */
+/**
+ * Encodes entries as one flat list with six items each. The result is valid until the next encode.
+ */
 function pack(entries: readonly ChangedEntry[]): Uint8Array {
   const flat: unknown[] = [];
   for (const it of entries) {

@@ -1,15 +1,15 @@
 /**
- * How long a session lives, by two clocks that agree about nothing but their speed.
+ * Session leases, which assume only that clocks run at about the same rate.
  *
- * A session lives as long as its owner renews it. Renewals are not in the log: the leader counts
- * them, and puts the end of a session into the log when none came for its `ttlMs`. A new leader knows
- * of no renewals and grants every session its full time again, so a change of leaders ends nothing.
+ * A session lives as long as its owner renews it. Renewals are not logged: the leader tracks them,
+ * and logs a session's end after `ttlMs` without one. A new leader gives every session its full TTL
+ * again, so a leader change expires nothing.
  *
- * The owner counts from when it *sent* its last renewal that was answered, the leader from when one
- * reached it. So the owner knows first that its session may be over, as long as its clock does not run
- * slower than the leader's by more than {@linkcode clockDrift}. For that to hold over a change of
- * leaders too, a leader answers a renewal only once a majority has confirmed, after the renewal came,
- * that it still leads, and once it has applied an entry of its own term.
+ * The owner measures from when it *sent* its last acknowledged renewal, and the leader from when it
+ * received one. So the owner sees the expiry first, unless its clock is slower than the leader's by
+ * more than {@linkcode clockDrift}. To keep this true across leader changes, a leader acknowledges
+ * a renewal only after a majority has confirmed its leadership since the renewal arrived, and after
+ * it has applied an entry of its own term.
  *
  * After Gray and Cheriton, "Leases" (1989), and Ongaro's dissertation, section 6.4.
  */

@@ -1,17 +1,17 @@
 /**
- * Who should vote in a coordination group.
+ * Chooses the voters of a coordination group.
  *
- * One voter survives no loss, three survive one, five two. An even number survives no more than the odd
- * one below it, and costs more, so voters are added and replaced such that their number stays odd. A
- * node becomes a voter only once it has the log, and one that was lost keeps its vote until somebody
- * can take its place: a group never grows weaker by its own doing. One change is made at a time.
+ * Three voters survive one failure, and five survive two. An even number tolerates no more than the
+ * odd number below it and costs more, so the count is kept odd. A node becomes a voter only once it
+ * has the log, and a lost voter keeps its vote until it can be replaced, so a change never weakens
+ * the group. One change is made at a time.
  *
  * Voters are spread over datacenters first and racks second. A healthy group swaps a voter for a
  * learner when that evens the spread, so the order in which nodes started does not matter.
  *
- * Three full nodes in one datacenter and one in each of two others give the first a majority of five
- * votes. Three voters survive the loss of any datacenter, but of fewer nodes, so the group shrinks to
- * three only if the operator has configured that.
+ * Three full nodes in one datacenter and one in each of two others give the first a majority of
+ * five votes. Three voters survive the loss of any datacenter, but of fewer nodes, so the group
+ * shrinks to three only if the operator has configured that.
  */
 
 /** A Raft member, as the leader sees it. */
@@ -89,7 +89,7 @@ export function nextMembers(
     if (next === undefined) break;
     chosen.push(next);
   }
-  // One that may come back keeps its vote until another has its place.
+  // A lost voter that may return keeps its vote until it is replaced.
   const missed = voters.filter((it) => isLost(it) && !it.isGone);
   chosen.push(...missed.slice(0, Math.max(0, voters.length - chosen.length)));
   const isGrowing = chosen.length > voters.length && chosen.length > living;

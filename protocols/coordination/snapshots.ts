@@ -1,17 +1,17 @@
 /**
- * Snapshots as bytes, in pieces that each take a moment to write and to read.
+ * Encodes and decodes snapshots in chunks.
  *
- * A state of many megabytes written at once would hold up everything else on the node, and a piece is
- * also what travels to a voter that has fallen behind. Each piece is a MessagePack list of its own:
- * the first holds the version, the revision and the number of sessions; those follow, and then entries.
+ * Encoding many megabytes at once would block the event loop. Chunks are also the unit of transfer
+ * to a voter that has fallen behind. Each chunk is one MessagePack array. The first holds the
+ * version, the revision and the number of sessions; the sessions follow, and then the entries.
  */
 import { CodecError, decode, encode } from "../codec/mod.ts";
 import { formerSession } from "./leases.ts";
 import type { CoordinationSnapshot, TableEntry } from "./state.ts";
 
-/** The version of what is written. */
+/** The snapshot format version. */
 const version = 2;
-/** A piece ends with the entry that makes it larger than this, in bytes. */
+/** A chunk ends with the entry that takes it past this size, in bytes. */
 const pieceBytes = 256 * 1024;
 
 /** Encodes a snapshot lazily, chunk by chunk. */
@@ -115,7 +115,9 @@ function readSession([id, owner, ttlMs, answered, outcomes]: any[]) {
   };
 }
 
-/** Revisions that a recovery leaves out: more than the lost majority can have made without this state. */
+/**
+ * The revisions that a recovery skips: more than the lost majority can have used since this state.
+ */
 const skippedRevisions = 2 ** 32;
 
 /**

@@ -1,17 +1,15 @@
 /**
- * What a coordination group agrees on: tables of keys, and the sessions of those who write them.
+ * The replicated state of a coordination group: key-value tables, and the sessions that write them.
  *
- * The same commands in the same order give the same state on every voter: there is no clock, no
- * chance, and no setting in it. Each command that changes anything makes the next *revision*. A
- * transaction is written whole or not at all, so a record with its revision is all that anybody needs
- * to be the only one: whoever writes "if nobody has since revision 7" wins or learns that he lost.
- *
- * A *session* is one process that writes. It numbers its commits, and the state keeps their outcomes
- * until the session says that it has them: a commit that is sent again, since its answer was lost, is
- * in the log twice and applied once. What is written *bound* to a session ends with it, which is how a
- * lock is let go by a holder that died. When a session has ended is the leader's to say (leases.ts).
- *
- * The keys of a table stand in the order in which they were made, oldest first: a queue is a table.
+ * - The state is deterministic: it depends on no clock, randomness or setting.
+ * - Each command that changes something creates the next *revision*. Transactions are atomic, so
+ *   comparing a key's revision gives compare-and-set.
+ * - A *session* is one writing process. It numbers its commits, and the state keeps their results
+ *   until the session acknowledges them. A commit that is resent after a lost response is logged
+ *   twice and applied once.
+ * - Entries *bound* to a session are deleted when it ends, which releases the locks of a crashed
+ *   holder. The leader decides when a session has ended (leases.ts).
+ * - A table keeps its keys in creation order, so it can serve as a queue.
  *
  * After Ongaro's dissertation, chapter 6, and etcd's data model.
  */
@@ -65,11 +63,11 @@ export interface CoordinationSession extends LeasedSession {
 }
 
 interface OpenSession extends CoordinationSession {
-  /** What is bound to it. */
+  /** The entries bound to the session. */
   readonly bound: Set<TableEntry>;
-  /** What came of its commits, from the sequence `answered` on; with holes for those yet to come. */
+  /** Commit results from sequence number `answered` on, with holes for commits not yet applied. */
   readonly outcomes: CommandOutcome[];
-  /** It knows what came of all below. */
+  /** The session has acknowledged all results below this sequence number. */
   answered: number;
 }
 
@@ -102,10 +100,10 @@ export interface CoordinationSnapshot extends CoordinationOrigin {
   readonly entries: readonly TableEntry[];
 }
 
-/** What an entry or a session takes besides its texts and its value, in bytes. */
+/** The bytes counted for an entry or a session in addition to its strings and value. */
 const overheadBytes = 200;
 
-/** Bytes of which each holder may have as many as are still free for everybody. */
+/** A byte quota in which each holder may use at most as much as remains free. */
 class Room {
   readonly #held = new Map<string, number>();
   #free: number;
@@ -114,7 +112,7 @@ class Room {
     this.#free = bytes;
   }
 
-  /** @param bytes below 0: they are given back. */
+  /** Charges `bytes` to a holder. A negative amount releases them. */
   take(holder: string, bytes: number): void {
     const held = (this.#held.get(holder) ?? 0) + bytes;
     if (held === 0) this.#held.delete(holder);
@@ -137,9 +135,11 @@ export class CoordinationState {
   /** Built when a table is first queried by prefix or in key order. Not part of the state. */
   readonly #sorted = new Map<string, SortedKeys>();
   readonly #sessions = new Map<number, OpenSession>();
-  /** What stays, by table. */
+  /** The quota of persistent entries, by table. */
   readonly #staying = new Room(coordinationLimits.stateBytes);
-  /** What is bound, by owner: locks are to be had however full the stores are. */
+  /**
+   * The quota of bound entries, by owner. It is separate, so that full stores cannot block locks.
+   */
   readonly #bound = new Room(coordinationLimits.boundBytes);
   /** How many sessions each owner has. */
   readonly #owners = new Map<string, number>();
@@ -264,7 +264,7 @@ export class CoordinationState {
       else this.#owners.set(session.owner, left);
       for (const { table, key } of session.bound) bound.push({ table, key });
     }
-    // Voters that began with a snapshot know them in another order.
+    // Sorted, since voters restored from a snapshot hold these entries in a different order.
     bound.sort((a, b) => order(a.table, b.table) || order(a.key, b.key));
     const change = this.#write(bound, 0);
     for (const id of ids) this.#sessions.delete(id);
@@ -314,7 +314,7 @@ export class CoordinationState {
       const present = this.get(write.table, write.key);
       if (present?.session === 0) staying -= entrySize(present);
       else if (present !== undefined) {
-        // What is bound to a process tells others that it holds something: only the same node may say otherwise.
+        // A bound entry shows that its owner holds something, so only that owner may change it.
         if (this.#sessions.get(present.session)?.owner !== owner) return "bound";
         bound -= entrySize(present);
       }
@@ -332,7 +332,7 @@ export class CoordinationState {
     else this.#bound.take(this.#sessions.get(session)!.owner, bytes);
   }
 
-  /** Makes a revision of writes that change anything. */
+  /** Applies writes as one new revision. Returns undefined if they change nothing. */
   #write(writes: readonly TableWrite[], session: number): TableChange | undefined {
     const revision = this.#revision + 1;
     const entries: (TableEntry | DeletedEntry)[] = [];
@@ -363,7 +363,7 @@ export class CoordinationState {
     if (entry.session !== 0) this.#sessions.get(entry.session)?.bound.add(entry);
   }
 
-  /** @param replaced true: another takes its place in the order of its table at once. */
+  /** @param replaced true if a new value follows at once and keeps the key's position. */
   #remove(entry: TableEntry, replaced: boolean): void {
     this.#count(entry, -entrySize(entry));
     if (entry.session !== 0) this.#sessions.get(entry.session)?.bound.delete(entry);

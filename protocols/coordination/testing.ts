@@ -1,16 +1,16 @@
-/** What tests of coordination have in common. */
+/** Helpers for the coordination tests. */
 import type { CoordinationCommand, TableWrite, Transaction } from "./commands.ts";
 import { type AppliedCommand, CoordinationState } from "./state.ts";
 
-/** The bytes of a text. */
+/** Encodes a string as UTF-8. */
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-/** A write of a text. */
+/** Returns a write of a string value. */
 export function put(table: string, key: string, text = "", bound = false): TableWrite {
   return { table, key, value: bytes(text), bound };
 }
 
-/** A state with one session, whose commits are numbered by themselves. */
+/** A state with one session, whose commits are numbered automatically. */
 export class Writer {
   readonly state: CoordinationState;
   readonly session: number;
@@ -21,7 +21,7 @@ export class Writer {
     this.session = state.apply({ kind: "open", owner, ttlMs: 10_000 }).outcome.revision;
   }
 
-  /** The next commit, as it stands in the log. */
+  /** Returns the next commit command. */
   next(transaction: Transaction): CoordinationCommand {
     const sequence = ++this.#sequence;
     return { kind: "commit", session: this.session, sequence, answered: sequence, transaction };

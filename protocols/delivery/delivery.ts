@@ -1,26 +1,32 @@
 /**
- * Delivery: acknowledged messages that arrive once and in order, whatever links do. First what two
- * deliveries say to each other, then the receiving side, then the sending one.
+ * Acknowledged, ordered and deduplicated delivery of messages over links that can fail.
+ *
+ * The file has three parts: the control notices, the receiving side and the sending side.
  */
 import type { Priority } from "../frame/prefix.ts";
 
-// What two deliveries tell each other about sequences: the payload of `link.ack`.
+// Notices: the payload of `link.ack`.
 //
 // A payload is 1 to 60 notices of 17 bytes, big-endian:
 //
-//   0      kind in the high four bits; then a zero; the space (0 volatile, 1 durable);
-//          the lane in the low two bits (0 critical, 1 high, 2 normal, 3 low)
-//   1..8   epoch of the sequences, chosen by the sender of the messages
-//   9..16  a sequence, at most 2^53-1
+// ```text
+// 0      kind in the high four bits; then a zero; the space (0 volatile, 1 durable);
+//        the lane in the low two bits (0 critical, 1 high, 2 normal, 3 low)
+// 1..8   epoch of the sequence numbers, chosen by the sender of the messages
+// 9..16  a sequence number, at most 2^53-1
+// ```
 //
-// `announce` (0) comes from the sender of messages, before the first of them on each
-// link: nothing below this sequence will come (again), and what comes counts in this
-// epoch. `ack` (1) comes from the receiver: everything below this sequence is done
-// with. `unhandled` (2): this one message was taken and nobody handles its name.
-// `unable` (3): the receiver keeps nothing on disk and takes no durable messages.
-// `refused` (4): the receiver's policy does not let this one message in. `invalid` (5): the
-// receiver's schema, or its handler at once, says that this one message can never be handled.
-// Unknown kinds are passed over, so that later versions may say more.
+// The sender of messages sends `announce`, and the receiver the other kinds:
+//
+// - `announce` (0) precedes the first message on each link. It sets the epoch, and says that no
+//   lower sequence number will be sent.
+// - `ack` (1): all lower sequence numbers are processed.
+// - `unhandled` (2): this message was accepted, but its name has no handler.
+// - `unable` (3): the receiver has no storage and accepts no durable messages.
+// - `refused` (4): the receiver's policy rejects this message.
+// - `invalid` (5): the receiver's schema or handler rejects this message permanently.
+//
+// Unknown kinds are skipped, so that later versions can add more.
 
 /** The type of a delivery notice. */
 export type NoticeKind = "announce" | "ack" | "unhandled" | "unable" | "refused" | "invalid";
@@ -107,16 +113,14 @@ export function decodeNotices(bytes: Uint8Array): Notice[] | undefined {
   return notices;
 }
 
-// The receiving side: what of a sender was taken, and what comes next.
+// The receiving side.
 //
-// A channel takes exactly the next sequence. One below it was taken before: a
-// duplicate or a replay, counted and acknowledged again, never handed up. One above
-// it follows a message that was not taken: refused, and the sender goes back. So a
-// channel is two numbers, whatever a sender does, and what it hands up is in order.
+// A channel accepts only the next sequence number. A lower one is a duplicate, which is counted and
+// acknowledged again but not delivered. A higher one follows a gap and is rejected, so that the
+// sender retransmits. A channel's state is therefore two numbers, and it delivers in order.
 //
-// Volatile channels live in {@linkcode Senders}, one entry a sender, the one heard of
-// longest ago forgotten first. A sender that begins to count anew (another epoch, by
-// a process that is not older) begins anew here.
+// Volatile channels live in {@linkcode Senders}, with one entry per sender and LRU eviction. A new
+// epoch from the same or a newer generation resets the sender's channels.
 
 /** Whether a sequence number is the next expected one, a duplicate, or past a gap. */
 export type Judgement = "next" | "seen" | "gap";
@@ -190,7 +194,7 @@ export interface DeprecatedSenderMembers {
   readonly lanes: (ReceiveChannel | undefined)[];
 }
 
-/** How many senders are looked at for one that may be forgotten. */
+/** The maximum number of senders examined for one eviction. */
 const mostLookedAt = 64;
 
 /** The volatile channels of all senders. */
@@ -242,7 +246,10 @@ export class Senders {
     return known;
   }
 
-  /** A bounded search for one that may go; the list is as long as the links allow otherwise. */
+  /**
+   * Evicts the oldest sender that is not in use. The search is bounded, since there may be one
+   * sender per link.
+   */
   #forgetOne(): void {
     let looked = 0;
     for (const [id, known] of this.#byId) {
@@ -258,26 +265,27 @@ export class Senders {
 
 // The sending side of one channel: the messages of one priority to one node.
 //
-// A link carries the messages of a priority in order and whole, or breaks. So the
-// receiver takes exactly the next sequence and refuses any other, an acknowledgement
-// is one number, and order costs nothing: go-back-N, as in HDLC and early TCP
-// (RFC 1122 4.2.2.20 allows it), where a lost packet is a lost link.
+// A link delivers the messages of a priority in order, or fails. So the protocol is go-back-N with
+// cumulative acknowledgements, as in HDLC and early TCP (RFC 1122 4.2.2.20 allows it).
 //
-//   base         cursor        next           end
-//    | sent, not  | to be sent  | never sent   |
-//    | acknowledged: again      | yet          |
+// ```text
+// base               cursor          next            end
+//  | sent, but not    | to be sent    | never sent    |
+//  | acknowledged     | again         |               |
+// ```
 //
-// A message gets its sequence when it is first sent, so one that cannot be sent at
-// all leaves no gap. Whenever the link changes, everything unacknowledged goes back
-// before the cursor: the receiver is told where the channel begins (`announceDue`), its
-// answer says what it has, the rest is sent again before anything new. On a link that
-// lives, silence for max(minRetryMs, 4 round trips) x 2^n with jitter does the same, a
-// bounded number at a time until the receiver has caught up. A message that was sent
-// 1 + retries times in vain is given up; since older ones were sent at least as often,
-// those that are given up are always the first.
+// A message gets its sequence number when it is first sent, so one that cannot be sent leaves no
+// gap. When the link changes, the cursor returns to the base. The sender announces the base
+// (`announceDue`), the receiver acknowledges what it has, and the rest is retransmitted before new
+// messages.
 //
-// The round trip is that of messages (RFC 6298's smoothing; not of those sent twice,
-// after Karn), so a receiver that is slow to acknowledge is not sent more.
+// On a live link, the same happens after a timeout of max(minRetryMs, 4 round trips) x 2^n with
+// jitter, in bounded batches until the receiver has caught up. A message is abandoned after 1 +
+// `retries` transmissions. Older messages were sent at least as often, so the abandoned ones are
+// always the oldest.
+//
+// The round trip is measured on messages, with RFC 6298's smoothing and without retransmitted ones
+// (Karn's algorithm). A receiver that acknowledges slowly therefore gets no extra retransmissions.
 
 /**
  * Why delivery was abandoned. `restarted`: the receiver restarted, and its previous run may have
@@ -321,14 +329,14 @@ export interface SendChannelHandler<T> {
   gaveUp(item: T, reason: GiveUpReason): void;
 }
 
-/** Messages sent again at a time while the receiver has to catch up. */
+/** The maximum retransmissions in flight after a timeout. */
 const recoveryMessages = 256;
-/** A wait grows by up to this share, so that channels which failed together do not return together. */
+/** The maximum fraction added to a timeout, so that channels which fail together retry apart. */
 const jitter = 0.25;
 
 /** The sending side of a channel, which buffers and retransmits messages of type `T`. */
 export class SendChannel<T> {
-  /** The sequence of the message that {@linkcode SendChannel.poll} gave last. */
+  /** The sequence number of the message that {@linkcode SendChannel.poll} returned last. */
   sequence = 0;
   /** Whether that message had been sent before. */
   redelivered = false;
@@ -348,7 +356,7 @@ export class SendChannel<T> {
   #end: number;
   #bytes = 0;
   #linked = false;
-  /** The receiver has yet to say what it has. */
+  /** True while waiting for the receiver to answer the announcement. */
   #syncing = false;
   #recovering = false;
   #lastFresh = false;
@@ -358,7 +366,7 @@ export class SendChannel<T> {
   #sampled = -1;
   #sampledAtMs = 0;
 
-  /** An empty channel without a link. */
+  /** Creates an empty channel without a link. */
   constructor(options: SendChannelOptions, handler: SendChannelHandler<T>) {
     this.#options = options;
     this.#handler = handler;
@@ -440,7 +448,10 @@ export class SendChannel<T> {
     this.#bytes += bytes;
   }
 
-  /** The next message to hand to the link, with `sequence` and `redelivered` set; undefined when there is nothing to send now. */
+  /**
+   * Returns the next message to send and sets `sequence` and `redelivered`. Returns undefined if
+   * nothing can be sent now.
+   */
   poll(nowMs: number): T | undefined {
     if (!this.#linked || this.#syncing) return undefined;
     const cursor = this.#cursor;
@@ -474,7 +485,7 @@ export class SendChannel<T> {
     if (!this.#lastFresh) {
       this.retransmitted--;
       if (drop) {
-        // It has left before under its sequence: it counts as sent again, until it is given up.
+        // It already has a sequence number, so it counts as retransmitted until it is abandoned.
         this.#attempts[this.#cursor++ & this.#items.length - 1]++;
       }
       return false;
@@ -523,7 +534,7 @@ export class SendChannel<T> {
    */
   handleAck(next: number, nowMs: number, current: boolean): boolean {
     if (next > this.#next) {
-      // What an earlier start of this sender sent, and did not note as acknowledged.
+      // A previous run may have sent these messages without recording their acknowledgement.
       if (next > this.#options.sentBefore || next > this.#end) return false;
       this.#next = next;
     }
@@ -551,7 +562,7 @@ export class SendChannel<T> {
   handleTimer(nowMs: number): void {
     const due = this.nextTimerMs;
     if (due === undefined || nowMs < due) return;
-    // Silence may mean that the answer was lost; what was sent is then as good as a question.
+    // The answer to the announcement may be lost. Retransmissions also prompt an acknowledgement.
     this.#syncing = this.#options.cautious;
     this.#giveUpExhausted();
     this.announceDue = true;

@@ -1,13 +1,13 @@
 /**
- * A sender, a receiver and links between them, as little as they can be, for the
- * properties of delivery: each link is a queue each way; one that was cut may still
- * deliver a part of what is in it, later than it should; frames may be lost or come
- * twice even on a link that lives, which no link does. Either side may start anew.
- * What comes of it is written down as it would be seen from above.
+ * A minimal model of a sender, a receiver and their links, for property tests of delivery.
+ *
+ * A link is one queue in each direction. A broken link may still deliver some of its frames late.
+ * Frames may be lost or duplicated even on a live link, which is harsher than a real one. Either
+ * side may restart. The model records what the application would observe.
  */
 import { type ReceiveChannel, SendChannel, Senders } from "./delivery.ts";
 
-/** A message, by its number. */
+/** A numbered message. */
 export interface Item {
   readonly id: number;
   transmitted: boolean;
@@ -29,22 +29,22 @@ interface Ack {
 class Wire {
   readonly frames: Frame[] = [];
   readonly acks: Ack[] = [];
-  /** What the receiver knows of it. */
+  /** The channels that the sender announced on this link. */
   channels: ReturnType<Senders["announced"]>;
   durable: ReceiveChannel | undefined;
   constructor(readonly generation: number, readonly receiver: number) {}
 }
 
-/** How it is set up. */
+/** The model's options. */
 export interface WorldOptions {
-  /** Sequences outlive both sides, and what was taken is handled a while later. */
+  /** If true, sequence numbers survive restarts and accepted messages are handled later. */
   readonly durable: boolean;
   readonly retries: number;
 }
 
 /** A test model of a sender and a receiver over links that can break, lose and duplicate frames. */
 export class World {
-  /** What was handed up, by start of the receiver. */
+  /** The delivered messages, with the generations of their sender and receiver. */
   readonly received: { id: number; sender: number; receiver: number; redelivered: boolean }[] = [];
   readonly acknowledged: Set<number> = new Set();
   readonly gaveUp: Map<number, string> = new Map();
@@ -52,21 +52,21 @@ export class World {
   nowMs = 0;
   generation = 1;
   receiver = 1;
-  /** The receiver takes nothing while it is true. */
+  /** While true, the receiver accepts no messages. */
   busy = false;
   readonly #options: WorldOptions;
   #send: SendChannel<Item>;
   #senders = new Senders(() => 4, () => true);
-  /** On the receiver's disk. */
+  /** The receiver's persisted position. */
   #kept: { epoch: bigint; next: number } | undefined;
-  /** The receiver's durable channel: in memory, from the disk. */
+  /** The receiver's durable channel, restored from the persisted position. */
   #channel: ReceiveChannel | undefined;
-  /** Taken and not handled. */
+  /** Messages that are accepted but not yet handled. */
   #taken: { id: number; sender: number; redelivered: boolean }[] = [];
-  /** On the sender's disk: what is not acknowledged. */
+  /** The sender's persisted messages. */
   #outbox: Item[] = [];
   #base = 1;
-  /** How many of it were acknowledged, of which a crash knows nothing. */
+  /** Outbox messages whose acknowledgement is not yet persisted, and is lost in a crash. */
   #unnoted = 0;
   #wire: Wire | undefined;
   #known: number | undefined;
@@ -93,11 +93,11 @@ export class World {
     this.pump();
   }
 
-  /** A new link; the one before, if any, is left with what is in it. */
+  /** Opens a new link. The previous one is broken, but keeps its queued frames. */
   link(): void {
     this.cut();
     this.#wire = new Wire(this.generation, this.receiver);
-    // Only a receiver that kept nothing makes a difference: what is durable is there still.
+    // A restart matters only for volatile channels.
     if (!this.#options.durable && this.#known !== undefined && this.#known !== this.receiver) {
       this.#send.restarted();
     }
@@ -106,7 +106,7 @@ export class World {
     this.pump();
   }
 
-  /** The link breaks. */
+  /** Breaks the current link. */
   cut(): void {
     if (this.#wire === undefined) return;
     this.#stale.push(this.#wire);
@@ -115,7 +115,7 @@ export class World {
     this.#send.unlinked();
   }
 
-  /** The sender sends what it may. */
+  /** Sends everything that the channel allows. */
   pump(): void {
     if (this.#wire === undefined) return;
     const { frames } = this.#wire;
@@ -130,7 +130,9 @@ export class World {
     }
   }
 
-  /** The next frame of a link arrives; 0 is the present link, others are older ones. */
+  /**
+   * Delivers the next frame of a link: 0 is the current link, and higher numbers are broken ones.
+   */
   deliver(which: number, twice = false): void {
     const wire = this.#wireAt(which);
     const frame = wire?.frames.shift();
@@ -139,12 +141,12 @@ export class World {
     if (twice) this.#arrive(wire!, frame);
   }
 
-  /** The next frame of the present link is lost. */
+  /** Drops the next frame of the current link. */
   lose(): void {
     this.#wire?.frames.shift();
   }
 
-  /** The next acknowledgement of a link arrives, or is lost. */
+  /** Delivers or drops the next acknowledgement of a link. */
   ack(which: number, lost = false): void {
     const wire = this.#wireAt(which);
     const ack = wire?.acks.shift();
@@ -154,7 +156,7 @@ export class World {
     this.pump();
   }
 
-  /** Durable: the handlers of what was taken finish, up to `count` of them. */
+  /** Finishes up to `count` accepted durable messages. */
   handle(count: number): void {
     for (const { id, sender, redelivered } of this.#taken.splice(0, count)) {
       this.received.push({ id, sender, receiver: this.receiver, redelivered });
@@ -167,26 +169,26 @@ export class World {
     }
   }
 
-  /** Durable: the sender notes on its disk what was acknowledged. */
+  /** Persists the acknowledgements that the durable sender has received. */
   note(): void {
     this.#outbox.splice(0, this.#unnoted);
     this.#base += this.#unnoted;
     this.#unnoted = 0;
   }
 
-  /** Time passes. */
+  /** Advances time. */
   pass(ms: number): void {
     this.nowMs += ms;
     this.#send.handleTimer(this.nowMs);
     this.pump();
   }
 
-  /** A dial fails. */
+  /** Simulates a failed dial. */
   miss(): void {
     if (this.#wire === undefined) this.#send.missed();
   }
 
-  /** The sender's process dies, and another takes its place. */
+  /** Crashes and restarts the sender. */
   restartSender(): void {
     this.cut();
     this.generation++;
@@ -196,7 +198,7 @@ export class World {
     this.#unnoted = 0;
   }
 
-  /** The receiver's process dies, and another takes its place. */
+  /** Crashes and restarts the receiver. */
   restartReceiver(): void {
     this.cut();
     this.receiver++;
@@ -205,7 +207,7 @@ export class World {
     this.#taken = [];
   }
 
-  /** Everything works from now on, until nothing happens any more; with `relink`, over a new link. */
+  /** Runs without faults until the sender's buffer is empty; with `relink`, over a new link. */
   settle(relink = true): void {
     this.busy = false;
     if (relink) this.link();
@@ -220,7 +222,7 @@ export class World {
     }
   }
 
-  /** What the sender still holds. */
+  /** The number of messages in the sender's buffer. */
   get held(): number {
     return this.#send.size;
   }
@@ -280,7 +282,7 @@ export class World {
       random: () => 0.5,
     }, {
       acknowledged: ({ id }) => {
-        // A sender that had not noted it hears it again.
+        // A durable sender that crashed before persisting an acknowledgement receives it again.
         if (this.acknowledged.has(id) && !durable) throw new Error(`${id} was acknowledged twice`);
         this.acknowledged.add(id);
         if (durable) this.#unnoted++;

@@ -1,10 +1,9 @@
 /**
- * Who is let in with a token.
+ * Decides whether a join token admits a node.
  *
- * An invitation counts for so many nodes until a time. Each use binds a place of it to the public key
- * that asked, and is on disk before anything is signed. From then on the place belongs to that key:
- * whoever holds it may ask again, and is given what it was given before. So it costs nothing if either
- * side is killed at any step, or the answer is lost; another key has to have a place of its own.
+ * An invitation admits a number of nodes until it expires. Each use is bound to the requesting
+ * public key, and is persisted before a certificate is signed. The same key may then ask again and
+ * gets the same identity, so a crash at any step or a lost response does not waste a use.
  */
 import type { NodeType } from "../identity.ts";
 
@@ -87,11 +86,11 @@ export function idBeside(id: string, key: string): string {
   return `${id.slice(0, 54)}-${key.slice(0, 8)}`;
 }
 
-/** How many wrong secrets an address may show within {@linkcode guessesMs}. */
+/** The number of wrong secrets that an address may present within {@linkcode guessesMs}. */
 export const maxGuesses = 10;
 /** The window in which wrong secrets are counted, in ms. */
 export const guessesMs = 60_000;
-/** Addresses that are remembered. */
+/** The maximum number of tracked addresses. */
 const maxGuessers = 10_000;
 
 /**

@@ -1,23 +1,25 @@
 /**
- * What is said while a machine joins.
+ * The messages of the join protocol.
  *
- * Whoever joins has no certificate yet, so it speaks another protocol than links do, by a name of its
- * own in TLS ({@linkcode joinProtocol}), at the same port. The issuer speaks first: it shows the
- * cluster's authorities, which are no secret. The joiner compares them with its token, connects again
- * to an end that TLS has proved to be a full node below that very authority, and only then says a word:
+ * A joining node has no certificate yet, so it uses its own ALPN protocol
+ * ({@linkcode joinProtocol}) on the link port. The issuer first sends the cluster's CA
+ * certificates, which are public. The joiner checks them against its token. It then reconnects,
+ * with TLS verifying that the peer is a full node of that CA, and only then sends its secret:
  *
- *     issuer  greeting   the authorities, and a challenge
- *     joiner  request    the secret, its public key, and the challenge signed with it
- *     issuer  answer     its certificate, the gossip keys, where others are; or why not
- *     joiner  call       where it listens at the moment
- *     issuer  reach      whether it was reached there
+ * ```text
+ * issuer  greeting       the CA certificates and a challenge
+ * joiner  request        the secret, its public key, and its signature of the challenge
+ * issuer  answer         a certificate, the gossip keys and seeds; or a refusal
+ * joiner  reach request  its current listen address
+ * issuer  reach answer   whether it was reachable there
+ * ```
  *
- * A workload, such as a pod, knows the authorities beforehand. It connects once, sends an enrolment
- * request with its platform's credential in place of the request, and leaves after the answer.
+ * A workload, such as a pod, already has the CA certificates. It connects once, sends an enrolment
+ * request with its platform's credential instead, and disconnects after the answer.
  *
- * Each is one frame of type `link.join` whose payload is a map. Unknown keys are ignored. The signature
- * shows that the joiner holds the key: without it, whoever finds a used token could ask for the gossip
- * keys in the name of the node that used it, whose public key is no secret.
+ * Each message is one `link.join` frame with a map as its payload. Unknown keys are ignored. The
+ * signature proves possession of the key. Without it, anyone with a used token could request the
+ * gossip keys by presenting the public key of the node that used it.
  */
 import { decode, defined, encode } from "../codec/mod.ts";
 import { headerBytes, messageTypes, writeHeader } from "../frame/mod.ts";
@@ -48,7 +50,7 @@ export const joinLimits = {
   messageLength: 500,
 } as const;
 
-/** The version of frames and of what is said in them: 1.0. */
+/** The version of the join frames and messages: 1.0. */
 const frameVersion = 0x0100;
 
 /** The issuer's first message. */
@@ -61,7 +63,7 @@ export interface JoinGreeting {
 
 /** A joining node's request for a certificate. */
 export interface JoinRequest {
-  /** The token's secret. */
+  /** The id of the token's invitation. */
   readonly token: Uint8Array;
   /** The token's secret. */
   readonly secret: Uint8Array;

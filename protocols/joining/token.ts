@@ -1,10 +1,9 @@
 /**
- * The token that a person carries from a node of the cluster to a new machine.
+ * The join token, which an operator copies from a cluster node to a new machine.
  *
- * It says where to ask, by which authority the one who answers is known, what is granted until when,
- * and the secret that shows that one was invited. Written, it is `mycnet_` and base64url: one word,
- * which a double click marks as a whole. A checksum tells a token that was copied in part from one
- * that does not count.
+ * It contains the issuer's addresses, the fingerprint of the cluster's CA, the granted node type,
+ * an expiry and a secret. Its text form is `mycnet_` plus base64url, so that a double click selects
+ * all of it. A checksum distinguishes a truncated token from a rejected one.
  */
 import { decode, encode } from "../codec/mod.ts";
 import { isCount, isText, type NodeType, nodeTypes } from "../identity.ts";

@@ -213,7 +213,7 @@ function integer(value: unknown, path: string, least: number, most: number): num
   return value as number;
 }
 
-/** Whether a hello may name this address: `host:port` or `[v6]:port`, with a port and without a zone. */
+/** True if a hello may contain this address: `host:port` or `[v6]:port`, without a zone. */
 export function isHostPort(text: string): boolean {
   const match = /^(?:\[[0-9a-fA-F:.]+\]|[^\s:/[\]]+):(\d{1,5})$/.exec(text);
   const port = Number(match?.[1]);

@@ -149,7 +149,7 @@ function withWan(pair: ProfileOverride, { profiles: { wan } }: Hello): ProfileOv
 
 function inOrder(a: Hello, b: Hello): [Hello, Hello] {
   if (a.node.id !== b.node.id) return a.node.id < b.node.id ? [a, b] : [b, a];
-  // Two of one id are refused before they matter; until then any fixed order will do.
+  // A link between equal ids is refused later. Until then any deterministic order will do.
   if (a.node.generation !== b.node.generation) {
     return a.node.generation < b.node.generation ? [a, b] : [b, a];
   }
@@ -205,7 +205,7 @@ function inForceOf(
       higher.capabilities.reliabilities.includes(level)
     ) reliability = level;
   }
-  // A client is known by a certificate of days; nobody is promised more who did not ask for it.
+  // Client certificates last only days, so a client's link reports `minimal` unless more is wanted.
   const isClients = [lower, higher].some(({ node }) => node.type === "hyphae");
   const isMinimal = isClients && wanted.encryption === "minimal" && encryption === "standard";
   return {
@@ -224,7 +224,7 @@ export function commonCompressions(wanted: Profile, a: Hello, b: Hello): string[
   );
 }
 
-/** What both lists hold, in the order of the first; `none` always, and last. */
+/** Returns the intersection in the order of the first list, always ending with `none`. */
 function common(first: readonly string[], second: readonly string[]): readonly string[] {
   const both = first.filter((name) => name !== "none" && second.includes(name));
   return [...new Set(both), "none"];

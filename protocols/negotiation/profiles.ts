@@ -1,7 +1,10 @@
 /** Link profiles: their levels, the default for each pair of node types, and overrides. */
 import { type NodeType, nodeTypes } from "../identity.ts";
 
-/** `minimal`: TLS 1.3, client known by a short-lived certificate. `standard`: mutual TLS 1.3. `high`: and signed messages. */
+/**
+ * An encryption level. `minimal`: TLS 1.3 with a short-lived client certificate. `standard`: mutual
+ * TLS 1.3. `high`: also signed messages.
+ */
 export type EncryptionLevel = "minimal" | "standard" | "high";
 /** The compression level: none, or zstd level 1, 3 or 9. */
 export type CompressionLevel = "none" | "low" | "medium" | "high";

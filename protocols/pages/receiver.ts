@@ -1,13 +1,13 @@
 /**
- * The receiving end of a memory.
+ * The receiving end of memory replication.
  *
- * Chunks come over several ways, so in any order, and twice where a way was given up too soon. Each
- * is checked and decompressed as it comes, and held until its checkpoint is complete and all before it
- * is applied. Then nothing can fail any more, and the checkpoint is written within one call: the memory
- * is never seen between two of them. Chunks of the first synchronisation wait only for the checkpoint
- * before them, and mostly go from the link straight into the memory.
+ * Chunks arrive over several paths, so they may be reordered or duplicated. Each is validated and
+ * decompressed on arrival, and buffered until its checkpoint is complete and all earlier ones are
+ * applied. The checkpoint is then written in one synchronous call that cannot fail, so the memory
+ * is never observed between two checkpoints. Chunks of the initial sync wait only for the preceding
+ * checkpoint, and usually go straight from the link into the memory.
  *
- * What is held is bounded by what a sender that keeps to `pageLimits` can have under way.
+ * The buffer is bounded by what a sender that respects `pageLimits` can have in flight.
  */
 import {
   type ChunkHead,
@@ -19,15 +19,15 @@ import {
 } from "./chunk.ts";
 
 const { headBytes, payloadBytes } = pageLimits;
-/** Buffers of whole chunks that are kept for reuse. */
+/** The maximum number of full-size buffers pooled for reuse. */
 const keptBuffers = 256;
 
-/** What it takes to hold a chunk: its buffer, and the objects around that. */
+/** The memory cost of buffering a chunk: its buffer plus object overhead. */
 const costOf = ({ length }: ChunkHead) => 512 + (length > payloadBytes / 2 ? payloadBytes : length);
 
 interface EarlyChunk {
   readonly head: ChunkHead;
-  /** Undefined: it is written already, and only keeps its place in the sequence. */
+  /** Undefined if the chunk is already written and only fills its position in the sequence. */
   readonly payload: Uint8Array | undefined;
 }
 
@@ -41,9 +41,9 @@ export class PageReceiver {
   readonly #applied: (checkpoint: number, attachment: Uint8Array) => void;
   readonly #held = new Map<number, EarlyChunk>();
   readonly #buffers: Uint8Array[] = [];
-  /** All chunks below are applied. */
+  /** All chunks below this sequence number are applied. */
   #next = 0;
-  /** All chunks below have come. */
+  /** All chunks below this sequence number have arrived. */
   #complete = 0;
   #heldBytes = 0;
 
@@ -92,7 +92,7 @@ export class PageReceiver {
     }
   }
 
-  /** The payload in aligned bytes of our own. */
+  /** Decompresses a payload if needed, and copies it into an aligned buffer. */
   #unpack(body: Uint8Array, length: number): Uint8Array {
     const plain = body.length === length ? body : this.#compression.decompress(body, length);
     if (plain.length !== length) throw new RangeError("a chunk's length differs from its header");

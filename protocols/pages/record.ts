@@ -1,13 +1,14 @@
 /**
- * Who is the primary of a memory: one record, changed by compare-and-set alone.
+ * The record that names a memory's primary and backup. It is changed only by compare-and-set.
  *
- * A primary lets output leave only when the backup of the record has acknowledged the checkpoint
- * behind it, and names a backup only when that has all checkpoints. When the two lose each other, each
- * tries to write the other out of the record, and one is first. A backup stops to acknowledge before
- * it leads. So whoever the record names has all that ever left, and no clock plays a part.
+ * A primary releases output only after the recorded backup has acknowledged the checkpoint that
+ * produced it, and records a backup only once that has all checkpoints. If the two lose contact,
+ * each tries to remove the other from the record, and only one succeeds. A backup stops
+ * acknowledging before it is promoted. So the recorded replicas have the state behind all released
+ * output, without relying on clocks.
  *
- * Each change below gives the record to be written, or undefined if there is nothing to write, which
- * is also so once it has been made: it can be tried again when its outcome is not known.
+ * Each function returns the record to write, or undefined if no write is needed. They are
+ * idempotent, so a change with an unknown outcome can be retried.
  */
 
 /**

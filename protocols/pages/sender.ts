@@ -1,14 +1,15 @@
 /**
- * The sending end of a memory (after Cully et al., "Remus", NSDI 2008).
+ * The sending end of memory replication (after Cully et al., "Remus", NSDI 2008).
  *
- * A checkpoint is copied into numbered chunks at once, so that writers can go on, and each chunk is
- * kept until it is acknowledged. The receiver applies what it can before it acknowledges, so all that
- * stands before the oldest unacknowledged chunk is applied. The first synchronisation is one pass
- * over the live memory, in the same sequence as the checkpoints: what is written behind the pass is in
- * the next of them, so it ends however fast the memory is written.
+ * A checkpoint is copied into numbered chunks immediately, so that writers can continue. Each chunk
+ * is kept until it is acknowledged. The receiver applies what it can before it acknowledges, so
+ * every checkpoint before the oldest unacknowledged chunk is applied.
  *
- * A chunk is packed when it first leaves: XORed with what was last sent of its pages, as far as a
- * bounded cache has that (as QEMU's XBZRLE does), and compressed.
+ * The initial sync is one pass over the live memory, in the same sequence as the checkpoints. Pages
+ * written behind the pass are in the next checkpoint, so the sync ends at any write rate.
+ *
+ * A chunk is packed when it is first sent. Its pages are XORed with their last sent version, if a
+ * bounded cache has it (as in QEMU's XBZRLE), and then compressed.
  */
 import {
   type ChunkHead,
@@ -20,13 +21,13 @@ import {
 } from "./chunk.ts";
 
 const { chunkPages, headBytes, payloadBytes } = pageLimits;
-/** Buffers of whole chunks that are kept for reuse: fresh memory costs more than the copy. */
+/** The maximum number of pooled full-size buffers. Allocating one costs more than filling it. */
 const keptBuffers = 256;
-/** Pages that one step of the first synchronisation looks at. */
+/** The maximum pages that one step of the initial sync scans. */
 const stepPages = 256;
 /** Pages of the cache that are allocated at once. */
 const blockPages = 64;
-/** The most chunks that are left alone after one that did not shrink. */
+/** The maximum chunks sent uncompressed after one that did not compress. */
 const longestRest = 64;
 
 /** An outgoing chunk, kept until it is acknowledged. */
@@ -47,12 +48,12 @@ export class PageSender {
   readonly sent = { pageBytes: 0, wireBytes: 0 };
   readonly #compression: PageCompression;
   readonly #cache: DeltaCache;
-  /** By sequence, from the oldest that is not acknowledged. */
+  /** The chunks by sequence number, from the oldest unacknowledged one. */
   readonly #chunks = new Map<number, OutgoingChunk>();
   readonly #buffers: Uint8Array[] = [];
   #sequence = 0;
   #applied = 0;
-  /** Where the latest checkpoint ends. */
+  /** The sequence number after the latest checkpoint. */
   #barrier = 0;
   #lagBytes = 0;
   #filledPages = 0;
@@ -188,7 +189,10 @@ export class PageSender {
     return chunk;
   }
 
-  /** Compresses in place where that saves a tenth. Whole pages that do not are tried ever more seldom. */
+  /**
+   * Compresses in place if that saves 10 %. Otherwise backs off exponentially for chunks without
+   * deltas.
+   */
   #shrink(payload: Uint8Array, hasDeltas: boolean): number {
     if (payload.length < pageBytes || !hasDeltas && this.#resting-- > 0) return payload.length;
     const smaller = this.#compression.compress(payload);
@@ -200,11 +204,13 @@ export class PageSender {
   }
 }
 
-/** What the receiver will have of some pages once it has applied all that was packed. Direct-mapped. */
+/**
+ * A direct-mapped cache of pages, as the receiver will have them after applying all packed chunks.
+ */
 class DeltaCache {
   /** The page in each slot, or -1. */
   readonly #pages: Float64Array;
-  /** Made when first needed. A buffer for each page would keep the garbage collector busy. */
+  /** Allocated lazily and in blocks, since a buffer per page would burden the garbage collector. */
   readonly #blocks: Uint8Array[] = [];
 
   constructor(size: number) {
@@ -216,7 +222,10 @@ class DeltaCache {
     if (this.#pages[slot] === page) this.#pages[slot] = -1;
   }
 
-  /** Remembers a page. True: it is much as it was, and `words` are the XOR of the old and the new now. */
+  /**
+   * Caches a page. If it resembles its cached version, replaces `words` with their XOR and returns
+   * true.
+   */
   exchange(page: number, words: Int32Array): boolean {
     const slot = page % this.#pages.length;
     const block = this.#blocks[Math.floor(slot / blockPages)] ??= new Uint8Array(
@@ -237,7 +246,7 @@ class DeltaCache {
   }
 }
 
-/** False if a few samples say that a page was written all anew: its XOR would only be noise. */
+/** False if sampling shows that a page was completely rewritten, so that its XOR would be noise. */
 function resembles(before: Int32Array, now: Int32Array): boolean {
   // A prime, so that the samples are not all the same field of an array of records.
   for (let at = 0; at < now.length; at += 61) {
@@ -246,7 +255,7 @@ function resembles(before: Int32Array, now: Int32Array): boolean {
   return false;
 }
 
-/** Copies the pages of a chunk into it, neighbours at once. */
+/** Copies a chunk's pages into its buffer, with one copy for each run of adjacent pages. */
 function copyPages(memory: Uint8Array, chunk: OutgoingChunk): OutgoingChunk {
   const { pages, buffer } = chunk;
   for (let at = 0, end = 1; at < pages.length; at = end++) {

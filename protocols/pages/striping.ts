@@ -1,16 +1,18 @@
 /**
- * Stripes parcels over the ways to one node, so that their bandwidths add up.
+ * Stripes parcels over several paths to one node, so that their bandwidths add up.
  *
- * A way delivers in order or not at all, and its receipts count what has arrived. From them follow its
- * bandwidth (bytes over the time that it was busy), its latency (of checks on the idle way) and its
- * reliability (checks that it did not miss); their product is its weight. Each way has a window of a
- * few round trips, so little is committed to one that turns out slow. A parcel goes to the way that
- * will finish it first; while that has no room, to a slower one only if the whole queue would take
- * longer than that (Lim et al., "ECF", CoNEXT 2017).
+ * A path delivers in order or fails, and its receipts count the delivered messages. They give its
+ * bandwidth (bytes per busy time), its latency (of checks while idle) and its reliability (checks
+ * not missed), which combine into its weight. Each path has a window of a few round trips, so
+ * little is committed to a path that turns out to be slow.
  *
- * A way misses a check when it is overdue while another answers: silence of all is the node's. What it
- * carries is then sent over the others as well, and the first receipt counts. So is what a way
- * has kept for much longer than one that stands idle would take: a relay can be as slow as it likes.
+ * A parcel goes to the path that will deliver it first. If that path's window is full, a slower one
+ * is used only if it beats the time to drain the whole queue (Lim et al., "ECF", CoNEXT 2017).
+ *
+ * A path misses a check only if it is overdue while another responds; if all are silent, the node
+ * is at fault. Its parcels are then also sent on the other paths, and the first receipt counts. The
+ * same applies when a path has held a parcel much longer than an idle path would need, since a
+ * relay can be arbitrarily slow.
  */
 
 /** Path selection and path health settings. */
@@ -55,15 +57,15 @@ export interface WayFigures {
   readonly bytes: number;
 }
 
-/** After so long a check counts 1/e as much for reliability. */
+/** The time in which a check's weight in the reliability decays to 1/e. */
 const historyMs = 300_000;
-/** Bytes a millisecond of every way until it is measured: 20 Mbit/s. */
+/** The assumed rate of an unmeasured path, in bytes per ms: 20 Mbit/s. */
 const assumedRate = 2500;
-/** Less under way than this says nothing of bandwidth. */
+/** The minimum bytes in flight for a bandwidth sample. */
 const leastBusyBytes = 16 * 1024;
-/** A way that was not measured for so long is given a parcel, however slow it was. */
+/** A path that was not measured for this long gets a parcel, however slow it was. */
 const staleMs = 10_000;
-/** What a window holds beyond the round trips, for the turns in which nobody refills it. */
+/** Extra window beyond the round trips, to cover the time until the sender refills it. */
 const slack = { ms: 30, leastBytes: 64 * 1024, mostBytes: 1024 * 1024 };
 const maxWindowBytes = 8 * 1024 * 1024;
 
@@ -74,7 +76,7 @@ interface Entry<P> {
   isDone: boolean;
 }
 
-/** A message under way: a parcel, or without one a check. */
+/** A message in flight: a parcel, or a check if there is no entry. */
 interface Flight<P> {
   readonly entry: Entry<P> | undefined;
   readonly bytes: number;
@@ -86,20 +88,20 @@ class Way<P> {
   readonly flights: Flight<P>[] = [];
   flightBytes = 0;
   arrivedBytes = 0;
-  /** Bytes a millisecond. */
+  /** In bytes per ms. */
   rate = assumedRate;
   measuredMs = -Infinity;
   latencyMs = 0;
-  /** Since when it owes the next receipt. */
+  /** When the wait for the next receipt began. */
   owingMs = 0;
   hasAnswered = false;
   misses = 0;
-  /** It begins with credit, so that one early miss is no loss of a half. */
+  /** Starts with 100 passed checks, so that one early miss is not a loss of 50 %. */
   checks = { made: 100, missed: 0 };
-  /** Virtual time, for turns by weight. */
+  /** Virtual time for weighted round robin. */
   turn = 0;
   readonly #sample = { ms: 0, bytes: 0 };
-  /** The sums of all samples, in which the older ones fade. */
+  /** Exponentially decayed sums of the samples. */
   readonly #past = { ms: 0, bytes: 0 };
 
   health({ consecutiveFailures, maxLatencyMs, maxLoss }: StripingConfig): WayFigures["health"] {
@@ -108,7 +110,7 @@ class Way<P> {
     return this.misses > 0 || isLossy || this.latencyMs > maxLatencyMs ? "degraded" : "healthy";
   }
 
-  /** The part of its usual load that it gets; none while it is overdue. */
+  /** Returns the fraction of its normal load that the path gets; 0 while it is overdue. */
   load(config: StripingConfig): number {
     return this.misses > 0 ? 0 : this.health(config) === "healthy" ? 1 : 0.5;
   }
@@ -121,7 +123,7 @@ class Way<P> {
 
   hasRoom(config: StripingConfig): boolean {
     const spare = Math.min(slack.mostBytes, Math.max(slack.leastBytes, this.rate * slack.ms));
-    // Three round trips: half of that still lets the measured rate grow.
+    // Three round trips, so that the measured rate can grow even with half the window.
     const window = Math.min(maxWindowBytes, 3 * this.rate * this.latencyMs + spare);
     return this.flightBytes < window * this.load(config);
   }
@@ -138,7 +140,7 @@ class Way<P> {
     const bytes = flights.reduce((sum, it) => sum + it.bytes, 0);
     const tookMs = nowMs - this.owingMs;
     if (flights[0]!.wasIdle && (bytes === 0 || this.latencyMs === 0)) {
-      // A late answer may be a busy node's; an early one is the way's.
+      // A slow response may be due to a busy node, so the estimate falls at once but rises slowly.
       const isLower = this.latencyMs === 0 || tookMs < this.latencyMs;
       this.latencyMs += (tookMs - this.latencyMs) * (isLower ? 1 : 1 / 16);
     }
@@ -158,7 +160,7 @@ class Way<P> {
     sample.ms += tookMs;
     const goesOn = this.flightBytes >= leastBusyBytes && sample.ms < 10 + this.latencyMs;
     if (goesOn || sample.bytes === 0) return;
-    // Not a mean of rates: a receipt on the heels of a late one would count as boundless bandwidth.
+    // Not a mean of rates: a receipt just after a late one would measure almost infinite bandwidth.
     const kept = nowMs - this.measuredMs > staleMs ? 0 : 0.75;
     const past = this.#past;
     past.bytes = past.bytes * kept + sample.bytes;
@@ -176,7 +178,7 @@ class Way<P> {
 export class Striping<W, P extends Parcel = Parcel> {
   readonly #config: StripingConfig;
   readonly #ways = new Map<W, Way<P>>();
-  /** The queue as two stacks: the last of `#front` leaves next. */
+  /** The queue as two stacks. The last entry of `#front` is sent next. */
   #front: Entry<P>[] = [];
   #back: Entry<P>[] = [];
   #queuedBytes = 0;

@@ -181,7 +181,7 @@ export class PathSelector {
     return rotation.includes(from) && on(from) <= on(emptiest) + 1 ? from : emptiest;
   }
 
-  /** The best path for a link that cannot stay, nor go where it belongs. */
+  /** Returns the best fallback for a link that must move but cannot use its target path. */
   #refuge(
     from: PathMonitor,
     on: (path: PathMonitor) => number,
@@ -235,7 +235,7 @@ export class PathSelector {
       changed = true;
     }
     const current = this.#preferred;
-    // A path that keeps failing is compared as well, or it would get its links back for ever.
+    // A path that keeps failing is compared too, or it would always get its links back.
     if (current?.measured !== true || candidates.length === 0) return changed;
     const direct = cheapest(candidates.filter((it) => !it.relayed));
     const best = cheapest(candidates)!;

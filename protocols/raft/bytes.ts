@@ -1,32 +1,32 @@
-/** Numbers and bytes in a row, big-endian: what messages and memberships are written with. */
+/** Sequential big-endian writing and reading of numbers and bytes. */
 
-/** Writes one thing after the other into a buffer that grows. */
+/** Appends values to a growing buffer. */
 export class ByteWriter {
   #bytes: Uint8Array<ArrayBuffer>;
   #view: DataView;
   #at = 0;
 
-  /** Room for `capacity` bytes to begin with. */
+  /** Creates a writer with an initial capacity in bytes. */
   constructor(capacity: number) {
     this.#bytes = new Uint8Array(capacity);
     this.#view = new DataView(this.#bytes.buffer);
   }
 
-  /** One byte. */
+  /** Writes one byte. */
   byte(value: number): this {
-    const at = this.#room(1); // Before the view is read, which it may replace.
+    const at = this.#room(1); // Must come first, since it may replace the view.
     this.#view.setUint8(at, value);
     return this;
   }
 
-  /** Four bytes. */
+  /** Writes an unsigned 32-bit integer. */
   length(value: number): this {
     const at = this.#room(4);
     this.#view.setUint32(at, value);
     return this;
   }
 
-  /** A whole number up to 2^53-1 in eight bytes. */
+  /** Writes an integer up to 2^53-1 in eight bytes. */
   number(value: number): this {
     const at = this.#room(8);
     this.#view.setUint32(at, value / 2 ** 32);
@@ -34,14 +34,14 @@ export class ByteWriter {
     return this;
   }
 
-  /** Bytes as they are. */
+  /** Writes raw bytes, without a length. */
   bytes(value: Uint8Array): this {
     const at = this.#room(value.length);
     this.#bytes.set(value, at);
     return this;
   }
 
-  /** All that was written. */
+  /** Returns a view of the written bytes. */
   finish(): Uint8Array<ArrayBuffer> {
     return this.#bytes.subarray(0, this.#at);
   }
@@ -59,38 +59,40 @@ export class ByteWriter {
   }
 }
 
-/** Reads the same again. Every method throws a TypeError that says what is wrong where. */
+/**
+ * Reads the output of a {@linkcode ByteWriter}. Invalid input throws a TypeError that names the
+ * field.
+ */
 export class ByteReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   #at = 0;
 
-  /** Begins with the first byte. */
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
 
-  /** How many bytes are left. */
+  /** The number of unread bytes. */
   get left(): number {
     return this.#bytes.length - this.#at;
   }
 
-  /** One byte, at most `max`. */
+  /** Reads one byte, which must not exceed `max`. */
   byte(name: string, max = 0xff): number {
     const value = this.#view.getUint8(this.#take(1, name));
     if (value > max) throw new TypeError(`${name}: ${value} is above ${max}`);
     return value;
   }
 
-  /** Four bytes, at most `max`. */
+  /** Reads an unsigned 32-bit integer, which must not exceed `max`. */
   length(name: string, max = 0xffff_ffff): number {
     const value = this.#view.getUint32(this.#take(4, name));
     if (value > max) throw new TypeError(`${name}: ${value} is above ${max}`);
     return value;
   }
 
-  /** A whole number from `min` to 2^53-1. */
+  /** Reads an eight-byte integer from `min` to 2^53-1. */
   number(name: string, min = 0): number {
     const at = this.#take(8, name);
     const value = this.#view.getUint32(at) * 2 ** 32 + this.#view.getUint32(at + 4);
@@ -98,13 +100,13 @@ export class ByteReader {
     throw new TypeError(`${name}: a whole number from ${min} to 2^53-1 expected`);
   }
 
-  /** So many bytes, not copied. */
+  /** Returns a view of the next `count` bytes. */
   bytes(count: number, name: string): Uint8Array {
     const at = this.#take(count, name);
     return this.#bytes.subarray(at, at + count);
   }
 
-  /** Nothing may be left. */
+  /** Throws if unread bytes remain. */
   end(): void {
     if (this.left > 0) throw new TypeError(`${this.left} bytes too many`);
   }

@@ -1,8 +1,8 @@
 /**
- * Every setting of the Raft machine, with its unit, default and trade-off.
+ * The settings of the Raft machine, with their units, defaults and trade-offs.
  *
- * All members of a group should have the same; groups whose members differ stay safe, and elect
- * later or more often than they need to.
+ * All members of a group should use the same settings. Differences are safe, but make elections
+ * slower or more frequent.
  */
 
 /** The configuration of a Raft machine. */
@@ -77,7 +77,10 @@ export const defaultRaftConfig: RaftConfig = {
   maxLogBytes: 64 << 20,
 };
 
-/** Checks settings and adds the defaults. @throws {RangeError} naming the one that is out of range. */
+/**
+ * Validates settings and fills in the defaults.
+ * @throws {RangeError} naming the setting that is out of range.
+ */
 export function raftConfig(given: Partial<RaftConfig> = {}): RaftConfig {
   const config = { ...defaultRaftConfig, ...given };
   for (const [name, value] of Object.entries(config)) {

@@ -1,4 +1,4 @@
-/** What the log of a group consists of, and what may stand in its place. */
+/** The types of Raft log entries and snapshots. */
 import type { RaftMembership } from "./membership.ts";
 
 /** A log position. Index and term identify the same entry in every log (Log Matching). */

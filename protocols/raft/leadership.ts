@@ -1,22 +1,22 @@
 /**
- * What a leader knows of the others, and what it tells them: all that ends with its leadership.
+ * The state and replication logic of a Raft leader, which last for one term.
  *
- * A follower is in one of three modes. `probe`: where its log leaves the leader's is not known, so
- * it gets heartbeats, each of which asks about one place. `replicate`: it gets entries before it has
- * acknowledged earlier ones, up to a number of bytes. `snapshot`: what it needs is not in the log any
- * more, so it gets a snapshot, piece by piece.
+ * A follower is in one of three modes:
  *
- *             matches                     the log begins later
- *     probe ------------> replicate    any ------------------> snapshot
- *        <--- does not, lost ---             <--- matches ---
+ * - `probe`: the point where its log diverges is unknown. It gets heartbeats that each test one
+ *   position. A match leads to `replicate`.
+ * - `replicate`: entries are pipelined, up to a limit of bytes in flight. A mismatch or a broken
+ *   connection leads to `probe`.
+ * - `snapshot`: the entries that it needs are compacted, so it gets a snapshot in chunks. Any mode
+ *   can lead here, and a match leads to `replicate`.
  *
- * Nothing is sent when something happens. `send` looks at what each follower lacks, once a turn, so
- * that whatever came together leaves together: entries, the commit index, and questions for reads.
+ * Events send nothing themselves. `send` runs once per turn and batches what each follower lacks:
+ * entries, the commit index and ReadIndex rounds.
  *
- * A decision waits for the quickest majority alone. So in a busy group only those get each entry at
+ * A commit waits only for the fastest quorum, so in a busy group only its members get each entry at
  * once. The others get a batch every four `lingerMs`, as one message and one write ("thrifty" in
- * Moraru and others, "There Is More Consensus in Egalitarian Parliaments", 2013). Who is quick is
- * reviewed every `lingerMs`, so one that stalls delays one commit by about that long.
+ * Moraru and others, "There Is More Consensus in Egalitarian Parliaments", 2013). The fastest
+ * quorum is recomputed every `lingerMs`, so a stalled member delays one commit by about that long.
  *
  * An idle group slows its heartbeats. Each idle heartbeat tells the follower to wait longer for the
  * next. The leader first sends one beside a normal heartbeat, and slows down only once every member
@@ -36,77 +36,76 @@ import type {
 import type { LogPosition, RaftEntry } from "./entry.ts";
 import type { PieceRequest, RaftProgress, RaftRefusal } from "./types.ts";
 
-/** Reads of different turns that wait at once. */
+/** The maximum number of pending read tickets. */
 const maxReads = 4096;
-/** A piece of a snapshot is asked for again after so many times the silence, if nothing came of it. */
+/** An unacknowledged snapshot chunk is resent after this many times `silenceMs`. */
 const pieceSilences = 3;
-/** A follower outside the quickest majority gets entries after so many times `lingerMs`. */
+/** A follower outside the fastest quorum gets entries after this many times `lingerMs`. */
 const lingersPerBatch = 4;
-/** A group is idle after so many times the silence without work. */
+/** A group is idle after this many times `silenceMs` without work. */
 const idleSilences = 2;
-/** An unanswered idle heartbeat is tried again after so many times the silence. */
+/** An unanswered idle heartbeat is retried after this many times `silenceMs`. */
 const idleOfferSilences = 60;
 
-/** What the leader knows of one other member. */
+/** The leader's view of one other member. */
 interface Follower {
   readonly id: number;
   mode: "probe" | "replicate" | "snapshot";
-  /** Up to here its log is ours, on its disk. */
+  /** The highest index that is durable on the follower and matches the leader's log. */
   match: number;
-  /** What it gets next. */
+  /** The index of the next entry to send. */
   next: number;
-  /** Up to where it was told that the log is committed. */
+  /** The commit index last sent to the follower. */
   toldCommit: number;
-  /** When it is told at the latest what is kept back; Infinity: nothing is. */
+  /** The deadline for sending deferred entries or a new commit index; Infinity if there is none. */
   newsMs: number;
   /** When it last got entries. */
   sentMs: number;
-  /** An entry that it has yet to acknowledge, 0 for none, and when that was sent. */
+  /** The unacknowledged entry used as a latency sample (0 for none), and its send time. */
   timedIndex: number;
   timedMs: number;
-  /** How long it takes to acknowledge one, smoothed. */
+  /** The smoothed acknowledgement latency. */
   answerMs: number;
-  /** A heartbeat is to go out, whatever else does. */
+  /** True if a heartbeat must be sent, even if entries are sent too. */
   due: boolean;
-  /** The latest question for reads that it got, and the latest that it answered. */
+  /** The latest ReadIndex round sent to the follower, and the latest that it answered. */
   askedRound: number;
   round: number;
   heardMs: number;
-  /** What it has of a snapshot. */
+  /** The snapshot in transfer, and the offset of the next chunk. */
   piece: { index: number; offset: number };
-  /** When that piece was asked for; -Infinity: it is to be. */
+  /** When that chunk was requested from the driver; -Infinity if the request is due. */
   pieceMs: number;
-  /** It has answered an idle heartbeat since its connection last broke. */
+  /** True if it has answered an idle heartbeat since its connection last broke. */
   acceptsIdle: boolean;
-  /** When it was last sent one to find that out. */
+  /** When it was last sent an idle heartbeat to test that. */
   idleOfferedMs: number;
 }
 
-/** What a leader begins with. */
 interface LeadershipOptions {
-  /** Who leads. */
+  /** The leader's member id. */
   readonly id: number;
   readonly term: number;
   readonly log: RaftLog;
   readonly config: RaftConfig;
-  /** The latest that this member has given for a read: none is given twice. */
+  /** The last read ticket that this member issued, so that none is reused. */
   readonly lastTicket: number;
-  /** Sends a message at once: what a leader says needs no disk of its own. */
+  /** Sends a message immediately. A leader's messages do not wait for its own disk. */
   post(message: RaftMessage): void;
 }
 
-/** One term of a leader. */
+/** The leader's state for one term. */
 export class Leadership {
   readonly #self: number;
   readonly #term: number;
   readonly #log: RaftLog;
   readonly #config: RaftConfig;
   readonly #post: LeadershipOptions["post"];
-  /** The index of the entry by which the term began. */
+  /** The index of the term's first entry. */
   readonly #firstIndex: number;
   readonly #followers = new Map<number, Follower>();
   #round: number;
-  /** Tickets for which the majority's answer or the log is not there yet. */
+  /** Reads that wait for the quorum's confirmation, or for their index to be applied. */
   #reads: { readonly ticket: number; index: number }[] = [];
   #pieces: PieceRequest[] = [];
   #transfer: { readonly to: number; readonly untilMs: number; asked: boolean } | undefined;
@@ -117,7 +116,7 @@ export class Leadership {
   /** When every member was last sent a heartbeat. */
   #beatMs = -Infinity;
 
-  /** Begins a term of which the log has no entry yet. */
+  /** Starts a term. The log has no entry of that term yet. */
   constructor({ id, term, log, config, lastTicket, post }: LeadershipOptions, nowMs: number) {
     this.#self = id;
     this.#term = term;
@@ -130,17 +129,17 @@ export class Leadership {
     this.updateFollowers(nowMs);
   }
 
-  /** The latest ticket that was given. */
+  /** The last read ticket issued. */
   get lastTicket(): number {
     return this.#reads.at(-1)?.ticket ?? this.#round;
   }
 
-  /** The tickets of reads that still wait. */
+  /** The tickets of the pending reads. */
   get tickets(): readonly number[] {
     return this.#reads.map(({ ticket }) => ticket);
   }
 
-  /** True while another member is to take over, and nothing new is taken in. */
+  /** True during a leadership transfer, when proposals are rejected. */
   get isTransferring(): boolean {
     return this.#transfer !== undefined;
   }
@@ -164,7 +163,7 @@ export class Leadership {
     this.#wokenMs = nowMs;
   }
 
-  /** Up to where a majority has the log on its disks. This member's own disk counts like any other. */
+  /** The highest index that is durable on a quorum. The leader's disk counts like any other. */
   get agreedIndex(): number {
     const { durableIndex, membership } = this.#log;
     return agreed(
@@ -173,14 +172,16 @@ export class Leadership {
     );
   }
 
-  /** When `send` has something that waits no longer. */
+  /** The earliest time at which `send` must flush something that it deferred. */
   get newsMs(): number {
     let earliest = Infinity;
     for (const it of this.#followers.values()) earliest = Math.min(earliest, it.newsMs);
     return earliest;
   }
 
-  /** False once no majority has been heard for too long: somebody else may lead by now. */
+  /**
+   * CheckQuorum: false if no quorum has responded within the timeout, so another leader may exist.
+   */
   hasMajority(nowMs: number): boolean {
     const heardMs = agreed(
       this.#log.membership,
@@ -189,7 +190,7 @@ export class Leadership {
     return nowMs - heardMs < this.#silenceMs(nowMs);
   }
 
-  /** How the others do. */
+  /** Returns the replication progress of the followers. */
   progress(nowMs: number): RaftProgress[] {
     return Array.from(this.#followers.values(), (it) => ({
       id: it.id,
@@ -199,7 +200,10 @@ export class Leadership {
     }));
   }
 
-  /** True for a member that answers and lacks less than one message: it may vote without holding up anybody. */
+  /**
+   * True if a member is responsive and lags by at most one message, so that it can vote without
+   * delaying commits.
+   */
   isCaughtUp(id: number, nowMs: number): boolean {
     const it = this.#followers.get(id);
     return it !== undefined && it.mode === "replicate" && this.#isHeard(it, nowMs) &&
@@ -207,8 +211,8 @@ export class Leadership {
   }
 
   /**
-   * The membership has changed, or it is committed now. Until it is, those that leave get the log too:
-   * they may be needed to commit it, and learn that they are out.
+   * Updates the followers after a membership change is appended or committed. Removed members get
+   * the log until the commit: they may be needed for it, and must learn of their removal.
    */
   updateFollowers(nowMs: number): void {
     const { membership, committedMembership } = this.#log;
@@ -242,14 +246,14 @@ export class Leadership {
     }
   }
 
-  /** True while somebody gets the log who is no member any more. */
+  /** True while a removed member still gets the log. */
   get hasLeavers(): boolean {
     const members = everyMember(this.#log.membership);
     for (const id of this.#followers.keys()) if (!members.some((it) => it.id === id)) return true;
     return false;
   }
 
-  /** A member says what it has of the log. */
+  /** Updates a follower's progress from its response to AppendEntries. */
   handleAppendResponse(message: AppendResponse, nowMs: number): void {
     const { matches, previousIndex, position, round } = message;
     const it = this.#followers.get(message.from);
@@ -270,24 +274,24 @@ export class Leadership {
       it.mode = "replicate";
       it.next = shared + 1;
     } else if (it.piece.index > 0 && it.match >= it.piece.index) {
-      // It has the whole snapshot, and the log begins later by now.
+      // It has the whole snapshot, but the log has been compacted further since.
       it.piece = { index: 0, offset: 0 };
       it.pieceMs = -Infinity;
     }
   }
 
-  /** A member says what it has of a snapshot. */
+  /** Advances a snapshot transfer. */
   handleSnapshotResponse(message: SnapshotResponse, nowMs: number): void {
     const it = this.#followers.get(message.from);
     if (it === undefined) return;
     it.heardMs = nowMs;
-    // An answer to another piece than the latest was repeated on the way. Heeding it would double all that follows.
+    // Ignores duplicate responses to earlier chunks, which would double all later traffic.
     if (it.piece.index !== message.index || it.piece.offset !== message.pieceOffset) return;
     it.piece = { index: message.index, offset: message.offset };
     it.pieceMs = -Infinity;
   }
 
-  /** The connection to a member broke: what was on the way is lost, and where to go on is asked anew. */
+  /** Handles a broken connection. Messages in flight are lost, so the follower is probed again. */
   lost(id: number): void {
     const it = this.#followers.get(id);
     if (it === undefined) return;
@@ -296,7 +300,7 @@ export class Leadership {
     it.idleOfferedMs = -Infinity;
   }
 
-  /** Sends a piece that was asked for. */
+  /** Sends a snapshot chunk that the driver has read. */
   sendPiece(to: number, piece: SnapshotPiece): void {
     const it = this.#followers.get(to);
     if (it?.mode !== "snapshot") return;
@@ -306,12 +310,12 @@ export class Leadership {
     else this.#post({ type: "snapshot_request", ...this.#header(it), piece });
   }
 
-  /** Up to here every member has the log on its disk. */
+  /** The highest index that is durable on every follower. */
   get everywhereIndex(): number {
     return Math.min(...Array.from(this.#followers.values(), ({ match }) => match));
   }
 
-  /** True if every member has next to all of the log. */
+  /** True if every follower is caught up. */
   areCaughtUp(nowMs: number): boolean {
     return Array.from(this.#followers.keys()).every((id) => this.isCaughtUp(id, nowMs));
   }
@@ -329,8 +333,8 @@ export class Leadership {
   }
 
   /**
-   * Takes the reads that may go: a majority still followed this leader after they had come, and the
-   * state machine has all that was committed by then.
+   * Removes and returns the reads that can be served: a quorum confirmed this leader after they
+   * arrived, and everything committed by then has been output.
    */
   takeReads(): readonly number[] {
     if (this.#reads.length === 0) return [];
@@ -344,12 +348,12 @@ export class Leadership {
     return this.#reads.splice(0, count < 0 ? this.#reads.length : count).map((it) => it.ticket);
   }
 
-  /** Lets another member take over as soon as it has the whole log. */
+  /** Starts a leadership transfer, which proceeds once the target has the whole log. */
   transfer(to: number, nowMs: number): void {
     this.#transfer = { to, untilMs: nowMs + this.#config.silenceMs, asked: false };
   }
 
-  /** Who could lead next: whoever has most of the log, of those that vote and are heard, or `only` that one. */
+  /** Returns the responsive voter with the most complete log. `only` restricts it to one member. */
   successor(nowMs: number, only?: number): number | undefined {
     let best: Follower | undefined;
     for (const { id, votes } of this.#log.membership.members) {
@@ -361,18 +365,18 @@ export class Leadership {
     return best?.id;
   }
 
-  /** Asks a member to stand for election at once. */
+  /** Sends TimeoutNow, which makes a member start an election immediately. */
   askToLead(id: number): void {
     this.#post({ type: "timeout_now", from: this.#self, to: id, term: this.#term });
   }
 
-  /** The time of a heartbeat has come. */
+  /** Handles the heartbeat timer. */
   beat(nowMs: number): void {
     if (this.#transfer !== undefined && nowMs >= this.#transfer.untilMs) {
       this.#transfer = undefined;
     }
     this.#reviewIdleness(nowMs);
-    if (this.#isIdle && nowMs < this.nextBeatMs) return; // A round for a read has served as one.
+    if (this.#isIdle && nowMs < this.nextBeatMs) return; // A ReadIndex round was the heartbeat.
     this.#beatMs = nowMs;
     for (const it of this.#followers.values()) it.due = true;
   }
@@ -394,20 +398,23 @@ export class Leadership {
     if (this.#isIdle) this.#beatMs = -Infinity; // The members learn it from this heartbeat.
   }
 
-  /** The pieces of snapshots that members need. */
+  /** Removes and returns the pending requests for snapshot chunks. */
   takePieces(): readonly PieceRequest[] {
     const pieces = this.#pieces;
     if (pieces.length > 0) this.#pieces = [];
     return pieces;
   }
 
-  /** Tells each member what it lacks. @param lingerMs 0: nothing is kept back. */
+  /**
+   * Sends each follower what it lacks.
+   * @param lingerMs the batching delay; 0 flushes everything.
+   */
   send(nowMs: number, lingerMs: number = this.#config.lingerMs): void {
     const read = this.#reads.at(-1);
     if (read !== undefined && read.ticket > this.#round) {
       this.#round = read.ticket;
       if (this.#isIdle) this.#beatMs = nowMs;
-      // What earlier leaders have committed is known to be only once this term's first entry is.
+      // The commit index covers earlier terms only once this term's first entry is committed.
       read.index = Math.max(this.#log.commitIndex, this.#firstIndex);
     }
     for (const it of this.#followers.values()) {
@@ -433,7 +440,9 @@ export class Leadership {
     }
   }
 
-  /** @returns until when they are kept back; Infinity: they are not. */
+  /**
+   * Sends new entries or defers them. Returns when to try again, or Infinity if none are deferred.
+   */
   #sendEntries(it: Follower, nowMs: number, lingerMs: number): number {
     const { maxInflightBytes, maxMessageBytes } = this.#config;
     if (it.next > this.#log.lastIndex) return Infinity;
@@ -451,7 +460,7 @@ export class Leadership {
     return Infinity;
   }
 
-  /** True if it is as quick as the slowest of the quickest majority. */
+  /** True if the follower is in the fastest quorum. */
   #isAwaited({ id }: Follower, nowMs: number): boolean {
     const quickness = (id: number) => {
       if (id === this.#self) return 0;
@@ -462,7 +471,10 @@ export class Leadership {
     return quickness(id) >= agreed(this.#log.membership, quickness);
   }
 
-  /** Questions for reads go without entries, because entries are acknowledged only once on disk. */
+  /**
+   * Sends AppendEntries. Only heartbeats carry a ReadIndex round, since the response to entries
+   * waits for the disk.
+   */
   #append(it: Follower, entries: readonly RaftEntry[], idle: boolean = this.#isIdle): void {
     const index = it.mode === "snapshot" ? this.#log.start.index : it.next - 1;
     if (it.mode === "replicate") it.next += entries.length;
@@ -485,12 +497,15 @@ export class Leadership {
     this.#post(idle ? { ...request, idle } : request);
   }
 
-  /** Up to where it may apply the log after all that it was sent. */
+  /** Returns the commit index, capped at the last entry sent to the follower. */
   #commitFor(it: Follower): number {
     return Math.min(this.#log.commitIndex, it.next - 1);
   }
 
-  /** Its log is another one at `previousIndex`: goes back to where it may be ours, term by term. */
+  /**
+   * Handles a mismatch at `previousIndex`: backs up to the last position that may match, skipping
+   * whole terms.
+   */
   #lower(it: Follower, previousIndex: number, position: LogPosition): void {
     // It lacks the last entry that it acknowledged, so its disk has lost a part of the log.
     if (previousIndex === it.match && it.mode !== "snapshot") it.match = 0;

@@ -1,44 +1,48 @@
 /**
- * The log of one member as far as it is in memory, and how much of it is on disk.
+ * A member's in-memory log, and how much of it is durable.
  *
- *     start        delivered     committed        last
- *       | in a snapshot |              |             |
- *       +------ kept ---+--- to apply -+- may still be replaced
+ * ```text
+ *     start            delivered        committed             last
+ * snapshot |   retained    |    to apply    |  may be replaced  |
+ * ```
  *
- * All entries after `start` are kept; compaction moves it. Whoever needs older ones gets the snapshot.
- * Writes to disk are numbered and end in order, so `durableIndex` is the end of the last one that has
- * ended, or less where a later one replaces what it wrote.
+ * All entries after `start` are in memory, and compaction advances it. A member that needs older
+ * ones gets the snapshot. Disk writes are numbered and complete in order, so `durableIndex` is the
+ * end of the last completed write, or less if its entries have since been replaced.
  */
 import { decodeMembership, type RaftMembership } from "./membership.ts";
 import type { LogPosition, RaftEntry, RaftSnapshot } from "./entry.ts";
 
-/** What an entry costs beside its payload, in memory and in every message: more than either takes. */
+/** An upper bound of an entry's size beyond its payload, in memory and in messages. */
 const entryOverheadBytes = 128;
 
-/** A membership and the entry that brought it. */
+/** A membership and the index of its entry. */
 interface PlacedMembership {
   readonly index: number;
   readonly membership: RaftMembership;
 }
 
-/** A log. */
+/** The Raft log of one member. */
 export class RaftLog {
   #start: LogPosition;
   #entries: RaftEntry[] = [];
-  /** The bytes of all entries up to each one, counted from some entry in the past. */
+  /** The running total of bytes at the end of each entry. */
   #ends: number[] = [];
   #startBytes = 0;
-  /** That of `start`, and every later one. */
+  /** The membership at `start`, and every later one. */
   #memberships: PlacedMembership[];
   #commitIndex: number;
   #deliveredIndex: number;
   #durableIndex: number;
-  /** The first entry that no write has yet; behind the last one if there is none. */
+  /** The first index not yet handed to a write; `lastIndex + 1` if there is none. */
   #unwritten: number;
-  /** Writes that have not ended, and up to where each one's entries still stand. */
+  /** The writes in flight, each with the last of its entries that has not been replaced. */
   readonly #writes: { readonly sequence: number; index: number }[] = [];
 
-  /** What is on disk. @throws {RangeError} if it has a gap, or anything else that cannot be. */
+  /**
+   * Restores the log from storage.
+   * @throws {RangeError} if it has a gap or a decreasing term.
+   */
   constructor(snapshot: RaftSnapshot, entries: readonly RaftEntry[]) {
     const { index, term, membership } = snapshot;
     this.#start = { index, term };
@@ -46,7 +50,7 @@ export class RaftLog {
     this.#commitIndex = this.#deliveredIndex = this.#durableIndex = index;
     this.#unwritten = index + 1;
     const covered = entries.find((it) => it.index === index);
-    // The entries are of a log that the snapshot has replaced, and a crash came before they were gone.
+    // The snapshot replaced this log, and the member crashed before deleting its entries.
     if (covered !== undefined && covered.term !== term) return;
     for (const entry of entries) {
       if (entry.index <= index) continue;
@@ -62,48 +66,48 @@ export class RaftLog {
     this.#unwritten = this.lastIndex + 1;
   }
 
-  /** Up to where entries are only in a snapshot. */
+  /** The last position that exists only in the snapshot. */
   get start(): LogPosition {
     return this.#start;
   }
 
-  /** The end of the log. */
+  /** The position of the last entry. */
   get last(): LogPosition {
     const { index, term } = this.#entries.at(-1) ?? this.#start;
     return { index, term };
   }
 
-  /** Its index. */
+  /** The index of the last entry. */
   get lastIndex(): number {
     return this.#start.index + this.#entries.length;
   }
 
-  /** Everything up to here stays for ever. */
+  /** The highest committed index. */
   get commitIndex(): number {
     return this.#commitIndex;
   }
 
-  /** Everything up to here was given to the state machine. */
+  /** The highest index output to the state machine. */
   get deliveredIndex(): number {
     return this.#deliveredIndex;
   }
 
-  /** Everything up to here is on disk as it is here. */
+  /** The highest index up to which the disk matches this log. */
   get durableIndex(): number {
     return this.#durableIndex;
   }
 
-  /** By whom this member goes: the latest membership, committed or not. */
+  /** The effective membership: the latest one, committed or not. */
   get membership(): RaftMembership {
     return this.#memberships.at(-1)!.membership;
   }
 
-  /** The index of the entry that brought it. */
+  /** The index of the effective membership's entry. */
   get membershipIndex(): number {
     return this.#memberships.at(-1)!.index;
   }
 
-  /** The latest membership that will stay. */
+  /** The latest committed membership. */
   get committedMembership(): RaftMembership {
     return this.#membershipAt(this.#commitIndex).membership;
   }
@@ -113,15 +117,15 @@ export class RaftLog {
     return Math.max(0, this.#endOf(end) - this.#endOf(index));
   }
 
-  /** The term at an index; undefined if it is not in memory, or not there yet. */
+  /** Returns the term at an index; undefined if it is compacted or beyond the end. */
   termAt(index: number): number | undefined {
     const { index: start, term } = this.#start;
     return index === start ? term : this.#entries[index - start - 1]?.term;
   }
 
   /**
-   * The latest place up to `index` whose term is not above `term`: since terms never fall, nothing
-   * between the two can be in a log that has `term` at `index`.
+   * Returns the last position up to `index` whose term is at most `term`. Terms never decrease, so
+   * no later entry up to `index` can match a log that has `term` at `index`.
    */
   lastUpTo({ index, term }: LogPosition): LogPosition {
     let at = Math.min(index, this.lastIndex);
@@ -129,7 +133,9 @@ export class RaftLog {
     return { index: at, term: this.termAt(at) ?? 0 };
   }
 
-  /** Entries from `index` up to `end` that have at most `maxBytes` together, or a single larger one. */
+  /**
+   * Returns entries from `index` to `end` that total at most `maxBytes`, or a single larger one.
+   */
   slice(index: number, maxBytes: number, end: number = this.lastIndex): readonly RaftEntry[] {
     const from = index - this.#start.index - 1;
     const most = this.#endOf(index - 1) + maxBytes;
@@ -138,7 +144,7 @@ export class RaftLog {
     return this.#entries.slice(from, to);
   }
 
-  /** Puts an entry in its place: at the end, or instead of all that stood from there on. */
+  /** Appends an entry, first removing any entries from its index on. */
   append(entry: RaftEntry): void {
     if (entry.index <= this.lastIndex) this.#truncate(entry.index);
     this.#ends.push(this.#endOf(this.lastIndex) + entryOverheadBytes + entry.payload.length);
@@ -149,12 +155,12 @@ export class RaftLog {
     }
   }
 
-  /** Everything up to `index` is committed, if it is there. */
+  /** Commits up to `index`, or up to the end of the log if that is lower. */
   commit(index: number): void {
     this.#commitIndex = Math.max(this.#commitIndex, Math.min(index, this.lastIndex));
   }
 
-  /** The log is now that of a snapshot, and empty behind it. */
+  /** Replaces the whole log with a snapshot. */
   reset({ index, term, membership }: RaftSnapshot): void {
     this.#truncate(this.#start.index + 1);
     this.#start = { index, term };
@@ -164,7 +170,7 @@ export class RaftLog {
     this.#unwritten = index + 1;
   }
 
-  /** Forgets entries up to `index`, those that are still to be applied excepted. */
+  /** Discards the entries up to `index`, except those not yet output. */
   compact(index: number): void {
     const to = Math.min(index, this.#deliveredIndex);
     const term = this.termAt(to);
@@ -180,14 +186,14 @@ export class RaftLog {
     this.#start = { index: to, term };
   }
 
-  /** The position of a state that the state machine was in, and who was a member then. */
+  /** Returns the snapshot metadata for an index that has been output and is not compacted. */
   snapshotAt(index: number): RaftSnapshot | undefined {
     const term = this.termAt(index);
     if (index > this.#deliveredIndex || term === undefined) return undefined;
     return { index, term, membership: this.#membershipAt(index).membership };
   }
 
-  /** The snapshot whose place `start` is, if the state machine has yet to load it. */
+  /** Returns the snapshot at `start`, once, if the state machine must be restored from it. */
   takeSnapshot(): RaftSnapshot | undefined {
     const { index } = this.#start;
     if (this.#deliveredIndex >= index || this.#durableIndex < index) return undefined;
@@ -195,7 +201,7 @@ export class RaftLog {
     return this.snapshotAt(index);
   }
 
-  /** The next entries for the state machine: committed, and on this disk. */
+  /** Returns the next entries for the state machine: committed and locally durable. */
   takeCommitted(maxBytes: number): readonly RaftEntry[] {
     const end = Math.min(this.#commitIndex, this.#durableIndex);
     if (end <= this.#deliveredIndex || this.#deliveredIndex < this.#start.index) return [];
@@ -204,12 +210,12 @@ export class RaftLog {
     return entries;
   }
 
-  /** True if a write has something to take. */
+  /** True if some entries have not been handed to a write. */
   get hasUnwritten(): boolean {
     return this.#unwritten <= this.lastIndex;
   }
 
-  /** What the write `sequence` is to make durable. */
+  /** Returns the entries for the write numbered `sequence`. */
   takeUnwritten(sequence: number): readonly RaftEntry[] {
     const entries = this.#entries.slice(this.#unwritten - this.#start.index - 1);
     this.#unwritten = this.lastIndex + 1;
@@ -217,7 +223,7 @@ export class RaftLog {
     return entries;
   }
 
-  /** The write `sequence` and all before it have ended. */
+  /** Records that the write `sequence` and all earlier ones are durable. */
   persisted(sequence: number): void {
     while (this.#writes.length > 0 && this.#writes[0]!.sequence <= sequence) {
       this.#durableIndex = Math.max(this.#durableIndex, this.#writes.shift()!.index);

@@ -1,24 +1,26 @@
 /**
- * One member of a Raft group (Ongaro, "Consensus: Bridging Theory and Practice", 2014): messages,
- * times and the end of writes in; messages, writes and committed entries out.
+ * One member of a Raft group (Ongaro, "Consensus: Bridging Theory and Practice", 2014). Its inputs
+ * are messages, times and completed writes; its outputs are messages, writes and committed entries.
  *
- *                     silence                  majority would         majority did
- *     follower ------------------> precandidate -----------> candidate ----------> leader
- *         ^---- a leader is heard ------+-----------------------+                    |
- *         +---- a higher term is heard, or no majority for too long ----------------+
+ * ```text
+ *           leader timeout             wins Pre-Vote         wins the vote
+ * follower ----------------> precandidate ---------> candidate ---------> leader
+ *    ^------ hears a leader -------+---------------------+                  |
+ *    +------ sees a higher term, or loses its quorum -----------------------+
+ * ```
  *
- * Members agree on a log. One of them leads in a term; it alone adds entries, and what a majority has
- * on disk is committed. Whoever wants to lead asks first whether it would be elected (section 9.6), so
- * that a member which was cut off returns without a new term. Nobody votes against a leader that it
- * hears, and a leader that hears no majority steps down (sections 4.2.3 and 6.2).
+ * - Pre-Vote (section 9.6): a candidate checks that it can win before it raises its term, so a
+ *   member that was partitioned returns without forcing an election.
+ * - Leader stickiness (section 4.2.3): a member that hears a leader ignores vote requests.
+ * - CheckQuorum (section 6.2): a leader that hears no quorum steps down.
  *
- * The driver calls, and then carries out what `takeOutput` gives until that is nothing. What this
- * member says of its own vote and log is kept back until the write under it has ended
- * (`handlePersisted`), so a crash takes back nothing that was said. It goes on meanwhile: a leader's
- * entries are on their way while it writes them itself, and its disk counts like any other
- * (section 10.2.1). Only the answer to a heartbeat waits for no entries, since it speaks of none.
+ * After each call, the driver executes `takeOutput` until it returns undefined. A message about
+ * this member's vote or log is held until the write that it depends on is durable
+ * (`handlePersisted`), so a crash never retracts it. A leader replicates entries while it writes
+ * them, and its disk counts like any other (section 10.2.1). A heartbeat response does not wait for
+ * entries being written, since it does not cover them.
  *
- * Files: leadership.ts (what only a leader does), restart_guard.ts, log.ts, membership.ts,
+ * See also leadership.ts (the leader's logic), restart_guard.ts, log.ts, membership.ts and
  * messages.ts.
  */
 import { type RaftConfig, raftConfig } from "./config.ts";
@@ -55,9 +57,9 @@ import type {
 } from "./types.ts";
 
 const noBytes = new Uint8Array();
-/** After so many times the silence without the end of a write, a leader's disk is taken for stuck. */
+/** A leader's disk counts as stuck after this many times `silenceMs` without a completed write. */
 const stuckSilences = 5;
-/** How often the time of an election doubles while none is won. */
+/** The maximum doublings of the election timeout. */
 const maxDoublings = 5;
 
 /**
@@ -103,42 +105,45 @@ export class RaftMachine {
   #term: number;
   #vote: number;
   #role: RaftRole = "follower";
-  /** Who leads this term, as far as is known and recent; 0: nobody. */
+  /** The current leader's id; 0 if it is unknown or has timed out. */
   #leader = 0;
   #leaderHeardMs = -Infinity;
   /** The leader's latest message was an idle heartbeat. */
   #isLeaderIdle = false;
-  /** Terms that this member has entered since it last knew of a leader. */
+  /** The number of terms entered since this member last knew a leader. */
   #unledTerms = 0;
-  /** While this member leads. */
+  /** Defined while this member is the leader. */
   #leadership: Leadership | undefined;
-  /** Who has given this candidate a vote. */
+  /** The members that have voted for this candidate. */
   readonly #votes = new Set<number>();
   #nowMs: number;
-  /** When to stand for election, or to send heartbeats. */
+  /** The election deadline, or a leader's next heartbeat. */
   #timerMs: number;
 
-  /** To be sent with the next output. */
+  /** Messages for the next output. */
   #messages: RaftMessage[] = [];
-  /** To be sent when the write `after` has ended. */
+  /** Messages held until the write `after` is durable. */
   #held: { readonly after: number; readonly message: RaftMessage }[] = [];
   #lostReads: ReadOutcome[] = [];
-  /** The latest write that was handed out, the latest that has ended, and the latest with a ballot. */
+  /**
+   * The sequence numbers of the last write output, the last durable one, and the last with a
+   * ballot.
+   */
   #written = 0;
   #persisted = 0;
   #ballotWritten = 0;
-  /** Since when the disk has been busy, or when it last ended a write. */
+  /** When the disk last became busy or completed a write. */
   #diskMs = 0;
-  // What the next write is to have beside entries.
+  // The contents of the next write, besides entries.
   #isBallotNew = false;
   #newPieces: SnapshotPiece[] = [];
   #newSnapshot: RaftSnapshot | undefined;
-  /** The snapshot that this term's leader sends, and how much of it is here. */
+  /** The snapshot being received from this term's leader, and the bytes received so far. */
   #arriving = { index: 0, offset: 0 };
-  /** Up to here the log is that of this term's leader, and up to here that was acknowledged. */
+  /** The highest index that matches this term's leader, and the highest acknowledged to it. */
   #sharedIndex = 0;
   #toldIndex = 0;
-  /** The latest ticket for reads that this member gave when it led. */
+  /** The last read ticket that this member issued as leader. */
   #lastTicket = 0;
 
   /**
@@ -163,7 +168,7 @@ export class RaftMachine {
     const isNew = this.#term === 0 && this.#log.membership.members.length === 0;
     this.#guard = new RestartGuard(id, this.#log, isNew ? 0 : this.#config.restartWaitMs ?? 0);
     this.#nowMs = this.#timerMs = nowMs;
-    // Whoever is alone has nobody to wait for.
+    // A single voter needs no election timeout.
     if (voterIds(this.#log.membership).length !== 1) this.#timerMs += this.#electionMs();
   }
 
@@ -256,7 +261,7 @@ export class RaftMachine {
     if (!this.#leadership.hasMajority(this.#nowMs)) return this.#follow(0);
     this.#leadership.beat(this.#nowMs);
     this.#timerMs = this.#leadership.nextBeatMs;
-    // Its heart beats on, but nothing that it commits is applied here: another is better off leading.
+    // A leader with a stuck disk still sends heartbeats, but cannot apply what it commits.
     const stuckMs = this.#written > this.#persisted ? this.#nowMs - this.#diskMs : 0;
     if (stuckMs > stuckSilences * this.#config.silenceMs) this.transferLeadership();
   }
@@ -407,7 +412,7 @@ export class RaftMachine {
     this.#nowMs = Math.max(this.#nowMs, nowMs);
   }
 
-  /** A leader has work, so it sends heartbeats at the normal interval. */
+  /** Records work on a leader, which restores the normal heartbeat interval. */
   #active(): void {
     const leadership = this.#leadership;
     if (leadership === undefined) return;
@@ -417,13 +422,13 @@ export class RaftMachine {
     leadership.active(this.#nowMs);
   }
 
-  /** How long the leader may be silent. */
+  /** The current leader timeout. */
   get #silenceMs(): number {
     const { silenceMs, idleHeartbeatMs = 0 } = this.#config;
     return silenceMs + (this.#isLeaderIdle ? idleHeartbeatMs : 0);
   }
 
-  /** A message from another member, or this member's vote for itself. */
+  /** Handles a message from another member, or this member's vote for itself. */
   #handle(message: RaftMessage): void {
     if (message.type === "vote_request" && this.#isLoyal(message)) return;
     if (message.term > this.#term) this.#enterTerm(message.term);
@@ -447,22 +452,25 @@ export class RaftMachine {
     }
   }
 
-  /** Whoever leads or wants to lead in an old term must hear of the new one, or it will never get on. */
+  /**
+   * Tells a leader or candidate of an old term about the current one, or it could never progress.
+   */
   #handleOld({ type, from: to }: RaftMessage): void {
     if (type !== "vote_request" && type !== "append_request" && type !== "snapshot_request") return;
     this.#answer({ type: "vote_response", ...this.#header(to), pre: false, granted: false });
   }
 
   /**
-   * Who hears a leader does not even take the term of others that want to lead (section 4.2.3), unless it
-   * is the leader's wish. A leader that asks for votes itself leads no more.
+   * Leader stickiness (section 4.2.3): true if a vote request and its term are ignored because the
+   * leader is alive. Exceptions: a leadership transfer, and a request from the leader itself, which
+   * has stepped down.
    */
   #isLoyal({ from, transfer }: VoteRequest): boolean {
     if (transfer || this.#leader === 0 || this.#leader === from) return false;
     return this.#role === "leader" || this.#nowMs - this.#leaderHeardMs < this.#silenceMs;
   }
 
-  /** What was known of a leader ends with its term. */
+  /** Enters a new term and resets all state about the previous leader. */
   #enterTerm(term: number, vote = 0): void {
     this.#ballot(term, vote);
     this.#unledTerms++;
@@ -477,7 +485,7 @@ export class RaftMachine {
     this.#isBallotNew = true;
   }
 
-  /** Becomes a follower of `leader`, or stays one; 0: of whoever will lead next. */
+  /** Becomes or remains a follower of `leader`; 0 if the leader is unknown. */
   #follow(leader: number, isIdle = false): void {
     if (this.#leadership !== undefined) {
       for (const ticket of this.#leadership.tickets) {
@@ -496,7 +504,7 @@ export class RaftMachine {
     this.#timerMs = this.#nowMs + this.#silenceMs + this.#random() * this.#config.electionMs;
   }
 
-  /** How long an election may take, or wait for another's. Slow disks or lines may need longer. */
+  /** Returns a randomized election timeout. It backs off, in case disks or the network are slow. */
   #electionMs(): number {
     const doublings = Math.min(maxDoublings, Math.max(0, this.#unledTerms - 1));
     return this.#config.electionMs * 2 ** doublings * (1 + this.#random());
@@ -506,7 +514,7 @@ export class RaftMachine {
     const { membership, committedMembership, last } = this.#log;
     if (role === "candidate" && !this.#guard.mayVote(this.#term + 1, last, this.#nowMs)) return;
     this.#follow(0);
-    // One that is to leave may still be needed: the others may lack the entry by which it does (4.2.2).
+    // A member being removed may still have to lead: the others may lack that entry (4.2.2).
     if (![membership, committedMembership].some((it) => voterIds(it).includes(this.id))) {
       this.#timerMs = Infinity;
       return;
@@ -520,7 +528,7 @@ export class RaftMachine {
       if (id === this.id) continue;
       this.#answer({ type: "vote_request", ...this.#header(id), pre, transfer, last });
     }
-    // Its own vote counts like any other: when it is on disk.
+    // Its own vote counts like any other, once it is durable.
     this.#answer({ type: "vote_response", ...this.#header(this.id), pre, granted: true });
   }
 
@@ -532,12 +540,12 @@ export class RaftMachine {
       if (this.#vote !== from) this.#ballot(this.#term, from);
       this.#yield();
     }
-    // Of those who notice a loss at the same moment one is to stand, or they split the votes.
+    // If several members time out together, all but one withdraw, to avoid a split vote.
     if (granted && this.#role === "precandidate" && (ahead > 0 || from > this.id)) this.#yield();
     this.#answer({ type: "vote_response", ...this.#header(from), pre, granted });
   }
 
-  /** Leaves it to another candidate, for as long as an election may take. */
+  /** Defers to another candidate for one election timeout. */
   #yield(): void {
     this.#follow(0);
     this.#timerMs = this.#nowMs + this.#electionMs();
@@ -579,7 +587,7 @@ export class RaftMachine {
     return position;
   }
 
-  /** Commits what a majority has, and goes on with a change of members that got committed so. */
+  /** Advances the commit index, and continues a membership change that this commits. */
   #advance(): void {
     const leadership = this.#leadership;
     if (leadership === undefined) return;
@@ -594,7 +602,7 @@ export class RaftMachine {
       return;
     }
     if (leadership.hasLeavers) {
-      leadership.send(this.#nowMs, 0); // They are to hear that they are out.
+      leadership.send(this.#nowMs, 0); // Tells them that they are removed.
       leadership.updateFollowers(this.#nowMs);
     }
     if (membership.members.some(({ id, votes }) => votes && id === this.id)) return;
@@ -606,7 +614,8 @@ export class RaftMachine {
   #handleAppendRequest(message: AppendRequest): void {
     const { from, previous, commitIndex, round, entries } = message;
     const log = this.#log;
-    if (this.#leadership !== undefined) return; // Two leaders in a term: somebody has lost its ballot.
+    // Two leaders in one term: a member has lost its stored vote.
+    if (this.#leadership !== undefined) return;
     this.#follow(from, message.idle === true && Boolean(this.#config.idleHeartbeatMs));
     if (!this.#guard.admits(message, this.#nowMs)) return this.#askForTerms();
     const matches = previous.index <= log.commitIndex ||
@@ -622,7 +631,7 @@ export class RaftMachine {
     const end = previous.index + entries.length;
     log.commit(Math.min(commitIndex, end));
     this.#share(end, previous.index);
-    // A heartbeat is answered at once, with what is on disk already.
+    // A heartbeat is answered at once, with the index that is already durable.
     if (entries.length === 0) this.#tellShared(previous.index, round);
   }
 
@@ -640,7 +649,7 @@ export class RaftMachine {
     this.#follow(from);
     if (!this.#guard.admits(message, this.#nowMs)) return this.#askForTerms();
     if (index <= this.#log.commitIndex || this.#log.termAt(index) === term) {
-      this.#log.commit(index); // The log has it all: it got here first.
+      this.#log.commit(index); // The log already contains everything in the snapshot.
       return this.#share(index, 0);
     }
     const here = this.#arriving.index === index ? this.#arriving.offset : 0;
@@ -663,13 +672,16 @@ export class RaftMachine {
     });
   }
 
-  /** The log is the leader's up to `index`. It is to hear of what comes after `from`, again perhaps. */
+  /**
+   * Records that the log matches the leader's up to `index`. Entries after `from` are acknowledged,
+   * even if they were before.
+   */
   #share(index: number, from: number): void {
     this.#sharedIndex = Math.max(this.#sharedIndex, index);
     this.#toldIndex = Math.min(this.#toldIndex, from);
   }
 
-  /** What may be acknowledged. */
+  /** The highest index that may be acknowledged. */
   get #sharedOnDisk(): number {
     return Math.min(this.#sharedIndex, this.#log.durableIndex);
   }
@@ -680,7 +692,7 @@ export class RaftMachine {
     this.#answerLeader(true, previousIndex, position, round);
   }
 
-  /** Waits for the ballot alone, not for entries that are being written. */
+  /** Responds to AppendEntries. Waits only for the ballot, not for entries being written. */
   #answerLeader(
     matches: boolean,
     previousIndex: number,
@@ -698,10 +710,10 @@ export class RaftMachine {
     return { from: this.id, to, term: this.#term };
   }
 
-  /** Says something when all that it may rest on is on disk: the write `after`, and all before it. */
+  /** Sends a message once the write `after` and all earlier ones are durable. */
   #answer(message: RaftMessage, after: number = this.#nextWrite()): void {
     if (after <= this.#persisted) return this.#post(message);
-    // The latest of a kind makes up for the others, which are as good as lost on the way.
+    // Only the latest held message per type and recipient is kept. Raft tolerates losing the rest.
     const { type, to } = message;
     this.#held = this.#held.filter((it) => it.message.type !== type || it.message.to !== to);
     this.#held.push({ after, message });
@@ -712,7 +724,7 @@ export class RaftMachine {
     else this.#messages.push(message);
   }
 
-  /** The write after which everything is on disk that is not there yet. */
+  /** Returns the sequence number of the write that makes all current state durable. */
   #nextWrite(): number {
     return this.#hasUnwritten() ? this.#written + 1 : this.#written;
   }

@@ -1,11 +1,10 @@
 /**
- * Who belongs to a group, and what its majorities agree on.
+ * Raft group membership, its encoding, and quorum arithmetic.
  *
- * A membership lists the members; those that vote decide, the others (learners) only follow. When
- * voters change, the group passes through a joint membership that has the old list beside the new one
- * and needs a majority of each (dissertation, section 4.3): so there is no moment at which two
- * majorities could decide without a common member. A member goes by the latest membership in its log,
- * committed or not.
+ * A membership lists voters and learners. A change of voters passes through joint consensus, which
+ * has both the old and the new list and needs a majority of each (dissertation, section 4.3). So
+ * two disjoint quorums never exist. A member uses the latest membership in its log, committed or
+ * not.
  */
 import { isNodeId } from "../identity.ts";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
@@ -37,17 +36,17 @@ export const membershipLimits = {
   voters: 7,
 } as const;
 
-/** A group without members: what a member knows that has not heard of any yet. */
+/** The empty membership of a member that has not yet heard from its group. */
 export const nobody: RaftMembership = { members: [] };
 
-/** Everybody who gets the log: old and new members, each once. */
+/** Returns all members that get the log, old and new, without duplicates. */
 export function everyMember({ members, previous }: RaftMembership): readonly RaftMember[] {
   if (previous === undefined) return members;
   const ids = new Set(members.map(({ id }) => id));
   return [...members, ...previous.filter(({ id }) => !ids.has(id))];
 }
 
-/** Everybody who has a say, in the old list or in the new one. */
+/** Returns the ids of the voters in the old or the new list. */
 export function voterIds({ members, previous = [] }: RaftMembership): readonly number[] {
   return [
     ...new Set([...members, ...previous].filter(({ votes }) => votes).map(({ id }) => id)),
@@ -55,9 +54,9 @@ export function voterIds({ members, previous = [] }: RaftMembership): readonly n
 }
 
 /**
- * The highest value that a majority has reached, and while voters change a majority of the old ones
- * too: what is committed, until when a leader is one, and which reads are confirmed.
- * @param reached what a voter has reached.
+ * Returns the highest value that a quorum has reached; during joint consensus, both quorums. Used
+ * for the commit index, CheckQuorum and ReadIndex rounds.
+ * @param reached returns a voter's value.
  */
 export function agreed(membership: RaftMembership, reached: (id: number) => number): number {
   const { members, previous } = membership;
@@ -66,7 +65,7 @@ export function agreed(membership: RaftMembership, reached: (id: number) => numb
 }
 
 function ofMajority(members: readonly RaftMember[], reached: (id: number) => number): number {
-  const values: number[] = []; // Falling. There are seven at most, and `sort` takes long to begin.
+  const values: number[] = []; // Descending. Insertion sort beats `sort` for at most 7 values.
   for (const { id, votes } of members) {
     if (!votes) continue;
     const value = reached(id);
@@ -77,13 +76,13 @@ function ofMajority(members: readonly RaftMember[], reached: (id: number) => num
   return values[values.length >> 1] ?? -Infinity;
 }
 
-/** True if both have the same voters, so that one majority decides as well as the other. */
+/** True if both lists have the same voters, and thus the same quorums. */
 export function sameVoters(a: readonly RaftMember[], b: readonly RaftMember[]): boolean {
   const ids = (members: readonly RaftMember[]) => [...voterIds({ members })].sort().join();
   return ids(a) === ids(b);
 }
 
-/** What is wrong with a list of members, in words; undefined: nothing. */
+/** Validates a list of members. Returns a message, or undefined if it is valid. */
 export function memberProblem(members: readonly RaftMember[]): string | undefined {
   const { members: most, voters } = membershipLimits;
   if (members.length > most) return `at most ${most} members expected, not ${members.length}`;
@@ -100,12 +99,14 @@ export function memberProblem(members: readonly RaftMember[]): string | undefine
 }
 
 /**
- * The payload of an entry that changes the membership:
+ * Encodes the payload of a membership entry. Sizes are in bytes:
  *
- *   lists    1   1, or 2 while voters change: the new members, then the previous ones
- *   and for each list
- *   count    1
- *   members      id (8), votes (1: 0 or 1), length of the node's id (1), the node's id
+ * ```text
+ * lists    1   1, or 2 during joint consensus: the new members, then the previous ones
+ * and for each list
+ * count    1
+ * members      id (8), votes (1: 0 or 1), length of the node's id (1), the node's id
+ * ```
  */
 export function encodeMembership({ members, previous }: RaftMembership): Uint8Array<ArrayBuffer> {
   const lists = previous === undefined ? [members] : [members, previous];

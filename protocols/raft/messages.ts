@@ -1,23 +1,25 @@
 /**
- * What members of a group say to each other, and its bytes.
+ * The Raft messages and their wire format.
  *
- * Numbers are big-endian. Every message begins with the version (1 byte), its type (1), and `from`,
+ * Numbers are big-endian. Every message starts with the version (1 byte), its type (1), and `from`,
  * `to` and `term` (8 each); then, by type:
  *
- *   1 vote_request       flags (1: 1 pre, 2 transfer), last index (8), last term (8)
- *   2 vote_response      flags (1: 1 pre, 2 granted)
- *   3 append_request     previous index (8), previous term (8), commit index (8), round (8),
- *                        then entries to the end: term (8), kind (1), length (4), payload
- *   4 append_response    flags (1: 1 matches), previous index (8), index (8), term there (8), round (8)
- *   5 snapshot_request   index (8), term there (8), length of the membership (4), the membership,
- *                        offset (8), flags (1: 1 last), then the piece to the end
- *   6 snapshot_response  index (8), offset of the piece (8), offset of the next one (8)
- *   7 timeout_now
- *   8 and 9              as 3 and 4, with `idle` set
+ * ```text
+ * 1 vote_request       flags (1: 1 pre, 2 transfer), last index (8), last term (8)
+ * 2 vote_response      flags (1: 1 pre, 2 granted)
+ * 3 append_request     previous index (8), previous term (8), commit index (8), round (8),
+ *                      then entries to the end: term (8), kind (1), length (4), payload
+ * 4 append_response    flags (1: 1 matches), previous index (8), index (8), term (8), round (8)
+ * 5 snapshot_request   index (8), term (8), length of the membership (4), the membership,
+ *                      offset (8), flags (1: 1 last), then the chunk to the end
+ * 6 snapshot_response  index (8), offset of the chunk (8), offset of the next one (8)
+ * 7 timeout_now
+ * 8 and 9              as 3 and 4, with `idle` set
+ * ```
  *
- * The first four are the paper's RequestVote and AppendEntries (figure 3.1 of the dissertation), the
- * fifth is InstallSnapshot (figure 5.3), the last TimeoutNow (section 3.10). Members trust each other
- * to keep to the protocol, as Raft must; bytes that break the layout are refused all the same.
+ * Types 1 to 4 are RequestVote and AppendEntries (figure 3.1 of the dissertation), 5 is
+ * InstallSnapshot (figure 5.3), and 7 is TimeoutNow (section 3.10). Raft trusts members to follow
+ * the protocol, but malformed messages are still rejected.
  */
 import { ByteReader, ByteWriter } from "./bytes.ts";
 import { decodeMembership, encodeMembership } from "./membership.ts";
@@ -155,7 +157,7 @@ const types: readonly RaftMessage["type"][] = [
 /** From this position on, `types` lists the idle variants. */
 const firstIdleType = 7;
 const kinds: readonly RaftEntryKind[] = ["command", "membership", "empty"];
-/** The most that anything but entries and pieces takes. */
+/** The maximum size of a message without its entries or snapshot chunk. */
 const usualBytes = 64;
 const entryHeaderBytes = 13;
 const maxMembershipBytes = 1 << 16;
@@ -301,7 +303,7 @@ function readPiece(reader: ByteReader): SnapshotPiece {
   return { snapshot: { ...position, membership }, offset, bytes, last };
 }
 
-/** Terms never fall along a log, and none is above the leader's own. */
+/** Reads entries, checking that their terms never decrease or exceed the leader's. */
 function readEntries(reader: ByteReader, previous: LogPosition, leaderTerm: number): RaftEntry[] {
   const entries: RaftEntry[] = [];
   let { index, term: least } = previous;

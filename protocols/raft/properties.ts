@@ -1,13 +1,13 @@
 /**
- * What must hold in a group at every moment (dissertation, figure 3.2). Each method is told of something
- * that happened, and throws an error that names the property which does not hold any more:
+ * Checks Raft's safety properties in tests (dissertation, figure 3.2). Each method records an
+ * event, and throws an error that names the violated property:
  *
- *   election safety        a term has one leader at most
- *   leader append-only     a leader never replaces its own entries
- *   log matching           an index and a term name one entry, and one that stands before it
- *   leader completeness    whoever leads has all that was committed in earlier terms
- *   state machine safety   all apply the same, at the same index
- *   linearizable reads     a read sees what was committed before it was asked
+ * - Election safety: a term has at most one leader.
+ * - Leader append-only: a leader never replaces its own entries.
+ * - Log matching: an index and a term identify one entry and its predecessor.
+ * - Leader completeness: a leader has every entry committed in earlier terms.
+ * - State machine safety: all members apply the same entry at each index.
+ * - Linearizable reads: a read sees everything committed before it was requested.
  *
  * Not exported by the package.
  */
@@ -15,14 +15,14 @@ import type { RaftEntry } from "./entry.ts";
 import type { Driven, State } from "./testing.ts";
 import type { RaftWrite, ReadOutcome } from "./types.ts";
 
-/** The log as a machine has it: what it has handed to its disk. */
+/** A member's log, reconstructed from its writes. */
 interface Log {
   start: number;
   startTerm: number;
   entries: RaftEntry[];
 }
 
-/** Watches a group. */
+/** Checks the safety properties of one group. */
 export class Properties {
   readonly #leaders = new Map<number, number>();
   /** By index and term. */
@@ -34,7 +34,7 @@ export class Properties {
     readonly knownIn: number;
   }[] = [{ term: 0, state: { index: 0, count: 0, sum: 0 }, knownIn: 0 }];
   readonly #logs = new Map<number, Log>();
-  /** By member and ticket: up to where the log was committed when the read was asked. */
+  /** By member and ticket: the commit index when the read was requested. */
   readonly #reads = new Map<string, number>();
 
   /** How many entries are known to be committed. */
@@ -48,17 +48,17 @@ export class Properties {
     return index === start ? startTerm : entries[index - start - 1]?.term;
   }
 
-  /** A member starts with what is on its disk. */
+  /** Records that a member started from its disk. */
   started({ id, disk, machine }: Driven): void {
     const { index: start, term: startTerm } = disk.snapshot;
-    // What the snapshot has replaced may still be there after a crash.
+    // Entries that the snapshot replaced may remain after a crash.
     const isStale = machine!.last.index === start;
     const entries = isStale ? [] : disk.entries.filter(({ index }) => index > start);
     this.#logs.set(id, { start, startTerm, entries });
     for (const key of this.#reads.keys()) if (key.startsWith(`${id}:`)) this.#reads.delete(key);
   }
 
-  /** A member has changed its log. */
+  /** Records a member's write. */
   wrote({ id, machine }: Driven, { snapshot, entries }: RaftWrite): void {
     const log = this.#logs.get(id)!;
     if (snapshot !== undefined) {
@@ -83,7 +83,7 @@ export class Properties {
     }
   }
 
-  /** A member is in another state, by an entry or by a snapshot. */
+  /** Records that a member applied an entry or restored a snapshot. */
   applied({ machine }: Driven, state: State, entry?: RaftEntry): void {
     const known = this.#committed[state.index];
     const term = entry?.term ?? known?.term ?? 0;
@@ -97,12 +97,12 @@ export class Properties {
     }
   }
 
-  /** Somebody wants to read at a member. */
+  /** Records a read request. */
   asked({ id }: Driven, ticket: number): void {
     this.#reads.set(`${id}:${ticket}`, this.committed);
   }
 
-  /** A member has something to say to that. */
+  /** Records a read's outcome. */
   read({ id, state }: Driven, { ticket, granted }: ReadOutcome): void {
     const key = `${id}:${ticket}`;
     const least = this.#reads.get(key);
@@ -114,7 +114,7 @@ export class Properties {
     }
   }
 
-  /** A member leads. @returns true if that is new. */
+  /** Records that a member is the leader. Returns true the first time in a term. */
   leads({ id, machine }: Driven): boolean {
     const { term } = machine!;
     const known = this.#leaders.get(term);

@@ -30,7 +30,7 @@ export function compareLogs(a: LogPosition, b: LogPosition): number {
   return a.term - b.term || a.index - b.index;
 }
 
-/** What a member has heard from the others since its restart, and what that allows it to do. */
+/** Tracks the other members' terms and logs since a restart, and restricts voting and following. */
 export class RestartGuard {
   readonly #self: number;
   readonly #log: RaftLog;
@@ -40,7 +40,7 @@ export class RestartGuard {
   readonly #heard = new Map<number, LogPosition | undefined>();
   /** The highest term in which this member may have voted. */
   #closedTerm = 0;
-  /** All that the leader may believe this member to have. */
+  /** The furthest position that the leader may believe this member to have. */
   #leaderEnd: LogPosition | undefined;
   #followFromMs = Infinity;
   #endMs = Infinity;

@@ -1,8 +1,10 @@
 /**
- * A group under a seed: loss, repetition, reordering, links that work one way, pauses, crashes that
- * lose and tear what was not synced, changes of members, transfers, snapshots; or, in place of changes
- * of members, one disk that loses what was synced. After each event the
- * properties of Raft hold (properties.ts), or `run` throws.
+ * A seeded, randomized simulation of a Raft group.
+ *
+ * It injects message loss, duplication and reordering, one-way partitions, pauses, crashes that
+ * lose or tear unsynced writes, membership changes, leadership transfers and snapshots. Optionally,
+ * one disk loses synced data, in place of membership changes. `run` throws if an event violates a
+ * safety property (properties.ts).
  *
  * Not exported by the package.
  */
@@ -15,7 +17,7 @@ import { Driven, members, seeded, type Watcher } from "./testing.ts";
 import type { RaftEntry } from "./entry.ts";
 import type { RaftWrite } from "./types.ts";
 
-/** Short and small, so that much happens in a second and a few entries reach every bound. */
+/** Short timeouts and small limits, so that a brief run reaches every limit. */
 const config: Partial<RaftConfig> = {
   lingerMs: 3,
   silenceMs: 300,
@@ -33,7 +35,7 @@ interface Event {
   readonly run: () => void;
 }
 
-/** What may be planted, to see whether the properties catch it. */
+/** A bug that can be injected to test that the property checks catch it. */
 export type Fault =
   | "unsynced vote"
   | "learner counted"
@@ -41,10 +43,10 @@ export type Fault =
   | "read without quorum"
   | "truncate and carry on";
 
-/** A group, its network and whoever watches over them. */
+/** A Raft group with its network and property checker. */
 export class Simulation {
   nowMs = 0;
-  /** What has happened. */
+  /** Event counters. */
   readonly counts = {
     events: 0,
     elections: 0,
@@ -56,25 +58,25 @@ export class Simulation {
   readonly running = new Map<number, Driven>();
   readonly #random: () => number;
   readonly #fault: Fault | undefined;
-  /** The next one last. */
+  /** Sorted so that the next event is last. */
   readonly #events: Event[] = [];
   #nextId: number;
   readonly #lastId: number;
-  /** How likely a new leader crashes at once, so that the next one finds half of its work. */
+  /** The probability that a new leader crashes at once, leaving its work half done. */
   readonly #turmoil: number;
   #calm = false;
-  /** Directions in which nothing gets through: `from>to`. */
+  /** The blocked directions, as `from>to`. */
   readonly #cut = new Set<string>();
-  /** Who stands still, and what waits for it. */
+  /** The paused members, with their deferred calls. */
   readonly #paused = new Map<number, (() => void)[]>();
   readonly #timers = new Map<number, number>();
   readonly #syncing = new Set<number>();
   readonly #properties = new Properties();
   readonly #config: Partial<RaftConfig>;
   readonly #hasBadDisk: boolean;
-  /** The latest older copies of the bad disk. */
+  /** Functions that restore recent earlier states of the bad disk. */
   #copies: (() => void)[] = [];
-  /** How often its member has restarted. */
+  /** The number of restarts of the member with the bad disk. */
   #restarts = 0;
 
   /** @param hasBadDisk member 1 loses entries and votes in its crashes. */
@@ -94,7 +96,10 @@ export class Simulation {
     this.#every(100, () => this.#calm || this.#disturb());
   }
 
-  /** Everything up to a time. @throws {Error} naming the property that does not hold. */
+  /**
+   * Runs all events up to a time.
+   * @throws {Error} naming the violated property.
+   */
   run(untilMs: number): void {
     while ((this.#events.at(-1)?.atMs ?? Infinity) <= untilMs) {
       const { atMs, run } = this.#events.pop()!;
@@ -106,8 +111,8 @@ export class Simulation {
   }
 
   /**
-   * Ends all trouble, but for links that are to stay cut in one direction.
-   * @param cut each as `from>to`.
+   * Ends all faults.
+   * @param cut the directions that stay blocked, each as `from>to`.
    */
   heal(cut: Iterable<string> = []): void {
     this.#calm = true;
@@ -117,7 +122,7 @@ export class Simulation {
     for (const it of this.running.values()) if (it.machine === undefined) this.#start(it);
   }
 
-  /** Takes a member down. `told`: the share of the others that notice it by a broken connection. */
+  /** Crashes a member. Each other member sees a broken connection with probability `told`. */
   crash(it: Driven, told: number): void {
     this.counts.crashes++;
     it.crash();
@@ -131,7 +136,7 @@ export class Simulation {
     return this.#properties.committed;
   }
 
-  /** Who leads in the latest term. */
+  /** The leader with the highest term. */
   get leader(): Driven | undefined {
     const leaders = [...this.running.values()].filter((it) => it.machine?.role === "leader");
     return leaders.sort((a, b) => b.machine!.term - a.machine!.term)[0];
@@ -176,7 +181,7 @@ export class Simulation {
     return list[Math.floor(this.#random() * list.length)];
   }
 
-  /** One call of a member's machine, and all that follows from it. */
+  /** Calls a member's machine and executes its output. The call is deferred while it is paused. */
   #call(id: number, run: (it: Driven) => void): void {
     const waiting = this.#paused.get(id);
     if (waiting !== undefined) {
@@ -236,7 +241,7 @@ export class Simulation {
     }
   }
 
-  /** The group at work: whoever thinks that it leads is given commands and reads. */
+  /** Generates load: each member that believes it is the leader gets a command and a read. */
   #use(): void {
     for (const { id, machine } of this.running.values()) {
       if (machine?.role !== "leader") continue;
@@ -272,7 +277,10 @@ export class Simulation {
     if (it.machine !== undefined && !this.#paused.has(id)) this.#settle(it);
   }
 
-  /** Goes back to an older copy. A truncated log is one too, since the log is only appended to. */
+  /**
+   * Rolls the bad disk back to an earlier state. This also covers truncation, since the log is
+   * append-only.
+   */
   #damage(): void {
     this.#pick(this.#copies.slice(-this.#pick([1, 3, 10, 200])!))?.();
   }
@@ -325,14 +333,17 @@ export class Simulation {
     }
   }
 
-  /** A broken connection is noticed after the last that came over it. */
+  /** Reports a broken connection, after its last messages have arrived. */
   #disconnect(id: number, from: number): void {
     this.#at(2, () => {
       this.#call(id, ({ machine }) => machine!.handleDisconnected(from, this.nowMs));
     });
   }
 
-  /** Up to two changes at once: newcomers, promotions, demotions, removals. Who is out runs on, and disturbs if it can. */
+  /**
+   * Makes up to two additions, promotions, demotions or removals at once. Removed members keep
+   * running and may disrupt the group.
+   */
   #change(): void {
     const machine = this.leader?.machine;
     if (this.#hasBadDisk) return this.#crashWithBadDisk();
@@ -370,12 +381,12 @@ export class Simulation {
     if (write.snapshot) this.counts.snapshots++;
     this.#properties.wrote(it, write);
     if (write.ballot === undefined) return;
-    // The worst moment for a crash is when a vote is on its way.
+    // The worst moment for a crash is while a vote is in flight.
     if (this.#chance(this.#turmoil / 3)) this.#crashSoon(it);
     if (this.#fault === "unsynced vote") it.machine!.handlePersisted(write.sequence, this.nowMs);
   }
 
-  /** Planted: what a learner has counts as if a voter had it. */
+  /** Injected bug: a learner's acknowledgement counts as a voter's. */
   #countLearner(machine: RaftMachine, message: RaftMessage): void {
     const { members } = machine.membership;
     const learner = members.find(({ id, votes }) => id === message.from && !votes);
@@ -384,7 +395,9 @@ export class Simulation {
     machine.handleMessage({ ...message, from: voter.id }, this.nowMs);
   }
 
-  /** Planted: an entry of an earlier term counts as committed when it is on the disks of a majority. */
+  /**
+   * Injected bug: an entry of an earlier term counts as committed once a majority has stored it.
+   */
   #overcommitted(message: RaftMessage): RaftMessage {
     if (message.type !== "append_request") return message;
     const { machine, id } = this.running.get(message.from)!;
@@ -394,7 +407,8 @@ export class Simulation {
       return disk?.entries.findLast(isOurs)?.index ?? disk?.snapshot.index ?? 0;
     });
     const isOld = this.#properties.termAt(id, commitIndex) !== machine!.term;
-    // The entry that begins a term is sent with the old ones, so as a rule that comes to nothing.
+    // The term's first entry normally travels with the old ones and hides the bug, so it is usually
+    // withheld.
     const isWhole = this.#chance(0.2);
     const entries = message.entries.filter(({ term }) => isWhole || term < message.term);
     return isOld

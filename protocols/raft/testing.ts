@@ -1,6 +1,6 @@
 /**
- * What the tests of Raft stand on: a member as a program would drive it, with a disk that forgets
- * what was not synced and a state that is easy to compare. Not exported by the package.
+ * Fixtures for the Raft tests: a driver for one member, a disk that loses unsynced writes, and a
+ * state that is easy to compare. Not exported by the package.
  */
 import type { RaftConfig } from "./config.ts";
 import { RaftMachine } from "./machine.ts";
@@ -9,7 +9,7 @@ import type { RaftMessage } from "./messages.ts";
 import type { RaftEntry, RaftSnapshot } from "./entry.ts";
 import type { PieceRequest, RaftBallot, RaftStored, RaftWrite, ReadOutcome } from "./types.ts";
 
-/** Numbers in [0, 1) that a seed repeats (mulberry32). */
+/** Returns a seeded generator of numbers in [0, 1) (mulberry32). */
 export function seeded(seed: number): () => number {
   let state = seed >>> 0;
   return () => {
@@ -20,7 +20,7 @@ export function seeded(seed: number): () => number {
   };
 }
 
-/** Members with the ids given, on nodes `n<id>`; those in `learners` have no vote. */
+/** Returns voters and learners with the given ids, on nodes `n<id>`. */
 export function members(ids: readonly number[], learners: readonly number[] = []): RaftMember[] {
   return [
     ...ids.map((id) => ({ id, node: `n${id}`, votes: true })),
@@ -28,14 +28,14 @@ export function members(ids: readonly number[], learners: readonly number[] = []
   ];
 }
 
-/** The state: how many commands there were, and a sum that depends on each and on their order. */
+/** The test state: the number of commands, and an order-dependent hash of them. */
 export interface State {
   readonly index: number;
   readonly count: number;
   readonly sum: number;
 }
 
-/** Small, so that the smallest state has several pieces. */
+/** Small, so that even the smallest state takes several chunks. */
 const pieceBytes = 16;
 const emptyState: State = { index: 0, count: 0, sum: 0 };
 
@@ -48,25 +48,27 @@ export function applied({ count, sum }: State, { index, kind, payload }: RaftEnt
 const stateBytes = (state: State) => new TextEncoder().encode(JSON.stringify(state));
 const stateOf = (bytes: Uint8Array): State => JSON.parse(new TextDecoder().decode(bytes));
 
-/** A disk. What was written and not synced may be lost, or any beginning of it may be there. */
+/** A simulated disk. A crash keeps an arbitrary prefix of the unsynced writes. */
 export class Disk {
   ballot: RaftBallot = { term: 0, vote: 0 };
   data: Uint8Array = stateBytes(emptyState);
   entries: RaftEntry[] = [];
-  /** Written, and not synced. */
+  /** The unsynced writes. */
   pending: RaftWrite[] = [];
   #pieces: Uint8Array[] = [];
 
   constructor(public snapshot: RaftSnapshot) {}
 
-  /** Makes the first writes durable. @returns the sequence of the last one. */
+  /** Makes the first `count` writes durable. Returns the sequence number of the last. */
   sync(count = this.pending.length): number | undefined {
     const writes = this.pending.splice(0, count);
     for (const write of writes) this.#store(write);
     return writes.at(-1)?.sequence;
   }
 
-  /** The power fails: of what was not synced some is there, in order, and the last of that torn. */
+  /**
+   * Simulates a power failure: a prefix of the unsynced writes survives, and the next may be torn.
+   */
   crash(random: () => number): void {
     this.sync(Math.floor(random() * (this.pending.length + 1)));
     const [torn] = this.pending;
@@ -86,7 +88,7 @@ export class Disk {
     this.#pieces = [];
   }
 
-  /** What a machine starts with. */
+  /** Returns the state that a machine starts from. */
   stored(): RaftStored {
     return { ballot: this.ballot, snapshot: this.snapshot, entries: [...this.entries] };
   }
@@ -97,7 +99,7 @@ export class Disk {
     return () => void Object.assign(this, { ballot, snapshot, data, entries });
   }
 
-  /** Keeps a state in place of the entries up to it. */
+  /** Stores a snapshot and deletes the entries that it covers. */
   compact(snapshot: RaftSnapshot, state: State): void {
     this.snapshot = snapshot;
     this.data = stateBytes(state);
@@ -121,26 +123,26 @@ export class Disk {
   }
 }
 
-/** What a driven member tells whoever watches. */
+/** Receives the output of a test member. */
 export interface Watcher {
-  /** To be brought to another member. */
+  /** Delivers a message to another member. */
   send(message: RaftMessage): void;
-  /** Was handed to the disk, which has yet to sync it. */
+  /** Called when a write is handed to the disk, before it is synced. */
   wrote?(write: RaftWrite): void;
-  /** Was applied, or came with a snapshot. */
+  /** Called when an entry is applied or a snapshot is restored. */
   applied?(state: State, entry?: RaftEntry): void;
-  /** Reads may go, or not. */
+  /** Called when a read is granted or rejected. */
   read?(outcome: ReadOutcome): void;
 }
 
-/** One member: machine, disk and state. */
+/** A test member: a machine, its disk and its state. */
 export class Driven {
   readonly disk: Disk;
   /** Undefined while it is down. */
   machine: RaftMachine | undefined;
   state: State = emptyState;
 
-  /** Starts with an empty log and the first members, or as one that is to join. */
+  /** Starts with an empty log and the initial members, or no members if it will join a group. */
   constructor(
     readonly id: number,
     readonly random: () => number,
@@ -153,20 +155,20 @@ export class Driven {
     this.start(nowMs);
   }
 
-  /** Starts with what is on disk. */
+  /** Starts the machine from the disk. */
   start(nowMs: number): void {
     const { id, random, config } = this;
     this.machine = new RaftMachine({ id, stored: this.disk.stored(), random, config }, nowMs);
     this.state = stateOf(this.disk.data);
   }
 
-  /** Loses what is in memory, and what was not synced. */
+  /** Discards the machine and crashes the disk. */
   crash(): void {
     this.machine = undefined;
     this.disk.crash(this.random);
   }
 
-  /** Does all that the machine wants done. */
+  /** Executes all of the machine's output. */
   drain(): void {
     for (let it = this.machine?.takeOutput(); it; it = this.machine?.takeOutput()) {
       if (it.write) {
@@ -187,13 +189,13 @@ export class Driven {
     }
   }
 
-  /** The disk has synced its first writes. */
+  /** Syncs the first `count` pending writes, by default all. */
   sync(nowMs: number, count?: number): void {
     const sequence = this.disk.sync(count);
     if (sequence !== undefined) this.machine?.handlePersisted(sequence, nowMs);
   }
 
-  /** Puts a snapshot in place of the log. */
+  /** Takes a snapshot and compacts the log. */
   compact(): void {
     const snapshot = this.machine?.snapshotAt(this.state.index);
     if (snapshot === undefined || snapshot.index <= this.disk.snapshot.index) return;

@@ -1,4 +1,4 @@
-/** What goes into a Raft machine and what comes out of it. */
+/** The input and output types of the Raft machine. */
 import type { RaftConfig } from "./config.ts";
 import type { RaftEntry, RaftSnapshot } from "./entry.ts";
 import type { RaftMessage, SnapshotPiece } from "./messages.ts";

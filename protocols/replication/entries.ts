@@ -12,7 +12,7 @@ export interface EntryRun {
   readonly entries: readonly Uint8Array[];
 }
 
-/** What an entry counts for beyond its data, in bytes. */
+/** The bytes counted for an entry in addition to its data. */
 const overheadBytes = 32;
 const released = new Uint8Array(0);
 

@@ -108,7 +108,7 @@ export interface ShardInquiry {
   readonly shard: number;
 }
 
-/** What a host has of a shard. */
+/** Describes a host's copy of a shard. */
 export interface ShardReport {
   /** The kind of message. */
   readonly kind: "report";

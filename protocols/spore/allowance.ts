@@ -1,16 +1,19 @@
 /**
- * How much work others may cause between two beats of gossip.
+ * Limits the work that other nodes can cause during one gossip round.
  *
- * It goes by the ids of nodes, so a new link begins nothing anew. An honest peer may hold thousands of
- * spores that fail here, as it has not heard of a removal or trusts another root: so a signer that keeps
- * failing is passed over first, and a peer only when it brings very many of those. A valid spore costs
- * every node, whoever passes it on: so rewriting is charged to its origin.
+ * Limits are per node id, so reconnecting does not reset them. An honest peer may hold thousands of
+ * spores that fail validation here, because it has not heard of a removal or trusts another root
+ * CA. So a failing signer is skipped first, and a peer only after very many failures. A valid spore
+ * costs every node, regardless of who relays it, so rewrites are charged to its origin.
  */
 import { type Spore, sporeBytes } from "./record.ts";
 
-/** Checks that may fail for one peer: of one kind by one origin, and in all. */
+/** The failed validations allowed per peer: for one origin and kind, and in total. */
 const failures = { ofSigner: 3, ofPeer: 200 };
-/** What one origin may write of one kind over what it wrote in this beat: some 3000 small spores, or 60 of the largest. */
+/**
+ * The bytes per round with which an origin may overwrite its own spores of one kind from that
+ * round: about 3000 small spores, or 60 of the largest.
+ */
 const rewriteBytes = 4 * 1024 * 1024;
 
 /** Limits the work that each peer and signer can cause during one gossip round. */
@@ -20,31 +23,33 @@ export class Allowance {
   readonly #rewritten = new Map<string, number>();
   readonly #written = new Set<string>();
 
-  /** Counts spores that are looked at for a peer. @returns how many they are now. */
+  /** Counts spores examined for a peer. Returns the total in this round. */
   looked(peer: string, looks: number): number {
     return tally(this.#looks, peer, looks);
   }
 
-  /** A spore that a peer brought was checked in vain. */
+  /** Records that a spore from a peer failed validation. */
   failed(peer: string, spore: Spore): void {
     tally(this.#failed, peer);
     tally(this.#failed, `${peer} ${signerOf(spore)}`);
   }
 
-  /** Whether to check a spore that a peer brings. What others have signed never silences its own. */
+  /**
+   * True if a peer's spore may be validated. Failures of other signers never block its own spores.
+   */
   mayCheck(peer: string, spore: Spore): boolean {
     return (this.#failed.get(`${peer} ${signerOf(spore)}`) ?? 0) < failures.ofSigner &&
       (spore.origin === peer || (this.#failed.get(peer) ?? 0) < failures.ofPeer);
   }
 
-  /** A spore was merged. */
+  /** Records a merged spore. */
   merged(spore: Spore): void {
     const name = `${spore.origin} ${spore.key}`;
     if (this.#written.has(name)) tally(this.#rewritten, signerOf(spore), sporeBytes(spore));
     else this.#written.add(name);
   }
 
-  /** Whether a spore has to wait for the next beat. */
+  /** True if a spore must wait for the next round. */
   mustWait(spore: Spore): boolean {
     return (this.#rewritten.get(signerOf(spore)) ?? 0) >= rewriteBytes &&
       this.#written.has(`${spore.origin} ${spore.key}`);
@@ -53,7 +58,7 @@ export class Allowance {
 
 const signerOf = ({ origin, kind }: Spore) => `${origin} ${kind}`;
 
-/** Adds to a count. @returns what it is now. */
+/** Adds to a counter and returns its new value. */
 export function tally(counts: Map<string, number>, name: string, more = 1): number {
   const count = (counts.get(name) ?? 0) + more;
   counts.set(name, count);

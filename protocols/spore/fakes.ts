@@ -1,4 +1,6 @@
-/** Spores for tests and benches: signatures that cost nothing, and gossiping tables in virtual time. */
+/**
+ * Spore fixtures for tests and benchmarks: fake signatures, and gossiping tables in virtual time.
+ */
 import { createHash } from "node:crypto";
 import type { NodeType } from "../identity.ts";
 import {
@@ -29,7 +31,10 @@ const kinds = new Map<string, SporeKind>([
 ]);
 const seal = (bytes: Uint8Array) => Uint8Array.fromHex(hasher(bytes).repeat(2));
 
-/** A spore. Its certificate, as long as a real chain, says what the spore does unless `certified` differs. */
+/**
+ * Returns a signed spore. Its certificate is as long as a real chain, and matches the spore unless
+ * `certified` overrides it.
+ */
 export function sporeOf(
   over: Partial<SporeFields> = {},
   certified: Partial<SporeFields> = {},
@@ -56,7 +61,7 @@ export function sporeOf(
   ]];
 }
 
-/** A table, for which the node `revoked` was removed. */
+/** Returns a table that treats the node `revoked` as removed. */
 export function tableOf(over: Partial<SporeTableSetup> = {}): SporeTable {
   return new SporeTable({
     self: "self",
@@ -87,29 +92,29 @@ export interface End {
   back: End;
 }
 
-/** A node of a {@linkcode Colony}. */
+/** A node of the simulated cluster. */
 export interface Member {
   readonly id: string;
   readonly table: SporeTable;
   readonly gossip: SporeGossip<End>;
   readonly links: End[];
-  /** Of its last session. */
+  /** The result of its last anti-entropy session. */
   outcome?: SporeOutcome;
 }
 
-/** How long a message takes, and the time between two beats of a member, in ms. */
+/** The message latency and the gossip interval, in ms. */
 export const hopMs = 10;
 export const beatMs = 10_000;
 
-/** Members whose messages all take one hop. */
+/** A simulated cluster in which every message takes one hop. */
 export class Colony {
   readonly members: Member[];
   now = start;
-  /** Sent until now, with the 12 bytes of each frame's header. */
+  /** The total bytes sent, including each frame's 12-byte header. */
   bytes = 0;
-  /** How often a message arrives. */
+  /** Returns how many copies of a message arrive. */
   fate: (from: End, message: Uint8Array) => number = () => 1;
-  /** Whom membership vouches for. */
+  /** True for nodes that membership reports as alive. */
   isAlive: (id: string) => boolean = () => false;
   readonly #random: () => number;
   #awake = new Set<End>();
@@ -119,12 +124,12 @@ export class Colony {
     this.members = Array.from({ length: size }, (_, at) => this.#member(`n${at}`));
   }
 
-  /** True when all hold the same. */
+  /** True if all tables are equal. */
   get agrees(): boolean {
     return this.members.every(({ table }) => table.sum === this.members[0].table.sum);
   }
 
-  /** Links two, without the greeting. */
+  /** Links two members without calling `handleLinkUp`. */
   link(a: Member, b: Member): End {
     const there = { owner: a, peer: b } as End;
     there.back = { owner: b, peer: a, back: there };
@@ -133,7 +138,7 @@ export class Colony {
     return there;
   }
 
-  /** Links each to the next and to so many at random. */
+  /** Links the members in a ring, and each to `chords` random others. */
   mesh(chords: number): void {
     const { members } = this;
     members.forEach((a, at) => {
@@ -156,7 +161,7 @@ export class Colony {
     gossip.spread(spore.key);
   }
 
-  /** Lets so much time pass, or less if something comes true. @returns how much did. */
+  /** Runs until `isDone` or the time limit. Returns the elapsed time. */
   run(mostMs: number, isDone = () => false): number {
     let ms = 0;
     for (; ms < mostMs && !isDone(); ms += hopMs) this.#step();
@@ -179,7 +184,7 @@ export class Colony {
         end.peer.gossip.handleMessage(end.back, message, now);
       }
     }
-    // Each has its own moment, in the second half of the period if there are few.
+    // Rounds are staggered, starting in the middle of the interval.
     const steps = beatMs / hopMs;
     for (
       let at = (now.monotonicMs / hopMs + steps / 2) % steps;

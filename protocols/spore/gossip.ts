@@ -1,14 +1,17 @@
 /**
- * How latent spores travel over links. The messages stand in docs/WIRE.md.
+ * Gossip of latent spores over links. docs/WIRE.md describes the messages.
  *
- * News goes whole from its origin to every link. Whoever merges it sends it on to three links and only
- * names it to the rest, which ask if they lack it (Leitão et al., "Epidemic Broadcast Trees", 2007).
+ * An origin pushes an update to all its links. A node that merges it pushes it to three links and
+ * announces it to the rest, which request it if they lack it (Leitão et al., "Epidemic Broadcast
+ * Trees", 2007).
  *
- * What that misses, comparisons mend (Meyer, "Range-Based Set Reconciliation", 2023). At each beat one
- * link is sent the sum of the table, and between equal nodes that is all. Otherwise each describes the
- * ranges in which they differ, by sixteen sums or, where that fits a packet, spore by spore, and is
- * sent in pages what the other knows better. Nothing is queued but names, each once, so a slow link
- * gets the latest state, and between two beats a peer can cause only so much work (allowance.ts).
+ * Anti-entropy repairs what the broadcast misses (Meyer, "Range-Based Set Reconciliation", 2023).
+ * In each round one link gets the table's checksum. If it differs, both ends describe the differing
+ * ranges, by sixteen checksums or, if that fits a packet, spore by spore. Each then receives the
+ * spores that outrank its own, in pages.
+ *
+ * Queues hold only keys, without duplicates, so a slow link gets the latest state. The work that a
+ * peer can cause per round is limited (allowance.ts).
  */
 import { decode, encode } from "../codec/mod.ts";
 import { Allowance, tally } from "./allowance.ts";
@@ -62,22 +65,27 @@ export interface SporeGossipSetup<L> {
   heard(link: L, mark: number): void;
 }
 
-/** The description of a range, in bytes. */
+/** The maximum size of a range's spore-by-spore description, in bytes. */
 const packetBytes = 1200;
-/** Spores in one message, in bytes, unless one alone is larger. */
+/** The maximum bytes of spores per message, unless a single spore is larger. */
 const pageBytes = 128 * 1024;
-/** Names in one message. */
+/** The maximum items per message. */
 const pageItems = 400;
 /** No node sends a larger message. */
 const maxMessageBytes = 512 * 1024;
-/** Names of one sort that wait for one link; what is beyond is left to a comparison. */
+/**
+ * The maximum length of a link's queue, beyond the table's size. Anti-entropy repairs what is
+ * dropped.
+ */
 const maxQueued = 20_000;
-/** How often a spore may change between two beats and be passed on at once. */
+/** The maximum updates of one key that are forwarded per round. */
 const newsPerBeat = 100;
-/** How often between two beats a link may have every spore looked at; to send one counts as `sendCost` looks. */
+/**
+ * A peer's work budget per round, in scans of the table. Sending a spore costs `sendCost` lookups.
+ */
 const looksPerBeat = 64;
 const sendCost = 16;
-/** Round trips of a session: twice what the deepest range takes. */
+/** The maximum round trips of a session: twice what the deepest range needs. */
 const maxTurns = 20;
 /** Hubs announce at different times, so a later one is asked only if the earlier ones are slow. */
 const maxHubsAsked = 7;
@@ -90,23 +98,23 @@ type Fields = Record<string, unknown>;
 interface Session {
   readonly outcome: SporeOutcome;
   turns: number;
-  /** Ranges were spoken of in this turn, so another is needed. */
+  /** True if ranges were exchanged in this round trip, so that another is needed. */
   isBusy: boolean;
 }
 
 /**
- * What waits for a link, in the order in which it goes out. `owned` are the spores of nodes about
- * themselves: calls find their servers by them, so they do not wait behind megabytes of values.
+ * A link's queues, in order of priority. `owned` holds the spores of nodes about themselves.
+ * Service discovery depends on them, so they do not wait behind megabytes of values.
  */
 const sorts = ["describe", "differ", "want", "unheard", "ages", "owned", "spores", "have"] as const;
 type Sort = typeof sorts[number];
 
 interface LinkState {
   readonly queues: { [S in Sort]?: Set<string | number> | undefined };
-  /** Numbers that go out behind the queues; a later one stands for those before. */
+  /** Counters sent after all queues are empty. A newer value replaces an unsent one. */
   tail: { mark?: number; turn?: number; over?: number } | undefined;
   owesSum: boolean;
-  /** Keys that are asked for at the next beat, as their origins have written too much. */
+  /** Keys to request in the next round, because their origins exceeded the rewrite limit. */
   putOff: Set<string> | undefined;
   faults: number;
   turn: number;
@@ -122,12 +130,12 @@ export class SporeGossip<L extends SporeLink> {
   readonly #table: SporeTable;
   readonly #held: ReadonlyMap<string, HeldSpore>;
   readonly #links = new Map<L, LinkState>();
-  /** Since the last beat: how often keys were passed on, and hashes asked for. */
+  /** How often each key was forwarded, and each hash requested, in this round. */
   readonly #passed = new Map<string, number>();
   readonly #wanted = new Map<string, number>();
   #allowance = new Allowance();
   #unheard: readonly string[] = [];
-  /** What was sent alone last: news goes to many links, and is encoded for the first. */
+  /** The last single-spore message, cached because an update goes to many links. */
   #news: { spore: Spore; ageS: number; bytes: Uint8Array } | undefined;
 
   /** Creates an idle instance. */
@@ -287,7 +295,10 @@ export class SporeGossip<L extends SporeLink> {
     return this.#news.bytes;
   }
 
-  /** Rounded up, or two nodes could keep an origin young by telling each other. */
+  /**
+   * Returns an origin's age in seconds. Rounds up, or two nodes could keep it alive by echoing each
+   * other.
+   */
   #ageS(origin: string, now: SporeTime): number {
     return this.#setup.isThere(origin) ? 0 : Math.ceil(this.#table.ageMs(origin, now) / 1000);
   }
@@ -331,9 +342,10 @@ export class SporeGossip<L extends SporeLink> {
     const merged = this.#table.merge(item, "latent", now, ageMs, isWanted);
     if (merged === undefined) return;
     if ("check" in merged) {
-      // The others are found before the signature is looked at.
+      // Other failures are detected before the signature is verified.
       const wasCostly = merged.isFault || ["cryptographic", "trust"].includes(merged.check);
-      if (checked === undefined) throw new TypeError("no spore"); // Nor is the rest of it read.
+      // Also skips the rest of the message.
+      if (checked === undefined) throw new TypeError("no spore");
       if (wasCostly) allowance.failed(link.peer.id, checked);
       return this.#refused(link, merged);
     }
@@ -360,7 +372,10 @@ export class SporeGossip<L extends SporeLink> {
     this.#setup.refused(link, refusal);
   }
 
-  /** Asks the first two who name a spore: one may be slow. Hubs may be the only source. */
+  /**
+   * Requests an announced spore from the first two announcers, since one may be slow. Hubs may be
+   * the only source, so more of them are asked.
+   */
   #offered(link: L, key: string, theirs: SporeRank): void {
     const ours = this.#held.get(key)?.spore;
     if (ours?.hash === theirs.hash) this.#cancelAnnouncement(link, key);
@@ -395,7 +410,7 @@ export class SporeGossip<L extends SporeLink> {
     if (this.#search(link, range) !== undefined) this.#queue(link, "describe", range);
   }
 
-  /** A range, unless the link has asked too much. */
+  /** Returns the spores in a range, or undefined if the peer has exhausted its budget. */
   #search(link: L, range: number): readonly HeldSpore[] | undefined {
     if (!this.#mayLook(link, 1)) return undefined;
     const held = this.#table.range(range);
@@ -498,7 +513,7 @@ function rangeIn(value: unknown): number {
   throw new TypeError("no range");
 }
 
-/** In ms. */
+/** Converts a received age to ms; Infinity if it is invalid. */
 function ageIn(ageS: unknown): number {
   return typeof ageS === "number" && ageS >= 0 ? ageS * 1000 : Infinity;
 }

@@ -1,14 +1,16 @@
 /**
- * A spore: what one node says about one subject, signed.
+ * The format and ranking of spores, the signed records that nodes replicate.
  *
- * Its origin encodes and signs it once. Everybody else keeps those very bytes and passes them on with
- * the signature and the certificates, so nobody between can alter them. Of two spores about one
- * subject the greater wins, by one lexicographic key of signed fields: tier, clock, sequence, trust,
- * hash. That is a total order, so taking the greater is commutative, associative and idempotent, and
- * nothing that a node has learnt by itself plays in.
+ * The origin encodes and signs a spore once. Other nodes keep and forward those exact bytes with
+ * the signature and certificates, so a relay cannot alter them.
  *
- * The clock is hybrid (Kulkarni et al., "Logical Physical Clocks", 2014), in one number, and kept for
- * each subject apart: a machine whose clock is ahead drags along only what it has written.
+ * Of two spores with one key, the higher-ranked wins. The rank compares signed data
+ * lexicographically: tier, clock, sequence, trust, hash. This is a total order that uses no local
+ * state, so merging is commutative, associative and idempotent.
+ *
+ * The clock is a hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014) in one
+ * number. It is kept per subject, so a node whose clock is ahead affects only the subjects that it
+ * writes.
  */
 import { decodeViews, encode } from "../codec/mod.ts";
 import { isCount, isNodeId, isNodeType, type NodeType } from "../identity.ts";
@@ -88,9 +90,9 @@ export type SporeHasher = (data: Uint8Array | string) => string;
 /** The fields that resolve a conflict between two spores. */
 export type SporeRank = Pick<Spore, "tier" | "clock" | "sequence" | "trust" | "hash">;
 
-/** Keeps a signature that was made for anything else from counting as a spore's. */
+/** Domain separation: a signature made for another purpose is not valid for a spore. */
 const purpose = "spore/1";
-/** More than all fields but the body take. */
+/** An upper bound on the size of all fields except the body. */
 const headBytes = 2048;
 const criteria = ["tier", "clock", "sequence", "trust", "hash"] as const;
 

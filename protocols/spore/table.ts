@@ -1,16 +1,18 @@
 /**
- * The spores that one node holds: for each key and tier, the greatest valid one that it has met.
+ * A node's spore store, which keeps the highest-ranked valid spore for each key and tier.
  *
- * What would lose is put aside before anything is verified. Each kind has room of its own in each
- * tier, so values cannot crowd out services, and no origin takes more than half of a latent kind's.
- * The last tenth is for origins that hold at most 1/200. Shares that follow what is free would depend on
- * the order of arrival, and leave the copies unequal long before they are full.
+ * A spore that would lose is discarded before it is verified.
  *
- * A bound spore outlives its origin for a while, since a lost link proves nothing. Each node notes how
- * long ago anybody heard of an origin, and believes the youngest age that it is told. So ages only grow
- * once the origin is gone, everywhere alike, and its spores are not handed back by those who are slower.
+ * Each kind has its own quota in each tier, so values cannot crowd out services. No origin gets
+ * more than half of a latent kind's quota, and the last tenth is reserved for origins that use at
+ * most 1/200. The shares are fixed: dynamic ones would depend on arrival order, and make the tables
+ * diverge long before they are full.
  *
- * Latent spores also stand in the order of the hashes of their keys, which gossip compares by ranges.
+ * A bound spore outlives its origin for a while, since a lost link proves nothing. Each node tracks
+ * how long ago any node heard from an origin, and adopts the lowest age reported. Once the origin
+ * is gone, its age grows everywhere alike, so slower nodes do not reintroduce its spores.
+ *
+ * Latent spores are also sorted by the hash of their key, for range-based reconciliation.
  */
 import {
   outranks,
@@ -93,7 +95,7 @@ export interface SporeTableSetup extends SporeRules {
  */
 export const firstLeafRange = 0x1000_0000;
 
-/** For how long a wall clock that has leapt ahead ends nothing, in ms. */
+/** How long expiry ignores a forward jump of the wall clock, in ms. */
 const doubtMs = 86_400_000;
 
 /**
@@ -114,11 +116,11 @@ export class SporeTable {
   };
   readonly #byPlace: HeldSpore[] = [];
   readonly #used = new Map<string, { records: number; bytes: number }>();
-  /** Monotonic times, by origin of latent spores. */
+  /** When each origin of latent spores was last heard from, in monotonic time. */
   readonly #heardAt = new Map<string, number>();
   #revision = 0;
   #sum = 0;
-  /** The last sweep whose wall clock was believed. */
+  /** The time of the last sweep that trusted the wall clock. */
   #believed: SporeTime | undefined;
 
   /** Creates an empty table. */
@@ -185,7 +187,7 @@ export class SporeTable {
     }
     const held = this.#tiers[tier].get(spore.key);
     if (held !== undefined && !outranks(spore, held.spore)) return undefined;
-    // Nodes drop a deletion each by its own clock, and until then offer it to those that were faster.
+    // Each node drops a tombstone by its own clock, so slower nodes still offer it to faster ones.
     const hasEnded = spore.expiresAt !== 0 && spore.expiresAt <= now.wallMs;
     if (held === undefined && spore.body.length === 0 && hasEnded) return undefined;
     const youngestMs = Math.min(ageMs, this.ageMs(spore.origin, now));
@@ -314,7 +316,10 @@ export class SporeTable {
     return [...unheard];
   }
 
-  /** The wall clock, but for a recent leap ahead: that may be a mistake, and what is dropped is gone. */
+  /**
+   * Returns the wall clock without a recent forward jump, which may be an error and would drop
+   * spores irreversibly.
+   */
   #steadyMs(now: SporeTime): number {
     const last = this.#believed ?? now;
     const passedMs = now.monotonicMs - last.monotonicMs;
@@ -341,7 +346,10 @@ export class SporeTable {
     this.#countsByKind.set(kind, { ...counts, [outcome]: counts[outcome] + 1 });
   }
 
-  /** Whose room a spore takes: its kind's, and its origin's where that may write many and has not just adopted it. */
+  /**
+   * Returns the quotas that a spore counts against: its kind's, and also its origin's for a latent
+   * spore that is neither owned nor adopted by a full node.
+   */
   #accounts({ tier, kind, origin, type, bound, sequence }: Spore): string[] {
     const isAdopted = type === "sclerotia" && !bound && sequence > 0;
     const all = `${tier} ${kind}`;
@@ -372,7 +380,7 @@ export class SporeTable {
   }
 }
 
-/** Without the bytes, which are not kept for a loser. */
+/** Copies only the rank and origin, so that a replaced spore's bytes can be freed. */
 function rankOf({ tier, clock, sequence, trust, hash, origin }: Spore): HeldSpore["replaced"] {
   return { tier, clock, sequence, trust, hash, origin };
 }

@@ -1,14 +1,14 @@
 /**
- * Whether a spore is admitted: four checks, of which the first that fails gives its name.
+ * Validates spores with four checks. A refusal names the first that fails.
  *
- * - `temporal`: it has not expired, and its clock is not too far ahead.
- * - `cryptographic`: its origin signed it, under a certificate of this cluster that counts now.
+ * - `temporal`: the spore has not expired, and its clock is not too far ahead.
+ * - `cryptographic`: its origin signed it, with a currently valid certificate of this cluster.
  * - `consistency`: its fields agree with each other, with the certificate, and with its kind.
- * - `trust`: its origin may say such a thing in that tier.
+ * - `trust`: its origin may write it in that tier.
  *
- * No check looks at other spores, so the order of arrival changes nothing. A refusal is a *fault* of
- * the sender only if no honest node would have admitted the spore: what depends on a clock, on news of
- * a removal, on configuration or on a version is none.
+ * No check depends on other spores, so arrival order does not matter. A refusal is a *fault* of the
+ * sender only if no honest node would accept the spore. Refusals that depend on a clock, a removal,
+ * configuration or a version are not faults.
  */
 import type { Principal } from "../identity.ts";
 import { trustOf } from "../policy.ts";

@@ -42,7 +42,7 @@ export interface TransactionRecord {
   readonly lost?: readonly string[] | undefined;
 }
 
-/** What one node knows about a transaction. */
+/** One node's knowledge of a transaction. */
 export interface RecoveryView {
   /** The global xid. */
   readonly xid: string;
