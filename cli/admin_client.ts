@@ -15,6 +15,7 @@ import type { CommandContext, OptionSpecs } from "./command.ts";
 import { stateFolder } from "./state_folder.ts";
 import { onAbort } from "../core/kit/within.ts";
 import { unquote } from "../core/kit/text_input.ts";
+import { errorReason } from "../core/kit/error_reason.ts";
 
 /** Options of every command that asks a node. */
 export const adminOptions = {
@@ -184,7 +185,7 @@ export async function findAdmin(context: Context): Promise<AdminTarget> {
 
 /** What a problem document says, as an error of ours with what the document has beside it. */
 export function errorOf(document: unknown, otherwise: string): MycnetError {
-  const { code, detail, remedy, mayHaveRun, error, data } = (document ?? {}) as Partial<
+  const { code, reason, detail, remedy, mayHaveRun, error, data } = (document ?? {}) as Partial<
     Record<string, unknown>
   >;
   const known = typeof code === "string" && Object.hasOwn(errorCodes, code);
@@ -194,6 +195,7 @@ export function errorOf(document: unknown, otherwise: string): MycnetError {
       typeof detail === "string" ? detail : otherwise,
       typeof remedy === "string" ? { remedy } : {},
     ),
+    typeof reason === "string" ? { details: { reason } } : {},
     typeof mayHaveRun === "boolean" ? { mayHaveRun } : {},
     typeof error === "string" ? { errorName: error } : {},
     data === undefined ? {} : { data },
@@ -206,8 +208,9 @@ async function refusal(response: Response, url: string): Promise<MycnetError> {
   // Where it is not ours, the status has to do.
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
-  if (status === 404 && error.message.startsWith("nothing is served")) {
+  if (errorReason(error) === "no_route") {
     return new MycnetError("not_found", error.message, {
+      details: { reason: "no_route" },
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",
     });
   }
@@ -222,9 +225,7 @@ async function refusal(response: Response, url: string): Promise<MycnetError> {
 /** A rejection handler that explains the 404 of a node that lacks a feature's routes. */
 export function explainMissingRoute(feature: string): (error: unknown) => never {
   return (error) => {
-    if (codeOf(error) !== "not_found" || !textOf(error).startsWith("nothing is served")) {
-      throw error;
-    }
+    if (errorReason(error) !== "no_route") throw error;
     const message = `this node does not support \`${feature}\`: it runs an older release, ` +
       "or has no coordination plugin";
     throw new MycnetError("not_found", message, {

@@ -5,6 +5,7 @@ import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
 import { lookMs, upkeepPath } from "./drain.ts";
+import { errorReason } from "../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop, in ms. */
 const stopMs = 120_000;
@@ -13,7 +14,7 @@ const goneCodes = ["unknown_peer", "unreachable", "undelivered", "timeout", "dea
 
 /** Adds the remedy, which a refusal loses on its way from another node. */
 function explainRefusal(cause: unknown): never {
-  if (codeOf(cause) === "unavailable" && textOf(cause).includes("cannot leave")) {
+  if (errorReason(cause) === "leave_blocked") {
     throw new MycnetError("unavailable", textOf(cause), {
       cause,
       remedy: "Do that first, or use --force to accept the outage.",

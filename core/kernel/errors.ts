@@ -118,6 +118,8 @@ export type ErrorCode = keyof typeof errorCodes;
 export interface MycnetErrorOptions extends ErrorOptions {
   /** A specific suggested fix, replacing the default for the code. */
   readonly remedy?: string;
+  /** Code-specific details. */
+  readonly details?: unknown;
 }
 
 /** An error with a stable code and a remedy. */
@@ -126,6 +128,8 @@ export class MycnetError extends Error {
   readonly code: ErrorCode;
   /** The suggested fix. */
   readonly remedy: string;
+  /** Code-specific details. `details.reason` tells apart some errors that share a code. */
+  declare readonly details?: unknown;
 
   /** Creates an error. The remedy defaults to the code's entry in {@linkcode errorCodes}. */
   constructor(code: ErrorCode, message: string, options?: MycnetErrorOptions) {
@@ -133,6 +137,7 @@ export class MycnetError extends Error {
     this.name = "MycnetError";
     this.code = code;
     this.remedy = options?.remedy ?? errorCodes[code];
+    if (options?.details !== undefined) this.details = options.details;
   }
 }
 

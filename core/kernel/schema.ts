@@ -150,6 +150,10 @@ interface DetailedIssue extends SchemaIssue {
   readonly errors?: readonly (readonly DetailedIssue[])[];
 }
 
+interface DescribedIssue extends ConfigIssue {
+  readonly isUnknownKey?: boolean;
+}
+
 /** At most this many issues are reported of one configuration. */
 const mostIssues = 50;
 /** What zod says of a union when the schema's author said nothing better. */
@@ -169,8 +173,9 @@ function describeIssues(
     describe(issue, [], input, schema)
   );
   // Unknown keys first: a misspelt field also shows up as a missing one.
-  const rank = ({ message }: ConfigIssue) => message.startsWith("unknown key") ? 0 : 1;
-  return described.sort((a, b) => rank(a) - rank(b)).slice(0, mostIssues);
+  const rank = ({ isUnknownKey }: DescribedIssue) => isUnknownKey ? 0 : 1;
+  return described.sort((a, b) => rank(a) - rank(b)).slice(0, mostIssues)
+    .map(({ path, message }) => ({ path, message }));
 }
 
 function describe(
@@ -178,11 +183,11 @@ function describe(
   base: Path,
   input: unknown,
   schema: () => JsonSchema,
-): ConfigIssue[] {
+): DescribedIssue[] {
   const path = [...base, ...(issue.path ?? []).map(asKey)];
   if (issue.code === "unrecognized_keys" && issue.keys !== undefined) {
     const known = knownKeys(schema(), path);
-    return issue.keys.map((key) => ({ path, message: unknownKey(key, known) }));
+    return issue.keys.map((key) => ({ path, message: unknownKey(key, known), isUnknownKey: true }));
   }
   if (issue.code === "invalid_union" && issue.message === unionMessage) {
     const branches = issue.errors ?? [];

@@ -14,6 +14,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { ErrorSchemas, Methods, ServiceDefinition } from "../contracts/services.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "../kernel/errors.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import { statedReason } from "./error_reason.ts";
 
 /** The optional details of a {@linkcode CallError}. */
 export interface CallFailure extends ErrorOptions {
@@ -55,7 +56,7 @@ export class CallError extends MycnetError {
   /** The node that was tried last. */
   readonly node: string | undefined;
   /** Code-specific details, e.g. a list of `{path, message}` for `invalid_argument`. */
-  readonly details: unknown;
+  override readonly details: unknown;
   /** For the code `application`: the name of the declared error. */
   readonly errorName: string | undefined;
   /** For the code `application`: the data of the declared error. */
@@ -163,7 +164,9 @@ function isKnown(code: unknown): code is ErrorCode {
  */
 export function failureOf(error: unknown, hidden: string): OutgoingFailure {
   const code = codeOf(error);
-  return isKnown(code) ? { code, message: textOf(error) } : { code: "internal", message: hidden };
+  if (!isKnown(code)) return { code: "internal", message: hidden };
+  const reason = statedReason(error);
+  return { code, message: textOf(error), ...reason && { details: { reason } } };
 }
 
 /** A failure as a body. Details or data that cannot be sent are left out. */

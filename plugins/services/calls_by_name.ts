@@ -167,7 +167,11 @@ export class CallsByName {
     if (able.length === 0) {
       const names = new Set(offers.flatMap((it) => it.methods.map(({ name }) => name)));
       const message = `${service} has no method ${method}; it has ${[...names].join(", ")}`;
-      throw failure("not_found", message, service, method);
+      throw new CallError("not_found", message, {
+        service,
+        method,
+        details: { reason: "unknown_method" },
+      });
     }
     const versions = able.map((it) => it.version);
     const highest = Math.max(...versions);

@@ -476,14 +476,13 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       return this.#refuse(undefined, exchange, "unavailable", `this node does not serve ${name}`);
     }
     const { version, methods } = service.definition;
-    this.#refuse(
-      undefined,
-      exchange,
-      "not_found",
-      `${name} (version ${version}) has no method ${method}; it has ${
-        Object.keys(methods).join(", ")
-      }`,
-    );
+    const known = Object.keys(methods).join(", ");
+    exchange.fail(encodeFailure({
+      code: "not_found",
+      message: `${name} (version ${version}) has no method ${method}; it has ${known}`,
+      mayHaveRun: false,
+      details: { reason: "unknown_method" },
+    }));
   }
 
   #refuseForNow({ owner, meter }: Route, exchange: ServerExchange, waitMs: number): undefined {

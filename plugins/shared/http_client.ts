@@ -16,6 +16,7 @@ import { clientWithSystemRoots } from "./system_roots.ts";
 import { within } from "../../core/kit/within.ts";
 import { certificatesIn, keyPairIn, type PemFile } from "./certificates/pem.ts";
 import { type DecodeOptions, readEnv, readText } from "../../core/kit/text_input.ts";
+import { statedReason } from "../../core/kit/error_reason.ts";
 
 /** The largest answer that is read, in bytes. */
 export const maxAnswerBytes = 16 * 1024 * 1024;
@@ -174,9 +175,9 @@ function connect([ca, cert, key]: TlsTexts, files: TlsFiles): Deno.HttpClient {
   }
 }
 
-/** True if a question failed before any of it was sent. Deno tells that by its words alone. */
+/** True if a request failed before any of it was sent. */
 export function neverConnected(error: unknown): boolean {
-  return textOf(error).includes("cannot be asked: client error (Connect)");
+  return statedReason(error) === "not_connected";
 }
 
 /** Asks servers. Dispose of it to close its connections. */
@@ -271,9 +272,11 @@ export class HttpClient implements Disposable {
       if (signal.aborted) throw signal.reason;
       await this.#renew();
       const { origin } = new URL(url);
-      throw new MycnetError("unavailable", `${origin} cannot be asked: ${reasonOf(cause)}`, {
-        cause,
-      });
+      const why = reasonOf(cause);
+      // Only its message tells that Deno failed to connect.
+      const isUnsent = why.startsWith("client error (Connect)");
+      const details = isUnsent ? { reason: "not_connected" } : undefined;
+      throw new MycnetError("unavailable", `${origin} cannot be asked: ${why}`, { cause, details });
     }
   }
 

@@ -252,7 +252,9 @@ class NodeUpkeep implements Upkeep {
     const { host, hooks, blockers, self: { id } } = this.#parts;
     const blocker = force ? undefined : firstBlocker(blockers);
     if (blocker !== undefined) {
-      throw new MycnetError("unavailable", `"${id}" cannot leave: ${blocker}`);
+      throw new MycnetError("unavailable", `"${id}" cannot leave: ${blocker}`, {
+        details: { reason: "leave_blocked" },
+      });
     }
     const reason = force ? undefined : await handOver(host, hooks, id, leaveHandoverMs);
     if (reason === undefined) return this.#do({ do: "leave", force }, by);

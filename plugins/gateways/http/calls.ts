@@ -64,6 +64,7 @@ import { positionEvent, sessionEvent, sessionKey, subscribeInput } from "./sessi
 import { CallsUnderWay, type CallUnderWay, type UnderWayLimits } from "./under_way.ts";
 import { replayedResponse, scopedKey } from "./idempotency.ts";
 import { inputBytes, type KeyedRequest, type KeyedRequests } from "../../shared/keyed.ts";
+import { errorReason } from "../../../core/kit/error_reason.ts";
 
 /** The fields of a gateway's configuration that bound its calls. */
 export const limitsConfig = {
@@ -459,8 +460,8 @@ export class HttpCalls implements AsyncDisposable {
 
 /** True if a method was published, and its last server had gone when the call was sent. */
 function lacksMethod(error: unknown): boolean {
-  const { code, mayHaveRun, message } = partsOf(error, "code", "mayHaveRun", "message");
-  return code === "not_found" && mayHaveRun === false && `${message}`.includes(" has no method ");
+  return partsOf(error, "mayHaveRun").mayHaveRun === false &&
+    errorReason(error) === "unknown_method";
 }
 
 /** A failure as a stranger may read it: what is wrong with the request, and of the rest the code. */

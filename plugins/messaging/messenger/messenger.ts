@@ -508,10 +508,10 @@ class PendingRequest implements ExchangeHandlers {
 
   failure(_fields: MessageFields, body: Uint8Array): void {
     if (!this.#settle()) return;
-    const { code, message } = decodeFailure(body);
+    const { code, message, details } = decodeFailure(body);
     // A code's default remedy is about the runtime, and does not apply to a handler's own error.
     const remedy = code === "internal" ? undefined : handlerSaysSo;
-    this.#fail(new MycnetError(code, `${this.#what} failed: ${message}`, { remedy }));
+    this.#fail(new MycnetError(code, `${this.#what} failed: ${message}`, { remedy, details }));
   }
 
   closed(loss: ExchangeLoss): void {

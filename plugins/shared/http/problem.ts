@@ -7,6 +7,7 @@
  * say more of this machine than a client should read.
  */
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../core/kernel/errors.ts";
+import { statedReason } from "../../../core/kit/error_reason.ts";
 
 /** One wrong field of an input. */
 export interface FieldIssue {
@@ -28,6 +29,8 @@ export interface Problem {
   readonly detail: string;
   /** The stable code; compare this. */
   readonly code: ErrorCode;
+  /** Tells apart some problems that share a code, e.g. `no_route` for `not_found`. */
+  readonly reason?: string;
   /** What helps. */
   readonly remedy: string;
   /** The wrong fields, where the input was at fault. */
@@ -138,9 +141,11 @@ export function problemOf(error: unknown): Problem {
   );
   const errors = issuesOf(issues ?? details);
   const { retryAfterMs } = partsOf(details, "retryAfterMs");
+  const reason = statedReason(error);
   return {
     ...problem(code as ErrorCode, typeof message === "string" ? message : code),
     ...(typeof remedy === "string" ? { remedy } : {}),
+    ...(reason === undefined ? {} : { reason }),
     ...(errors === undefined ? {} : { errors }),
     ...(typeof mayHaveRun === "boolean" ? { mayHaveRun } : {}),
     ...(typeof attempts === "number" ? { attempts } : {}),
@@ -191,7 +196,10 @@ export function problemResponse(value: Problem, headers?: HeadersInit): Response
 
 /** The response to a path that no route matches. Older command lines match its message. */
 export function noRoute(path: string): Response {
-  return problemResponse(problem("not_found", `nothing is served at ${path}`));
+  return problemResponse({
+    ...problem("not_found", `nothing is served at ${path}`),
+    reason: "no_route",
+  });
 }
 
 /** The answer to a request with another method than these, e.g. `"GET, POST"`. */
