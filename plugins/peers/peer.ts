@@ -1,4 +1,4 @@
-/** One known peer: who it is, which of the links to it serves what, and how many there are. */
+/** The state of one known peer: its identity, its health, and the choice among its links. */
 import { BandwidthMeter, HealthTracker } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { PathStrategy } from "@mycnet/protocols/paths";
@@ -25,41 +25,41 @@ const healthOrder: Readonly<Record<HealthStatus, number>> = {
   unhealthy: 2,
 };
 
-/** A peer: a node id and, in its description, the generation that is meant. */
+/** One incarnation of a remote node. */
 export class Peer {
-  /** What its last hello said. */
+  /** The description from its last hello. */
   description: NodeDescription;
-  /** Where its last hello said it listens: checked, at most 16. */
+  /** The listening addresses from its last hello, validated and limited to 16. */
   announced: readonly string[];
   /** Its release, according to its last hello. */
   release: number | undefined;
-  /** Where its last hello said that it gossips. */
+  /** The gossip address from its last hello. */
   gossip: string | undefined;
   /** The ids of the seeds that its last hello named. */
   seeds: readonly string[] | undefined;
   state: NodeState = "alive";
-  /** As the certificate of its last link names it. */
+  /** The name in the certificate of its last link. */
   name: CertifiedName | undefined;
   /** Links that are up or draining. */
   readonly links: Link[] = [];
-  /** Whether the world was told that it has a usable link. */
+  /** True if `peerUp` was the last connectivity event emitted for it. */
   toldUp = false;
   /** The membership has forgotten it, so it is dropped with its last link. */
   isForgotten = false;
-  /** Wall-clock time in ms at which a link that is gone last heard of it. */
+  /** When a link that is now closed last received anything from it, in wall-clock ms. */
   lastSeen: number;
-  /** The health that the world was told of. */
+  /** The health in the last `peerHealth` event. */
   toldHealth: HealthStatus = "healthy";
-  /** The checks of all links to it. */
+  /** The results of the health checks on all links to it. */
   checks: HealthTracker;
   readonly #limits: () => PeerHealthLimits;
   readonly #bandwidth = new BandwidthMeter();
-  /** Bytes that links carried which are gone. */
+  /** The bytes carried by links that are now closed. */
   #pastBytes = 0;
   /** When a check last passed; undefined if one has failed or a link has ended since. */
   #passedAtMs: number | undefined;
 
-  /** @param nowWall the wall-clock time. */
+  /** @param nowWall The wall-clock time. */
   constructor(
     description: NodeDescription,
     announced: readonly string[],
@@ -77,24 +77,24 @@ export class Peer {
     return this.description.id;
   }
 
-  /** Links that have not said goodbye. Those that have finish what is under way, however long it takes, and count for little. */
+  /** The links that have not said goodbye. Draining links may stay for long, and are left out. */
   get up(): readonly Link[] {
     return this.links.filter(({ state }) => state === "up");
   }
 
-  /** The link that carries what must stay in order, while it is usable. */
+  /** The link that carries ordered messages, while it is usable. */
   ordered: Link | undefined;
 
   /** The number of requests that `round_robin` has assigned. */
   #turn = 0;
 
   /**
-   * The usable link for a use; see {@linkcode LinkUse}.
-   * @param strategy how requests are spread over links that may be on different paths.
+   * Returns a usable link for a {@linkcode LinkUse}.
+   * @param strategy How requests are spread over links that may be on different paths.
    */
   pick(use: LinkUse = "ordered", strategy?: PathStrategy): Link | undefined {
     const { links } = this;
-    // Nearly always, and asked for each message.
+    // The common case, and this method runs for every message.
     if (links.length === 1) {
       const only = links[0]!;
       return only.usable ? this.ordered = only : undefined;
@@ -112,7 +112,10 @@ export class Peer {
     );
   }
 
-  /** True for a usable link without another in its slot: of two, one is about to go, and may be dead already. */
+  /**
+   * Returns true for a usable link that is alone in its slot. Of two links in a slot, one is about
+   * to close, and may be dead already.
+   */
   #holds(link: Link | undefined): boolean {
     return link?.usable === true &&
       !this.links.some((other) => other !== link && other.slot === link.slot && other.usable);
@@ -131,7 +134,7 @@ export class Peer {
     return best;
   }
 
-  /** A check of one of its links was answered after so many ms; undefined: it was not, in its time. */
+  /** Records a health check of one of its links. `tookMs` is undefined if the check timed out. */
   checked(tookMs: number | undefined, nowMs: number): void {
     if (tookMs === undefined) this.checks.failed();
     else this.#passed(tookMs, nowMs);
@@ -149,27 +152,27 @@ export class Peer {
     for (let i = Math.max(1, Math.floor(weight)); i > 0; i--) this.checks.passed(tookMs);
   }
 
-  /** How long its answers take, smoothed, in ms; Infinity before the first. */
+  /** The smoothed latency of health checks; Infinity before the first. */
   get latencyMs(): number {
     return this.checks.latencyMs ?? Infinity;
   }
 
-  /** Forgets a link that is over. */
+  /** Removes a link that has ended. */
   drop(link: Link): void {
     this.links.splice(this.links.indexOf(link), 1);
     this.#pastBytes = carriedBy(this.#pastBytes, link);
     this.#passedAtMs = undefined;
   }
 
-  /** Begins anew: what was known of it is of another time. */
+  /** Discards the health history, which is out of date. */
   forgetChecks(): void {
     this.checks = new HealthTracker(this.#limits);
   }
 
   /**
-   * How it does. While a link to it answers it is degraded at worst, whatever its other links do.
-   * Without links it is unhealthy unless it is alive and merely idle.
-   * @param phiOf what gossip says of its silence, asked where links say nothing.
+   * Returns the peer's health statistics. While any link answers, the peer is at worst degraded.
+   * Without links it is unhealthy, unless it is alive and merely idle.
+   * @param phiOf Returns the suspicion level from gossip. Called only if there are no links.
    */
   vitals(state: NodeState, phiOf: () => number | undefined): HealthStatistics {
     const { checks, links } = this;
@@ -190,11 +193,11 @@ export class Peer {
   }
 
   /**
-   * The peer as shown.
-   * @param wallOffsetMs wall-clock time minus monotonic time.
-   * @param state what membership says. Default: what the links say. A node that is linked has proved
-   * that it is there, whatever is said of it.
-   * @param phiOf as of `vitals`.
+   * Returns the public view of the peer.
+   * @param wallOffsetMs Wall-clock time minus monotonic time.
+   * @param state The state according to membership. Default: according to the links. A usable link
+   * overrides `dead` and `left`.
+   * @param phiOf As for `vitals`.
    */
   info(
     addresses: readonly string[],
@@ -223,18 +226,18 @@ function carriedBy(sum: number, { counters }: Link): number {
   return sum + counters.bytesSent + counters.bytesReceived;
 }
 
-/** Why nothing can be had of a node without links; undefined if it is merely idle. */
+/** Returns why a node without links is unhealthy, or undefined if it is merely idle. */
 function absence(state: NodeState, phi: number, threshold: number): string | undefined {
   if (state !== "alive") return `it is ${state}`;
   return phi < threshold ? undefined : "it is not responding to gossip probes";
 }
 
-/** Why nothing new goes over any of these links; undefined if it does. */
+/** Returns a reason if all of these links are unhealthy. */
 function silence(links: readonly Link[]): string | undefined {
   return links.every(({ health }) => health === "unhealthy") ? "it is not responding" : undefined;
 }
 
-/** A node that is configured and was never linked: all that is known is its id and addresses. */
+/** Returns the public view of a node that is known only from hints, and was never linked. */
 export function unseenPeer(
   id: string,
   cluster: string,
@@ -244,14 +247,14 @@ export function unseenPeer(
 ): PeerInfo {
   return {
     cluster,
-    // What a seed usually is; its hello will tell.
+    // The usual type of a seed. Its hello will give the real one.
     type: "sclerotia",
     version: "",
     ...about,
     id,
     generation: 0,
     state,
-    // Nothing speaks against a member that was never needed.
+    // An alive member that was never dialled counts as healthy.
     health: state === "alive" ? "healthy" : "unhealthy",
     addresses,
     links: [],
@@ -259,63 +262,65 @@ export function unseenPeer(
   };
 }
 
-/** Healthier, or as healthy and with less under way. */
+/** Prefers the healthier link, then the less loaded one. */
 function lighter(link: Link, than: Link): boolean {
   const byHealth = healthOrder[link.health] - healthOrder[than.health];
   return byHealth < 0 || byHealth === 0 && link.load < than.load;
 }
 
-/** With room for one more stream, and of such the lighter. */
+/** Prefers a link that can take another stream, then the lighter one. */
 function roomier(link: Link, than: Link): boolean {
   return link.crowded === than.crowded ? lighter(link, than) : than.crowded;
 }
 
-/** Healthier, or as healthy and heard from later. */
+/** Prefers the healthier link, then the one that received data more recently. */
 function better(link: Link, than: Link): boolean {
   const byHealth = healthOrder[link.health] - healthOrder[than.health];
   return byHealth < 0 || byHealth === 0 && link.heardAtMs > than.heardAtMs;
 }
 
-/** How long no further link is tried after one could not be had, in ms. */
+/** The pause after a failed attempt to add a link. */
 const restMs = 10_000;
-/** Slots that a hello can name, but for that of private links. */
+/** The number of slots that a hello can name, excluding the slot of private links. */
 const slotCount = 63;
-/** How far the ages at which links are replaced are spread, so that they do not all go at once. */
+/** The jitter of the age at which links are replaced, so that they do not all close at once. */
 const ageSpread = 0.2;
 
-/** What the pool works with. */
 interface LinkPoolSetup {
   readonly host: Pick<Host, "now" | "random" | "log">;
   readonly config: PoolConfig;
-  /** Links to one peer. */
+  /** The maximum number of links to one peer. */
   readonly linksPerPeer: number;
-  /** False while the node has few links left to give in all. */
+  /** Returns false while the node is close to its total limit on links. */
   room(): boolean;
   /** The number of links to a peer that its paths need. */
   wanted(id: string): number;
   /** True for a link that the path selection places, possibly on a relay. */
   managed(link: Link): boolean;
-  /** Dials a peer for one more link. Rejects if there is no way to it. */
+  /** Dials one more link to a peer. Rejects if the peer is unreachable. */
   dial(id: string, slot: number): Promise<Link>;
 }
 
 /**
- * Several links to one peer: when to dial another, when to let one go.
+ * Decides when to open further links to a peer, and when to close them.
  *
- * The first link to a peer is made by whoever needs it (a demand, the keeper, the peer itself). The
- * pool adds to it, up to `linksPerPeer`: a link apart for a stream of bytes, one more when every link
- * is full or has all the streams that it may, and as many as `warm` says as soon as there is one. Each
- * has a slot, the lowest free number, so that both ends which grow at once end up with one link a slot
- * and not with two (table.ts).
+ * The first link comes from an on-demand dial, a seed's reconnect loop, or the peer. The pool adds
+ * links up to `linksPerPeer`:
+ * - `warm` links, as soon as there is one;
+ * - a separate link for a byte stream;
+ * - another link when all are full or at their stream limit.
  *
- * Links that the pool added close when idle, down to `warm`. A link past its age
- * is replaced: another is dialled first where the bound allows, and then the old
- * one drains, for as long as what is under way on it takes, so that nothing is lost
- * and nobody waits; where as many drain as may be up, it stays. Only the side that dialled
- * a link ends it. A peer that refuses another link is left alone for a while.
+ * Each link takes the lowest free slot. If both ends add a link at once, the duplicate is therefore
+ * detected and closed (table.ts). After a failed dial, the pool waits before it dials that peer
+ * again.
  *
- * The pool takes no detours. A link through a relay counts as old from the start, so it is replaced
- * as soon as a straight one can be had, unless the route optimiser has put it there.
+ * Only the side that dialled a link closes it. Idle links are closed, down to `warm`. A link older
+ * than `maxAge` is replaced: a new one is dialled first if the limit allows, and the old one drains
+ * without a time limit, so nothing is lost or delayed. No link is replaced while `linksPerPeer`
+ * links are draining.
+ *
+ * The pool does not dial through relays. A relayed link is replaced as soon as a direct one can be
+ * opened, unless the route optimiser chose the relay.
  */
 export class LinkPool {
   readonly #setup: LinkPoolSetup;
@@ -323,12 +328,14 @@ export class LinkPool {
   readonly #restUntilMs = new WeakMap<Peer, number>();
   readonly #endMs = new WeakMap<Link, number>();
 
-  /** Adds nothing by itself. */
   constructor(setup: LinkPoolSetup) {
     this.#setup = setup;
   }
 
-  /** One more link to a peer that has one; undefined if there may or can be none. Shared by all who ask. */
+  /**
+   * Adds a link to a linked peer. Resolves with undefined if a limit is reached or the dial fails.
+   * Concurrent calls share one dial.
+   */
   grow(peer: Peer): Promise<Link | undefined> {
     const { host, linksPerPeer, room } = this.#setup;
     const growing = this.#growing.get(peer.id);
@@ -343,12 +350,12 @@ export class LinkPool {
     return attempt;
   }
 
-  /** A link to the peer is up: warms up others. Only the side that dialled it does, so that not both do. */
+  /** Opens the `warm` links when a link comes up. Only its dialler does so, to avoid duplicates. */
   up(peer: Peer, link: Link): void {
     if (link.direction === "dialled") this.#warm(peer);
   }
 
-  /** Lets go of what is idle or old, and makes good what was lost. Called now and then. */
+  /** Closes idle links, replaces old ones, and restores the `warm` ones. Called periodically. */
   sweep(peer: Peer): void {
     const { host, config, linksPerPeer } = this.#setup;
     const now = host.now();
@@ -384,7 +391,7 @@ export class LinkPool {
     const { host, dial } = this.#setup;
     try {
       const link = await dial(peer.id, slot);
-      // After `growing` is forgotten, which the next one would join.
+      // Wait until the `#growing` entry is deleted, or the next dial would join this one.
       queueMicrotask(() => this.#warm(peer));
       return link;
     } catch (error) {
@@ -400,7 +407,7 @@ export class LinkPool {
     }
   }
 
-  /** When a link is to be replaced; drawn once for each. */
+  /** Returns when a link is due for replacement. The jitter is drawn once per link. */
   #endOf(link: Link): number {
     const { host, config } = this.#setup;
     let endMs = this.#endMs.get(link);
@@ -413,17 +420,17 @@ export class LinkPool {
   }
 
   async #replace(peer: Peer, link: Link, up: number): Promise<void> {
-    // Not again with the next sweep.
+    // Keep the next sweep from replacing it again.
     this.#endMs.set(link, this.#setup.host.now() + restMs);
     const alone = up === 1;
-    // With others to carry on there is no need to wait, and at the bound no room for one more.
+    // Dial first only if this is the only link and the limit allows a second one.
     const waits = alone && (this.#setup.linksPerPeer > 1 || link.connection.via !== undefined);
     if (waits && await this.grow(peer) === undefined) return;
     void link.goodbye("recycled", "the link is being replaced");
   }
 }
 
-/** The lowest slot that no link of the peer has. */
+/** Returns the lowest slot that no link of the peer uses. */
 export function freeSlot({ links }: Peer): number | undefined {
   for (let slot = 0; slot < slotCount; slot++) {
     if (!links.some((link) => link.slot === slot)) return slot;

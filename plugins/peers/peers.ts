@@ -1,15 +1,18 @@
 /**
- * The peers of a node: what turns transports into a network.
+ * Implements the `Peers` contract, which turns transports into a network.
  *
- * Its parts are the address book (where nodes may be), the dialler (from an address to a link), the
- * demands (links that somebody waits for) and the keeper (links to seeds, for ever), the connections
- * (links within bounds), the table (who is known, which link stays), the pool (links to a peer
- * beyond its first), and the whereabouts (where others reach this node). This one
- * holds them together and is the contract's face: who sends to a node gets the
- * usable link that its table has for the use (peer.ts); without one, a demand
- * dials the addresses of the book a bounded number of rounds, shared by all who
- * wait, unless the node dials in first. A sweep closes what idles, a watch ends
- * links whose peer would not be let in any more (connections.ts).
+ * It connects these components:
+ * - `AddressBook`: the addresses of other nodes.
+ * - `Whereabouts`: the addresses of this node.
+ * - `Dialler`: opens a link to an address.
+ * - `Demands` and `Keeper`: dial on demand, and keep links to seeds.
+ * - `Connections`: creates links within limits.
+ * - `PeerTable`: admits peers, and closes duplicate links.
+ * - `LinkPool`: adds further links to a peer.
+ *
+ * A sender gets the peer's usable link for its use (peer.ts). If there is none, the node's
+ * addresses are dialled for a bounded number of rounds, unless the node dials in first. A periodic
+ * sweep closes idle links, and `TrustWatch` closes links to peers that are no longer trusted.
  */
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import { Removals } from "@mycnet/protocols/removals";
@@ -55,10 +58,13 @@ import { smallClusterNodes } from "../shared/cluster_size.ts";
 import { Whereabouts } from "./whereabouts.ts";
 import { TransportChoice } from "./transport_choice.ts";
 
-/** How long whoever wants a node that nobody has told of waits for word of it, in ms, however much time there is: it may be misspelt. */
+/**
+ * The longest wait for an unknown node id to become known, whatever the caller's timeout. The id
+ * may be misspelt.
+ */
 const unheardMs = 5000;
 
-/** How this node does in its own eyes. */
+/** The health statistics that this node reports for itself. */
 const atHand: HealthStatistics = {
   health: "healthy",
   quality: 1,
@@ -67,7 +73,7 @@ const atHand: HealthStatistics = {
   bandwidth: 0,
 };
 
-/** The peers of one node. Dispose of it to say goodbye to all. */
+/** The peers of one node. Disposing of it says goodbye on every link. */
 export class NodePeers implements Peers, AsyncDisposable {
   static {
     lastingMethods(this);
@@ -92,15 +98,15 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #demands: Demands;
   readonly #sweep: Disposable;
   readonly #trust: TrustWatch;
-  /** To this node itself. */
+  /** The link to this node itself. */
   readonly #own: SelfLink;
   #acks: ((link: PeerLink, payload: Uint8Array) => void) | undefined;
-  /** Who refused this node last since another machine has its name. */
+  /** Set when a peer refused this node because another machine has its id. */
   #rivalled: { readonly by: string; readonly reason: string } | undefined;
-  /** Links that were lost or refused, by why. */
+  /** Links that were lost or refused, by cause. */
   readonly #errors = new ErrorCounts();
 
-  /** Dials and accepts nothing by itself. */
+  /** Dials nothing until it gets a hint or a `connect` call. */
   constructor(setup: NodePeersSetup) {
     this.#setup = setup;
     const { host, self, config } = setup;
@@ -200,7 +206,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       get linksPerPeer() {
         return config.linksPerPeer;
       },
-      // The last fifth is for nodes that have no link yet.
+      // Reserve the last fifth for nodes that have no link yet.
       room: () => this.#connections.links.size < setup.maxConnections * 0.8,
       wanted: (id) => this.#paths.linksWanted(id),
       managed: (link) => this.#paths.manages(link),
@@ -305,7 +311,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       (this.#book.hinted(id) && id !== this.#setup.self.id ? this.#unseen(id) : undefined);
   }
 
-  /** Forgets a node that has left for good, as soon as it has no link. Its hints stay. */
+  /** Forgets a node that has left permanently, as soon as it has no link. Its hints stay. */
   forget(id: string): void {
     this.#table.forget(id);
   }
@@ -321,7 +327,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     if (peer === undefined) return id === this.#setup.self.id ? this.#own : undefined;
     const link = peer.pick(use, this.#setup.config.paths.strategy);
     if (link === undefined || use === "ordered") return link;
-    // What was picked is second best: another link would serve this use.
+    // The picked link is not ideal for this use, so open another in the background.
     if (use === "spread" ? link.full : wanting(peer, link, use)) void this.#pool.grow(peer);
     return link;
   }
@@ -353,7 +359,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       await this.#demands.link(target, address, untilMs, options.signal);
       const link = this.#usable(target, address, options.use);
       if (link !== undefined) return await this.#apart(link, options.use);
-      // It broke as soon as it was up. Again, but not at once, and within the same time.
+      // The link broke as soon as it was up. Retry after a pause, within the same deadline.
       const pauseMs = backoffMs(config.backoff, failures++, host.random());
       await host.sleep(pauseMs, AbortSignal.any(signals));
     } while (host.now() < untilMs);
@@ -409,12 +415,15 @@ export class NodePeers implements Peers, AsyncDisposable {
     await Promise.all([...peer.links].map((link) => link.drain(reason)));
   }
 
-  /** Takes in an inbound connection of a transport. */
+  /** Accepts an inbound connection from a transport. */
   accept(connection: Connection): void {
     this.#connections.accept(connection);
   }
 
-  /** Degraded while a seed cannot be reached, naming it. */
+  /**
+   * Reports degraded while a seed is unreachable, and unhealthy if another machine has this node's
+   * id.
+   */
   health(): HealthReport {
     if (this.#rivalled !== undefined) {
       const remedy = "delete this machine's state folder, and join under another id";
@@ -426,7 +435,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     return { status: "degraded", reason: troubles.slice(0, 3).join("; ") + more };
   }
 
-  /** What compression has come to, on all links. */
+  /** The compression metrics of all links. */
   get compression(): Readonly<Record<string, number>> {
     const counters = this.#connections.compression;
     return {
@@ -438,7 +447,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     };
   }
 
-  /** What links have carried. */
+  /** Returns the traffic metrics of all links. */
   metrics(): CommunicationMetrics {
     const traffic = this.#connections.traffic();
     let active = 0;
@@ -454,19 +463,22 @@ export class NodePeers implements Peers, AsyncDisposable {
     };
   }
 
-  /** How the nodes do that are linked. */
+  /** Returns the health metrics of the linked nodes. */
   healthMetrics(): Readonly<Record<string, number>> {
     const linked = [...this.#table.peers].filter(({ links }) => links.length > 0);
     const { checks } = this.#connections;
     return healthMetrics(checks, this.#paths.routeChanges, linked.map((it) => this.#vitals(it)));
   }
 
-  /** What metrics with labels are read from. */
+  /** The sources of the labelled metrics. */
   get measures(): NetworkMeasures {
     return this.#connections.measures([this.#dialler.errors, this.#errors], () => this.metrics());
   }
 
-  /** Dials no more, says goodbye on every link, lets exchanges finish (bounded), closes. Peers miss whoever is `restarting`. */
+  /**
+   * Stops dialling, says goodbye on every link, waits a bounded time for exchanges, and closes.
+   * With `restarting`, peers expect this node back.
+   */
   async close(code: "leaving" | "shutting_down" | "restarting", message: string): Promise<void> {
     if (this.#stop.signal.aborted) return;
     const closed = new MycnetError("closed", message);
@@ -477,7 +489,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#trust[Symbol.dispose]();
     this.#waiting.close(closed);
     this.#own.close(message);
-    // Draining is the links' to bound; two seconds more are for closing the sockets.
+    // Links time out their own drain. Allow two more seconds for closing the sockets.
     const limitMs = this.#setup.config.drainTimeout + 2000;
     await Promise.all([
       this.#connections.close(code, message, limitMs),
@@ -520,7 +532,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     });
   }
 
-  /** Waits for a node that nobody has told of yet. @throws `unknown_peer` when nobody does in time. */
+  /** Waits until a node id is known. @throws `unknown_peer` on timeout. */
   async #known(id: string, untilMs: number, signal: AbortSignal): Promise<void> {
     if (this.#table.get(id) !== undefined || this.#book.hinted(id)) return;
     const { host } = this.#setup;
@@ -532,7 +544,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     await this.#waiting.forKnown(id, AbortSignal.any([signal, late.signal]));
   }
 
-  /** The usable link to a target now. */
+  /** Returns the current usable link to a target, if any. */
   #usable(target: string, address: boolean, use: LinkUse | undefined): PeerLink | undefined {
     const id = address ? this.#book.idAt(target) : target;
     if (address && id === this.#setup.self.id) {
@@ -541,11 +553,15 @@ export class NodePeers implements Peers, AsyncDisposable {
     return id === undefined ? undefined : this.link(id, use);
   }
 
-  /** Another link, if this is second best for the use and there can be one. */
+  /**
+   * Returns a new link if this one is not ideal for the use and the pool can add one. Otherwise
+   * returns this one.
+   */
   async #apart(link: PeerLink, use: LinkUse | undefined): Promise<PeerLink> {
     const peer = this.#table.get(link.peer.id);
     if (peer === undefined || !wanting(peer, link, use)) return link;
-    // Further links go straight, which has failed before: that is not worth waiting for.
+    // The pool dials only direct links, and a direct dial has already failed, so do not wait for
+    // it.
     if (link.info.via !== undefined) return link;
     return await this.#pool.grow(peer) ?? link;
   }
@@ -570,7 +586,7 @@ export class NodePeers implements Peers, AsyncDisposable {
 
   #down(link: Link, reason: LinkCloseReason): void {
     this.#whereabouts.unlinked(link);
-    // Before whoever waits for the link hears of it, and tries again.
+    // Raise the generation before waiting callers learn of the refusal and redial.
     if (reason.by === "peer" && reason.generation !== undefined && !isClient(link.connection)) {
       this.#setup.surpass?.(reason.generation);
     }
@@ -591,14 +607,16 @@ export class NodePeers implements Peers, AsyncDisposable {
     }
     if (link.direction !== "accepted") return;
     if (reason.kind !== "refused" || reason.code !== "self") this.#errors.count("refused");
-    // A connection that just ended, as a port scan's does, is no news; it is counted.
+    // A connection that simply closed, as in a port scan, is counted but not logged.
     if (reason.kind === "transport") return;
     const { code, message, by } = reason;
     const address = link.connection.remoteAddress;
     this.#refusals.tell({ address, direction: "accepted", code, message, by });
   }
 
-  /** Closes links that carried nothing for long. The side that dialled does: it knows what for. */
+  /**
+   * Closes idle links. The dialling side does this, because it knows whether a link is persistent.
+   */
   #closeIdle(): void {
     this.#table.forgetGone();
     for (const peer of this.#table.peers) if (peer.links.length > 0) this.#pool.sweep(peer);
@@ -614,8 +632,9 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   /**
-   * True if spore gossip alone must not keep a link open, as it otherwise would for ever. Spores can
-   * travel through a seed of both ends, and membership gossip still notices if either fails.
+   * Returns true if spore gossip alone must not keep a link open, as it otherwise would
+   * indefinitely. Spores can travel through a seed of both ends, and membership gossip still
+   * notices if either fails.
    */
   #isSpare(link: Link, linkedSeeds: readonly string[]): boolean {
     const peer = this.#table.get(link.peer.id);
@@ -638,7 +657,10 @@ export class NodePeers implements Peers, AsyncDisposable {
     return peer.vitals(this.#stateOf(peer.id) ?? peer.state, () => this.#setup.phi?.(peer.id));
   }
 
-  /** What membership says of a node; one that was removed and is gone has left. */
+  /**
+   * Returns a node's state according to membership. A removed node that is dead or unknown counts
+   * as `left`.
+   */
   #stateOf(id: string): NodeState | undefined {
     const { removals, stateOf } = this.#setup;
     const state = stateOf?.(id);
@@ -665,17 +687,23 @@ function unknown(id: string, known: readonly string[] = []): MycnetError {
   return new MycnetError("unknown_peer", `unknown node "${id}"${didYouMean(id, known)}`);
 }
 
-/** True where a certificate says that a full node is at the other end. */
+/** Returns true if the peer's certificate shows a full node. */
 function isFullNode({ authentication }: Connection): boolean {
   return authentication.kind === "verified" && authentication.principal.type === "sclerotia";
 }
 
-/** True where a certificate says that a client is at the other end: those have no say in what this node is. */
+/**
+ * Returns true if the peer's certificate shows a client. Clients may not change this node's
+ * generation.
+ */
 function isClient({ authentication }: Connection): boolean {
   return authentication.kind === "verified" && authentication.principal.type === "hyphae";
 }
 
-/** True for the link in order when bytes are to stream, and for one that takes no stream more. */
+/**
+ * Returns true if the link is not ideal for the use: it is at its stream limit, or a bulk transfer
+ * would share the ordered link.
+ */
 function wanting(peer: Peer, link: PeerLink, use: LinkUse | undefined): boolean {
   if (use === "bulk") return link === peer.ordered || link.crowded;
   return use === "stream" && link.crowded;

@@ -1,6 +1,6 @@
 /**
- * The `peers` plugin: attaches every transport and every source of addresses
- * to the peers of the node, and reports health and metrics.
+ * The `peers` plugin: connects the transports and discovery sources to `NodePeers`, and reports its
+ * health and metrics.
  */
 import { defaultCapabilities, type LinkCapabilities } from "@mycnet/protocols/negotiation";
 import { textOf } from "@mycnet/protocols/text";
@@ -34,7 +34,7 @@ import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
 import type { LocalAddress } from "./whereabouts.ts";
 
-/** The peers of a node: links to other nodes over every transport there is. */
+/** The plugin that manages links to other nodes over all running transports. */
 const plugin: Plugin<Peers> = definePlugin({
   name: "peers",
   summary: "Manages links (connections) to other nodes over all configured transports.",
@@ -92,7 +92,7 @@ const plugin: Plugin<Peers> = definePlugin({
       try {
         return Deno.networkInterfaces();
       } catch {
-        return []; // Not permitted: links tell their own ends.
+        return []; // No permission. The local addresses of links are used instead.
       }
     };
     const left = new Map<string, number>();
@@ -153,7 +153,7 @@ const plugin: Plugin<Peers> = definePlugin({
     };
     const announcer = new Announcer(host, () => ({
       id: self.id,
-      // Others would dial in vain.
+      // A removed node advertises no address, because all links to it are refused.
       addresses: isOut() ? [] : node.addresses,
       metadata: { type: self.type },
     }));
@@ -200,7 +200,7 @@ const plugin: Plugin<Peers> = definePlugin({
     for (const family of networkFamilies(node.measures)) scope.contribute(metricFamilies, family);
     scope.contribute(metricFamilies, releaseFamily(self.id, () => node.list()));
     if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
-    // Only at boot: a reload must not fail because the cluster is briefly out of reach.
+    // Only at boot: a reload must not fail because the cluster is briefly unreachable.
     const boot = scope.lasting("boot", () => ({ isOver: false }));
     const waits = config.uplinks.required && !boot.isOver;
     boot.isOver = true;
@@ -212,23 +212,22 @@ const plugin: Plugin<Peers> = definePlugin({
 
 export default plugin;
 
-// Discovery to hints: what a source of addresses says becomes hints, and stops being hints when the
-// source stops saying it.
+// Connects discovery sources to the address book: their nodes become hints, and this node is
+// registered with them.
 
-/** What following a source needs. */
 interface FollowSetup {
   readonly host: Host;
   readonly source: Discovery;
   /** The id of this node, which is left out. */
   readonly self: string;
-  /** Backoff cap: how long to wait before watching again after the watch broke, in ms. */
+  /** The delay before a failed watch is restarted. */
   readonly retryMs: () => number;
   learn(hint: PeerHint): Disposable;
 }
 
 /**
- * Follows a source until disposed; then withdraws what it said. A watch that
- * breaks is begun again, and what it said stands meanwhile.
+ * Turns a source's nodes into hints until disposed, then withdraws them. A failed watch is
+ * restarted, and its hints stay in the meantime.
  */
 export function follow(setup: FollowSetup): AsyncDisposable {
   const abort = new AbortController();
@@ -282,7 +281,7 @@ async function run(
   }
 }
 
-/** Makes `held` match the list: new nodes are learnt, missing ones withdrawn, the others untouched. */
+/** Makes `held` match the list: adds hints for new nodes, and withdraws those for missing ones. */
 function update(
   nodes: readonly DiscoveredNode[],
   held: Map<string, Disposable>,
@@ -296,7 +295,7 @@ function update(
     wanted.add(key);
     if (held.has(key)) continue;
     const hint = learn({ id, addresses }, key);
-    // A node that was refused is not offered again until the source changes its mind about it.
+    // A rejected hint is not retried until the source changes or re-adds the node.
     held.set(key, hint ?? { [Symbol.dispose]: () => {} });
   }
   for (const [key, hint] of held) {
@@ -307,21 +306,21 @@ function update(
 }
 
 /**
- * Makes this node known to sources, and known anew when its addresses change.
- * A source that fails is logged and not fatal: others may find this node.
+ * Registers this node with discovery sources, and again when its addresses change. A failure is
+ * only logged, because other sources may work.
  */
 export class Announcer {
   readonly #host: Host;
   readonly #self: () => DiscoveredNode;
   readonly #announcements = new Set<Announcement>();
 
-  /** @param self this node as it is to be known now; without addresses it stays unknown. */
+  /** @param self Returns this node's current entry. A node without addresses is not registered. */
   constructor(host: Host, self: () => DiscoveredNode) {
     this.#host = host;
     this.#self = self;
   }
 
-  /** Makes this node known to a source until disposed. */
+  /** Registers this node with a source until the result is disposed. */
   add(source: Discovery): AsyncDisposable {
     const announcement = new Announcement(this.#host, source);
     this.#announcements.add(announcement);
@@ -335,13 +334,13 @@ export class Announcer {
     };
   }
 
-  /** The addresses may have changed. */
+  /** Updates the registrations if the addresses have changed. */
   changed(): void {
     for (const announcement of this.#announcements) announcement.say(this.#self());
   }
 }
 
-/** What one source has been told. Changes wait for the one before. */
+/** The registration with one source. Updates run one at a time. */
 class Announcement {
   done: Promise<void> = Promise.resolve();
   readonly #host: Host;
@@ -367,7 +366,7 @@ class Announcement {
     this.#registration = undefined;
     try {
       try {
-        // The new one first: nobody is to see this node go and come back.
+        // Register the new entry first, so that this node never seems to disappear.
         if (self !== undefined) this.#registration = await this.#source.register(self);
       } finally {
         await before?.[Symbol.asyncDispose]();

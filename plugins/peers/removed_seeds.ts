@@ -30,7 +30,7 @@ export class RemovedSeeds implements AsyncDisposable {
     });
   }
 
-  /** Whether a removed node answered last at a seed's address. */
+  /** Returns true if a removed node answered last at a seed's address. */
   has(address: string): boolean {
     return this.#addresses.includes(address);
   }

@@ -1,15 +1,13 @@
 /**
- * The link of a node to itself: what it sends to its own id never leaves the process.
+ * The loopback link: messages that a node sends to its own id never leave the process.
  *
- * A leader asks all members and is one of them; a coordinator calls a service that it
- * may serve itself. So there is a link to oneself like to anybody else, with the same
- * order, credit and bounds, and nobody above has to know whom he talks to. It has no
- * wire: what one end does the other learns in a later microtask and in order, so
- * neither end is ever called back from inside its own call. Now and then it waits for
- * the event loop, so that a node which talks to itself without end still does
- * everything else.
+ * A leader sends to all members including itself, and a node may call a service that it serves.
+ * This link has the ordering, flow control and limits of a real one, so higher layers need no
+ * special case.
  *
- * No policy stands in between: what a node may send to others is theirs to decide.
+ * Events reach the other end in order, in a later microtask, so neither end is re-entered from its
+ * own call. The link periodically yields to the event loop, so that endless local traffic does not
+ * starve other work. No policy applies, because policies govern only what other nodes send.
  */
 import { type MessageFields, noFields, type ResetCode } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
@@ -37,26 +35,25 @@ import { copyOf } from "../../core/kit/slab.ts";
 import type { NodePeersSetup } from "./config.ts";
 
 const { outputHighWaterBytes, maxOutputBytes, streamWindowBytes } = defaultLimits;
-/** Requests under way. What serves them has bounds of its own, which are met first. */
+/** The limit on in-flight requests. Their handlers have lower limits of their own. */
 const maxExchanges = 65_536;
-/** What a message weighs beside its body. */
+/** The fixed cost charged per queued message. */
 const messageBytes = 64;
-/** Passes without a look at the event loop. */
+/** The number of microtask passes after which the link yields to the event loop. */
 const passesInARow = 1000;
 
-/** What it is made with. */
 interface SelfLinkSetup {
   readonly host: Pick<Host, "log" | "barrier" | "wallTime">;
   readonly self: NodeDescription;
-  /** What two nodes like this one agree on. */
+  /** The profile that two nodes like this one would negotiate. */
   readonly profile: NegotiatedProfile;
-  /** Who handles which frame type; read at each message. */
+  /** The handlers by frame type, looked up for each message. */
   readonly handlers: ReadonlyMap<number, MessageHandler>;
-  /** Hears acknowledgements. */
+  /** Receives acknowledgements. */
   ack(link: PeerLink, payload: Uint8Array): void;
 }
 
-/** The link of a node to itself, whose messages are promised what they are between two like it. */
+/** Creates the loopback link, with the profile that two nodes like this one would negotiate. */
 export function selfLink(
   { host, self, capabilities, profiles }: Pick<
     NodePeersSetup,
@@ -76,7 +73,7 @@ export function selfLink(
     slot: 0,
     nonce: new Uint8Array(16),
   };
-  // No byte leaves the process: safer than any encryption that could be demanded.
+  // No byte leaves the process, which satisfies any encryption requirement.
   const outcome = negotiate(hello, hello, "high");
   if (!outcome.ok) throw new MycnetError("internal", outcome.message);
   return new SelfLink({ host, self, profile: outcome.profile, handlers, ack });
@@ -86,12 +83,12 @@ export function selfLink(
 export class SelfLink implements PeerLink {
   readonly id = "self";
   readonly crowded = false;
-  /** Nobody needs to be told who this node is. */
+  /** Tags are for policy decisions, which do not apply to this link. */
   readonly tags = {};
   readonly #setup: SelfLinkSetup;
   readonly #since: number;
   readonly #exchanges = new Bag<End>();
-  /** What is to happen next, one pass for all that is due. */
+  /** The queued callbacks. One pass runs all of them. */
   #due: (() => void)[] = [];
   #dueBytes = 0;
   #passes = 0;
@@ -184,12 +181,12 @@ export class SelfLink implements PeerLink {
     this.later(() => this.#setup.ack(this, payload));
   }
 
-  /** There is nobody to part with. */
+  /** Does nothing: this link is never replaced. */
   drain(): Promise<void> {
     return Promise.resolve();
   }
 
-  /** Ends what is under way and takes nothing more. */
+  /** Ends all open exchanges, and rejects further messages. */
   close(message: string): void {
     this.#closed = true;
     const reason = { code: "link_lost", message, sent: true } as const;
@@ -199,7 +196,7 @@ export class SelfLink implements PeerLink {
     }
   }
 
-  /** Does something in a later microtask, after what was asked for before. It must not throw. */
+  /** Runs a callback in a later microtask, in FIFO order. The callback must not throw. */
   later(run: () => void, bytes = 0): void {
     this.#dueBytes += bytes + messageBytes;
     if (this.#due.push(run) > 1) return;
@@ -207,12 +204,12 @@ export class SelfLink implements PeerLink {
     else void this.#setup.host.barrier().then(this.#pass);
   }
 
-  /** An exchange is over. */
+  /** Removes an exchange that has ended. */
   ended(end: End): void {
     this.#exchanges.delete(end);
   }
 
-  /** Logs what a handler threw. */
+  /** Logs a handler's exception. */
   threw(error: unknown): void {
     const { host, self } = this.#setup;
     host.log.error("Message handler threw.", { node: self.id, ...errorFields(error) });
@@ -247,7 +244,7 @@ export class SelfLink implements PeerLink {
 
 type Handlers = ExchangeHandlers | IncomingHandlers;
 
-/** One end of an exchange: the credit for what it sends, and who listens to it. */
+/** One end of a loopback exchange, with its send credit and its handlers. */
 class End implements IncomingExchange, Member {
   place = -1;
   /** True once it was answered, reset, or lost. */
@@ -313,7 +310,9 @@ class End implements IncomingExchange, Member {
     this.#end((it) => it.closed({ code, message, sent: true }));
   }
 
-  /** The other end, or the link, is done with it. */
+  /**
+   * Ends this side because the other side or the link has ended, and runs `last` on its handlers.
+   */
   finish(last: (handlers: Handlers) => void): void {
     if (this.over) return;
     this.over = true;
@@ -325,13 +324,13 @@ class End implements IncomingExchange, Member {
     }
   }
 
-  /** What handles it threw. */
+  /** Logs a handler's exception and resets the exchange. */
   failed(error: unknown): void {
     this.link.threw(error);
     this.reset("internal", "the handler failed; see its node's log");
   }
 
-  /** Is done with it, and says so. */
+  /** Ends this side, and notifies the other side with `last`. */
   #end(last: (handlers: Handlers) => void): void {
     if (this.over) return;
     this.over = true;
@@ -356,5 +355,5 @@ class End implements IncomingExchange, Member {
   }
 }
 
-/** What counts against credit: an empty item counts as one byte. */
+/** The credit that an item uses. An empty item counts as one byte. */
 const costOf = (bytes: number): number => Math.max(1, bytes);

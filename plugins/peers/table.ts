@@ -1,19 +1,19 @@
 /**
- * The table of peers: who is known, who may come in, which link stays.
+ * The peer table: tracks known peers, admits or refuses their hellos, and closes duplicate links.
  *
- * A hello that passed every check of the link machine (cluster, identity, not
- * this node itself) is admitted here or refused. One node id has one generation at a time:
- * - the same generation is another link of the same peer;
- * - a lower one is an old process that does not know of its successor: refused;
- * - a higher one is a restart. If the old links are gone or draining it takes
- *   over. If they look alive they are put to the test: the newcomer is refused
- *   for now, and old links on which nothing is heard within a ping interval and
- *   its timeout are destroyed, so that the newcomer's next try gets in. If the
- *   old process answers, two processes share one id, and the first keeps it.
- * All that is of one machine. Where certificates show that two machines have the id, the one with the
- * better claim to it (protocols/claims.ts) comes in and the other goes, whoever was here first.
+ * A hello gets here after it has passed the link machine's checks (cluster, identity, not this node
+ * itself). A node id has one generation at a time:
+ * - The same generation is another link of the same peer.
+ * - A lower one is an old process that does not know of its successor, and is refused.
+ * - A higher one is a restart. It takes over if the old links are closed or draining. Otherwise it
+ *   is refused for now, and the old links are probed. Those that stay silent for a ping interval
+ *   plus its timeout are destroyed, so the next dial succeeds. If the old process answers, two
+ *   processes share one id, and the first keeps it.
  *
- * Links come and go; the table tells of the first and the last usable one.
+ * Generations apply within one machine. If certificates show that two machines have the same id,
+ * the one with the stronger claim (protocols/claims.ts) wins, regardless of which came first.
+ *
+ * The table emits an event when a peer gets its first usable link, and when it loses its last.
  */
 import {
   type HealthStatistics,
@@ -39,39 +39,38 @@ import { namesOf } from "./connections.ts";
 import { Peer } from "./peer.ts";
 import { releaseOfHello } from "../shared/release.ts";
 
-/** How long until the decider looks again at two links of which the better has not proven itself, in ms. */
+/**
+ * The delay before two duplicate links are compared again, if the better one has not proven itself.
+ */
 const settleMs = 100;
-/** How long a peer without a link is remembered, in ms. */
+/** How long a peer without a link is remembered. */
 const keptGoneMs = 3_600_000;
-/** How long what is known of a peer's health outlives its last link, in ms. */
+/** How long a peer's health history outlives its last link. */
 const healthLastsMs = 60_000;
-/** Addresses of one hello that are remembered. */
+/** The maximum number of addresses kept from one hello. */
 const maxAnnounced = 16;
 
-/** What the table works with. */
 interface PeerTableSetup {
   readonly host: Host;
   /** This node. */
   readonly self: NodeDescription;
-  /** Links to one peer. */
+  /** The maximum number of links to one peer. */
   readonly linksPerPeer: number;
-  /** Peers remembered. */
+  /** The maximum number of peers remembered. */
   readonly maxPeers: number;
-  /** How long links that a newer start contests have to show life, in ms. */
+  /** How long an old incarnation's links have to respond when a newer one appears. */
   readonly probeMs: number;
-  /** Where a peer's health ends. */
   readonly health: PeerHealthLimits;
-  /** How a peer does. */
   vitals(peer: Peer): HealthStatistics;
-  /** True for peers that are configured: they are not forgotten. */
+  /** Returns true for peers that have an address hint. They are never evicted. */
   hinted(id: string): boolean;
-  /** A peer has a usable link. */
+  /** Called when a peer gets its first usable link. */
   usable(id: string): void;
-  /** A peer has lost its last usable link. */
+  /** Called when a peer loses its last usable link. */
   unusable(id: string): void;
 }
 
-/** Every known peer but this node. */
+/** All known peers, excluding this node. */
 export class PeerTable implements Disposable {
   readonly #setup: PeerTableSetup;
   readonly #log: RareLog;
@@ -79,8 +78,8 @@ export class PeerTable implements Disposable {
   readonly #probes = new Map<string, Timer>();
   readonly #settling = new Map<string, Timer>();
   /**
-   * The linked peer that answers soonest. What even that one takes is the fault of this node, or of
-   * its way to all others, and is held against nobody.
+   * The linked peer with the lowest latency. That latency is attributed to this node or its
+   * network, and is added to the latency threshold of all peers.
    */
   #quickest: Peer | undefined;
   readonly #limits = (): PeerHealthLimits => {
@@ -90,23 +89,21 @@ export class PeerTable implements Disposable {
     return { phiThreshold, intervalMs, maxLatencyMs, maxLoss, failureThreshold };
   };
 
-  /** Empty at first. */
   constructor(setup: PeerTableSetup) {
     this.#setup = setup;
     this.#log = new RareLog(setup.host, clusterEvents);
   }
 
-  /** Every peer, in the order of first acquaintance. */
+  /** All peers, in the order in which they were first linked. */
   get peers(): Iterable<Peer> {
     return this.#peers.values();
   }
 
-  /** One peer. */
   get(id: string): Peer | undefined {
     return this.#peers.get(id);
   }
 
-  /** Whether a hello comes in; undefined admits it. */
+  /** Returns the reason to refuse a hello, or undefined to admit it. */
   admit(hello: Hello, name: CertifiedName): Refusal | undefined {
     const { linksPerPeer, maxPeers } = this.#setup;
     const { id, generation } = hello.node;
@@ -118,7 +115,7 @@ export class PeerTable implements Disposable {
         message: `another machine has a stronger claim to the node id "${id}"`,
       };
     }
-    // Nothing that the other one did counts for this one.
+    // A stronger claim: the other machine's generation and links do not apply to this one.
     if (rival !== undefined && rival < 0) peer = undefined;
     if (peer === undefined) {
       return this.#peers.size < maxPeers || this.#forgetOne() ? undefined : {
@@ -150,7 +147,7 @@ export class PeerTable implements Disposable {
     return undefined;
   }
 
-  /** A link is up. */
+  /** Adds a link whose handshake has completed. */
   up(link: Link, hello: Hello): void {
     const { host } = this.#setup;
     const { node } = hello;
@@ -171,11 +168,11 @@ export class PeerTable implements Disposable {
       peer = undefined;
     }
     if (peer !== undefined && node.generation < peer.description.generation) {
-      // Two starts of a node shook hands at once, and the newer was faster.
+      // Two incarnations shook hands concurrently, and the newer one finished first.
       link.goodbye("superseded", "a newer incarnation of this node is connected");
       return;
     }
-    // Many may have been let in to shake hands before the first of them was up.
+    // Check the limits again: many handshakes may have been admitted before the first completed.
     const full = peer?.description.generation === node.generation
       ? this.#isFull(peer, link.slot)
       : peer === undefined && this.#peers.size >= this.#setup.maxPeers && !this.#forgetOne();
@@ -187,7 +184,7 @@ export class PeerTable implements Disposable {
       const older = peer;
       if (older !== undefined) this.#replace(older, "a newer incarnation of the node took over");
       peer = new Peer(node, announced, host.wallTime(), this.#limits);
-      // Whoever heard that the one before was not well hears how this one is.
+      // If the old incarnation was reported unhealthy, the new one's health must be reported too.
       if (older !== undefined) peer.toldHealth = older.toldHealth;
       this.#peers.set(node.id, peer);
     }
@@ -209,7 +206,7 @@ export class PeerTable implements Disposable {
     this.#settle(peer);
   }
 
-  /** A link drains: somebody said goodbye. */
+  /** Handles a goodbye from either side of a link. */
   draining(link: Link, code: string, message: string): void {
     const peer = this.#peerOf(link);
     if (peer === undefined) return;
@@ -217,12 +214,12 @@ export class PeerTable implements Disposable {
     this.#refresh(peer, message);
   }
 
-  /** A link's health changed. */
+  /** Handles a change in a link's health. */
   health(link: Link): void {
     const peer = this.#peerOf(link);
     if (peer === undefined) return;
     const { state } = peer;
-    // Dead or busy: time will tell.
+    // An unresponsive peer may be dead or just busy, so it is only suspect.
     if (link.usable && state === "suspect") peer.state = "alive";
     else if (state === "alive" && peer.pick() === undefined && link.state === "up") {
       peer.state = "suspect";
@@ -232,7 +229,7 @@ export class PeerTable implements Disposable {
     this.#settle(peer);
   }
 
-  /** A check of a link was answered after so many ms; undefined: it was not, in its time. */
+  /** Records a health check of a link. `tookMs` is undefined if the check timed out. */
   checked(link: Link, tookMs: number | undefined): void {
     const peer = this.#peerOf(link);
     if (peer === undefined) return;
@@ -244,7 +241,7 @@ export class PeerTable implements Disposable {
     this.#tellHealth(peer);
   }
 
-  /** Undefined where there is only one, which nobody can be compared with. */
+  /** Returns undefined if fewer than two peers are linked, because there is nothing to compare. */
   #findQuickest(): Peer | undefined {
     let quickest: Peer | undefined;
     let linked = 0;
@@ -256,14 +253,15 @@ export class PeerTable implements Disposable {
     return linked > 1 ? quickest : undefined;
   }
 
-  /** A link is over. */
+  /** Removes a link that has ended. */
   down(link: Link, reason: LinkCloseReason): void {
     const { host } = this.#setup;
     const peer = this.#peerOf(link);
     if (peer === undefined) return;
     peer.drop(link);
     if (peer === this.#quickest) this.#quickest = this.#findQuickest();
-    // A link that breaks as soon as it is up passes every check that it has.
+    // Count the break as a failed check. Otherwise a link that always breaks at once would look
+    // healthy.
     if (reason.kind !== "goodbye") peer.checks.failed();
     peer.lastSeen = Math.max(
       peer.lastSeen,
@@ -278,7 +276,7 @@ export class PeerTable implements Disposable {
     if (peer.isForgotten && this.#peers.get(peer.id) === peer) this.forget(peer.id);
   }
 
-  /** Forgets a peer that has left for good, as soon as it has no link. */
+  /** Forgets a peer that has left permanently, as soon as it has no link. */
   forget(id: string): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
@@ -286,7 +284,7 @@ export class PeerTable implements Disposable {
     if (peer.links.length === 0) this.#peers.delete(id);
   }
 
-  /** Stops looking at links. */
+  /** Cancels the timers. */
   [Symbol.dispose](): void {
     for (const timers of [this.#probes, this.#settling]) {
       for (const timer of timers.values()) timer[Symbol.dispose]();
@@ -295,9 +293,9 @@ export class PeerTable implements Disposable {
   }
 
   /**
-   * Whether a peer has all the links that it may have. One in the place of another is let in
-   * beyond: the peer dials it because it lost the other, which is not noticed here yet, or because
-   * both sides dial at once. As many again may be draining.
+   * Returns true if a peer may have no further link. One extra link in an occupied slot is
+   * admitted: the peer may have lost the old link without this node noticing, or both sides may
+   * have dialled at once. Another `linksPerPeer` links may be draining.
    */
   #isFull({ links, up }: Peer, slot: number): boolean {
     const { linksPerPeer } = this.#setup;
@@ -318,16 +316,16 @@ export class PeerTable implements Disposable {
     if (state !== undefined) peer.state = state;
   }
 
-  /** Another process takes over: what is left of the older one goes. */
+  /** Destroys the links of a peer that another process replaces. */
   #replace(older: Peer, why: string): void {
     this.#probes.get(older.id)?.[Symbol.dispose]();
     this.#probes.delete(older.id);
     for (const link of [...older.links]) link.destroy(why);
-    // Its links are down by now, which told of them; this covers a peer whose links drained.
+    // Destroying the links has emitted the event already, unless they had all drained.
     this.#refresh(older, why);
   }
 
-  /** Tells of the first usable link, and of the loss of the last. */
+  /** Emits `peerUp` for the first usable link, and `peerDown` for the loss of the last. */
   #refresh(peer: Peer, reason: string): void {
     const { host, usable, unusable } = this.#setup;
     const isUp = peer.pick() !== undefined;
@@ -346,7 +344,7 @@ export class PeerTable implements Disposable {
     }
   }
 
-  /** Tells of a peer's health where it is another one. */
+  /** Emits `peerHealth` if the peer's health has changed. */
   #tellHealth(peer: Peer): void {
     const { host } = this.#setup;
     const vitals = this.#setup.vitals(peer);
@@ -357,7 +355,7 @@ export class PeerTable implements Disposable {
     host.emit(peerHealth, { peer: peer.description, vitals });
   }
 
-  /** Says goodbye to links that are too many, if that is this node's to decide. */
+  /** Closes duplicate links, if this node has the lower id and therefore decides. */
   #settle(peer: Peer): void {
     const { host, self } = this.#setup;
     const { id } = peer;
@@ -371,7 +369,7 @@ export class PeerTable implements Disposable {
     }
     const timer = host.after(settleMs, () => {
       this.#settling.delete(id);
-      // Looked up anew: a restart may have replaced it.
+      // Look the peer up again: a restart may have replaced it.
       const current = this.#peers.get(id);
       if (current !== undefined) this.#settle(current);
     });
@@ -393,7 +391,9 @@ export class PeerTable implements Disposable {
     this.#probes.set(peer.id, timer);
   }
 
-  /** Forgets whoever has had no link for an hour and is known from nowhere else: clients that came and went. */
+  /**
+   * Forgets peers that have no hint and have had no link for an hour, such as short-lived clients.
+   */
   forgetGone(): void {
     const before = this.#setup.host.wallTime() - keptGoneMs;
     for (const peer of this.#peers.values()) {
@@ -402,7 +402,10 @@ export class PeerTable implements Disposable {
     }
   }
 
-  /** Makes room for a peer: forgets whoever was seen longest ago, if anybody may be forgotten. */
+  /**
+   * Evicts the least recently seen peer that has no link and no hint. Returns false if there is
+   * none.
+   */
   #forgetOne(): boolean {
     let oldest: Peer | undefined;
     for (const peer of this.#peers.values()) {
@@ -418,7 +421,7 @@ function contender(link: Link): Contender & { readonly link: Link } {
   return { link, direction, healthy: usable, upAtMs: upAtMs ?? heardAtMs, heardAtMs };
 }
 
-/** Two links that are up in one slot, if there are any. */
+/** Returns two links that are up in the same slot, or an empty array. */
 function sameSlot(peer: Peer): (Contender & { readonly link: Link })[] {
   const bySlot = new Map<number, Link>();
   for (const link of peer.links) {
@@ -430,7 +433,7 @@ function sameSlot(peer: Peer): (Contender & { readonly link: Link })[] {
   return [];
 }
 
-/** A link that stands in the way of a newer start of its node. */
+/** Returns true for a link that blocks a newer incarnation of its node. */
 function contests(link: Link): boolean {
   return link.state === "up";
 }
@@ -448,24 +451,22 @@ function stateAfterGoodbye(code: string): NodeState | undefined {
   }
 }
 
-// Two links where one is enough: which one goes, and when.
+// Resolves duplicate links.
 //
-// When two nodes dial each other at once, both links come up, and if each side
-// dropped the one it liked less, they could drop both. So one side decides for
-// both: the node with the lower id. It says goodbye (`superseded`) on the loser,
-// which drains; the other side learns of it that way and does nothing itself.
+// When two nodes dial each other at once, both links come up. If each side closed the one it liked
+// less, both could be closed. So the node with the lower id decides alone, and says goodbye
+// (`superseded`) on the loser, which drains.
 //
-// The decider goes by these rules, the first that applies:
-// 1. A healthy link beats one that is not.
-// 2. Of dials by different sides, the one by the lower id (the decider's own) wins.
-// 3. The older wins.
+// The first of these rules that applies picks the winner:
+// - A healthy link beats an unhealthy one.
+// - A link dialled by the deciding node beats an accepted one.
+// - The older link wins.
 //
-// The other side may also have dialled because the older link is dead and only
-// the decider has not noticed. So the loser stays until something was heard on
-// the winner after both were up: a dead winner is found out by its own checks,
-// and then the loser is all there is.
+// The peer may also have dialled because the older link is dead, which the deciding node has not
+// noticed yet. So the loser stays until the winner has received data after both were up. A dead
+// winner fails its health checks, and the loser then remains.
 
-/** What the decision goes by. Times are monotonic, in milliseconds. */
+/** The properties by which duplicate links are compared. Times are monotonic. */
 export interface Contender {
   readonly direction: "dialled" | "accepted";
   readonly healthy: boolean;
@@ -475,7 +476,7 @@ export interface Contender {
   readonly heardAtMs: number;
 }
 
-/** Which of two links stays and which goes, in the eyes of the decider. */
+/** Returns the winner and the loser of two duplicate links, from the deciding node's side. */
 export function rank<C extends Contender>(
   first: C,
   second: C,
@@ -483,7 +484,7 @@ export function rank<C extends Contender>(
   return wins(first, second) ? { winner: first, loser: second } : { winner: second, loser: first };
 }
 
-/** True once the winner has shown that it works, so that the loser may go. */
+/** Returns true once the winner has shown that it works, so that the loser can be closed. */
 export function proven(winner: Contender, loser: Contender): boolean {
   return winner.healthy && winner.heardAtMs > Math.max(winner.upAtMs, loser.upAtMs);
 }

@@ -25,7 +25,7 @@ const defaultPreference: readonly string[] = ["quic"];
 /** The waits between attempts at a preferred transport that failed, in ms. */
 const retries = { initial: 30_000, cap: 600_000, least: 0.8 };
 
-/** What is known about the transports to one peer. */
+/** The transport preference and the retry state for one peer. */
 interface PeerTransports {
   preference: readonly string[];
   /** Consecutive failures of the preferred transports while another one worked. */
@@ -36,7 +36,6 @@ interface PeerTransports {
   isSwitching: boolean;
 }
 
-/** What a {@linkcode TransportChoice} works with. */
 export interface TransportChoiceSetup {
   readonly host: Pick<Host, "now" | "random" | "log">;
   readonly self: NodeDescription;
@@ -88,7 +87,7 @@ export class TransportChoice {
   up(peer: Peer, hello: Hello): void {
     const { self } = this.#setup;
     const own = this.#ownPreference(hello.node.type);
-    // A peer cannot talk this node into a transport without encryption.
+    // A peer must not be able to downgrade this node to an unencrypted transport.
     const theirs = overrideFor(hello.profiles, self.type, hello.node.type).transports
       ?.filter((scheme) => scheme !== "tcp" || own?.includes(scheme));
     const preference = (self.id < peer.id ? own ?? theirs : theirs ?? own) ?? defaultPreference;

@@ -80,7 +80,6 @@ export class Uplinks implements Disposable {
   }
 }
 
-/** The dependencies of {@linkcode SeedFallback}. */
 interface SeedFallbackParts {
   readonly host: Host;
   readonly peers: UplinkPeers;

@@ -1,18 +1,19 @@
 /**
- * Where others reach this node: the one place that decides it, for links and for gossip.
+ * Decides which addresses this node advertises, for both links and gossip.
  *
- * What the configuration advertises is told as it stands, and so is the one address that a transport is
- * bound to. Who listens on every interface tells literal addresses of this machine: its name may mean
- * something here alone. Which of them others use, nobody has to guess for long: each link shows by
- * which it came or went, and nobody can lie about that. Where addresses are translated on the way, only
- * the other ends can tell, in their hellos. What one of them says is told last, where it costs others
- * no more than a try; an address comes first once two nodes at least, and more than use any other, say
- * that they have reached this one there. Until then, and among equals, private IPv4 comes first, and
- * IPv6 last. Clients have no say in any of this: they may be anybody's, and whence they come says
- * nothing of where nodes meet. The bridges of containers have the same address on every machine, and
- * loopback has it on all: they are told when there is nothing else. Machines move: their addresses are
- * looked at every few seconds, and whoever tells them to others hears of it
- * ({@linkcode addressesChanged}).
+ * A configured address, or the single address that a transport is bound to, is advertised as is. A
+ * transport that listens on all interfaces advertises this machine's IP addresses, because its host
+ * name may resolve only locally. They are ranked as follows:
+ * - Addresses that more peers' links use come first. A peer cannot forge a link's local address.
+ * - Among equals, private IPv4 comes first and IPv6 last.
+ * - Behind NAT, only peers know the public address, and report it in their hellos. It is advertised
+ *   last, where a wrong one costs others only a dial. It moves to the front once at least two
+ *   nodes, and more than connect directly, have reached this node there.
+ * - Client nodes are ignored: they are not trusted, and need not be on the cluster's network.
+ * - Container bridges and loopback have the same address on every machine, and are advertised only
+ *   if there is nothing else.
+ *
+ * Interfaces are polled every few seconds, and a change emits {@linkcode addressesChanged}.
  */
 import { isIP } from "node:net";
 import { lookup } from "node:dns/promises";
@@ -37,7 +38,7 @@ export interface LocalAddress {
   readonly address: string;
 }
 
-/** A link as far as it tells where this node is. */
+/** The part of a link that reveals this node's addresses. */
 interface WitnessedLink {
   readonly direction: "dialled" | "accepted";
   readonly connection: { readonly localAddress: string };
@@ -46,32 +47,31 @@ interface WitnessedLink {
 
 /** This node's end of a link. */
 interface End {
-  /** The host as this machine has it. */
+  /** The local IP address of the link. */
   readonly here: string;
-  /** The host as the peer sees it; undefined if it does not say. */
+  /** This node's IP address as the peer sees it, if the peer reported one. */
   readonly there: string | undefined;
   readonly peer: string;
-  /** True if the peer reached this node there; false if this node merely came from there. */
+  /** True if the peer dialled this address; false if it is only the source address of a dial. */
   readonly reached: boolean;
-  /** True for the link of a client, which says nothing but that this machine has the address `here`. */
+  /** True for a link to a client. It shows only that this machine has the address `here`. */
   readonly client?: boolean;
 }
 
-/** What it works with. */
 interface WhereaboutsSetup {
   readonly host: Host;
   transports(): Iterable<Pick<Transport, "scheme" | "addresses">>;
-  /** This machine's addresses now. Asked only where something listens on every interface. */
+  /** This machine's current addresses. Read only if something listens on all interfaces. */
   interfaces(): readonly LocalAddress[];
   /** The configured addresses, which replace the detected ones: IPs, or `scheme://host:port`. */
   listed?(): readonly string[];
 }
 
-/** Between two looks at the interfaces, in ms. */
+/** How often the interfaces are polled. */
 const lookMs = 5000;
-/** Addresses of one machine that are told: each of them is tried in turn by whoever looks for it. */
+/** The maximum number of advertised IP addresses. Diallers try each in turn. */
 const maxHosts = 4;
-/** Bridges and switches that container engines and hypervisors make, with addresses of their own choice. */
+/** The bridge interfaces of container engines and hypervisors. */
 const containerBridge =
   /^(docker|br-[0-9a-f]{12}$|podman|cni|flannel|cali|kube-|virbr|lxc|lxd|incus|vmnet|vboxnet|veth|hassio)/;
 const loopback = /^(127\.|::1$)/;
@@ -82,14 +82,13 @@ const privateV4 = /^(10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.)/;
 /** Determines the addresses that this node advertises for links and gossip. */
 export class Whereabouts implements Disposable {
   readonly #setup: WhereaboutsSetup;
-  /** By which host each link goes, at this end. */
+  /** The local end of each link. */
   readonly #ends = new Map<WitnessedLink, End>();
   #interfaces: readonly LocalAddress[] = [];
   #timer: Timer | undefined;
   #told = "";
   #ended = false;
 
-  /** Looks at nothing yet. */
   constructor(setup: WhereaboutsSetup) {
     this.#setup = setup;
   }
@@ -126,7 +125,7 @@ export class Whereabouts implements Disposable {
     return formatHostPort(host ?? this.#hosts()[0]!, at.port);
   }
 
-  /** A link is up. `seen`: where its peer sees this node, `host:port`. */
+  /** Records a link that is up. `seen` is this node's `host:port` as the peer sees it. */
   linked(link: WitnessedLink, seen: string | undefined): void {
     this.#ends.set(link, {
       here: plainHost(link.connection.localAddress),
@@ -138,18 +137,20 @@ export class Whereabouts implements Disposable {
     this.#look();
   }
 
-  /** A link is gone. */
   unlinked(link: WitnessedLink): void {
     if (this.#ends.delete(link)) this.#look();
   }
 
-  /** Looks no more. */
+  /** Stops polling. */
   [Symbol.dispose](): void {
     this.#ended = true;
     this.#timer?.[Symbol.dispose]();
   }
 
-  /** The literal addresses of this machine, those first by which others reach it. Never none. */
+  /**
+   * Returns this machine's IP addresses, best first. Never empty. The first call starts the
+   * polling.
+   */
   #hosts(): readonly string[] {
     const listed = this.#setup.listed?.().filter((it) => isIP(it) !== 0) ?? [];
     if (listed.length > 0) return listed;
@@ -163,14 +164,14 @@ export class Whereabouts implements Disposable {
 
   #ranked(): readonly string[] {
     const ends = [...this.#ends.values()];
-    // Where the machine's addresses may not be read, those by which links go are known all the same.
+    // Without permission to read the interfaces, use the local addresses of the links.
     const known = this.#interfaces.length > 0
       ? this.#interfaces
       : ends.map(({ here }) => ({ name: "", address: here }));
     return rankedHosts(known, ends);
   }
 
-  /** Tells if something is other than it was. */
+  /** Emits `addressesChanged` if the ranked addresses have changed. */
   #look(): void {
     if (this.#timer === undefined || this.#ended) return;
     this.#interfaces = this.#setup.interfaces();
@@ -181,8 +182,8 @@ export class Whereabouts implements Disposable {
   }
 
   /**
-   * The literal address of a host; undefined if there is none to tell others.
-   * @param elsewhere true where loopback would be wrong: many machines map their own name to it.
+   * Resolves a host to an IP address. Returns undefined if it has none that can be advertised.
+   * @param elsewhere True to skip loopback addresses, to which many machines map their own name.
    */
   async #resolved(host: string, elsewhere: boolean): Promise<string | undefined> {
     if (isIP(host) !== 0) return host;
@@ -197,7 +198,7 @@ export class Whereabouts implements Disposable {
   }
 }
 
-/** Which addresses are told to others, in which order; never none. */
+/** Returns the IP addresses to advertise, best first. Never empty. */
 export function rankedHosts(
   interfaces: readonly LocalAddress[],
   ends: readonly End[] = [],
@@ -233,7 +234,7 @@ function plainHost(address: string): string {
   return hostOf(address).replace(/^\[|\]$/g, "");
 }
 
-/** The port of a `host:port` that means every interface. */
+/** Returns the port of a `host:port` whose host is a wildcard. */
 function everywhere(target: string): number | undefined {
   const port = /^(?:0\.0\.0\.0|\[[0:]+\]|):(\d+)$/.exec(target)?.[1];
   return port === undefined ? undefined : Number(port);

@@ -1,4 +1,6 @@
-/** What calls under way are made of, and how the ends of their attempts are judged. */
+/**
+ * The types shared by outgoing calls, the classification of failed attempts, and the retry policy.
+ */
 import type { RetryAllowance, RoutedCall, UsualTime } from "@mycnet/protocols/balancing";
 import type { NodeRef, Priority } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
@@ -26,38 +28,36 @@ import type { ServerNode } from "./server_node.ts";
 import { callErrorOf } from "./wire.ts";
 import type { SessionTarget } from "./session_target.ts";
 
-/** What has been called since the node started. */
+/** Counts of outgoing calls since the node started. */
 export interface CallCounts {
   made: number;
   failed: number;
   retried: number;
-  /** Made twice, since the answer took long. */
+  /** Calls for which a hedge was sent. */
   hedged: number;
 }
 
-/** A call that no exchange carries at present: it waits for a server, a link or another round. */
+/** A call that has no open exchange: it waits for a server, a link or the next round. */
 export interface ParkedCall {
-  /** The node stops; nothing that it waits for will come. */
+  /** Fails the call because the node is stopping. */
   nodeStopped(): void;
 }
 
-/** What ends calls that no link would end when the node stops. */
+/** Tracks parked calls, so that they fail when the node stops. No closing link would end them. */
 export class ParkingLot {
-  /** True: no call can be made any more. */
+  /** True once no more calls can be made. */
   closed = false;
   readonly #parked = new Set<ParkedCall>();
 
-  /** Until {@linkcode ParkingLot.leave}. */
   enter(call: ParkedCall): void {
     this.#parked.add(call);
   }
 
-  /** It goes on, or is over. */
   leave(call: ParkedCall): void {
     this.#parked.delete(call);
   }
 
-  /** Ends them all. */
+  /** Fails all parked calls. */
   close(): void {
     this.closed = true;
     for (const call of this.#parked) call.nodeStopped();
@@ -65,7 +65,7 @@ export class ParkingLot {
   }
 }
 
-/** What calls need of the node. */
+/** The dependencies of outgoing calls. */
 export interface CallParts {
   readonly host: Host;
   readonly clock: TurnClock;
@@ -74,16 +74,16 @@ export interface CallParts {
   readonly router: RuleRouter;
   readonly counts: CallCounts;
   readonly parking: ParkingLot;
-  /** Where calls with an idempotency key went, by method and key. */
+  /** The nodes that calls with an idempotency key were sent to, by method and key. */
   readonly places: LruCache<KeyedPlace>;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
-  /** How many calls may be made twice. */
+  /** The budget for hedged calls. */
   readonly hedges: RetryAllowance;
   readonly tracing: Tracing;
 }
 
-/** A method as a client calls it. */
+/** A method as the target of a client's calls. */
 export interface MethodTarget extends RoutedMethod {
   readonly service: string;
   readonly method: string;
@@ -97,61 +97,68 @@ export interface MethodTarget extends RoutedMethod {
   readonly timeoutMs: number | undefined;
   /** Set for a method of a session type. */
   readonly session: SessionTarget | undefined;
-  /** Of calls without options, once there was one. */
+  /** The cached plan for calls without options. */
   usual: CallPlan | undefined;
-  /** What its answers usually take, once a call may be made twice. */
+  /** The method's latency quantile, created by its first hedged call. */
   usualTime?: UsualTime;
 }
 
-/** What a method was called with. */
+/** The arguments of a call. */
 export interface CallArguments {
   readonly input: unknown;
   readonly items?: AsyncIterable<unknown> | Iterable<unknown>;
-  /** Told once a server has begun to serve a stream, and has nothing to say yet. */
+  /** Called when a server has accepted a stream but has no item yet. */
   readonly accepted?: () => void;
-  /** Told the position at which a subscription to a session starts. */
+  /** Called with the position at which a subscription to a session starts. */
   readonly subscribed?: (after: number) => void;
   readonly options?: CallOptions;
-  /** Of the gateway request that makes the call. */
+  /** The headers of the gateway request that makes the call. */
   readonly headers?: RoutedCall["headers"];
   /** The session, for a method of a session type. */
   readonly session?: SessionAddress;
 }
 
-/** How a call is made: its options resolved. One plan serves all calls that are made alike. */
+/** The resolved options of a call. Calls without options share one plan. */
 export interface CallPlan {
   readonly target: MethodTarget;
   readonly timeoutMs: number;
-  /** True: the time is for a server to begin, and not for the first item. */
+  /**
+   * True if the timeout covers only a server's acceptance of the stream, and not its first item.
+   */
   readonly patient: boolean;
   readonly signal: AbortSignal | undefined;
   readonly priority: Priority | undefined;
-  /** See CallOptions. */
   readonly affinity: string | undefined;
-  /** See CallOptions. */
   readonly fencingEpoch: number | undefined;
   readonly metadata: Uint8Array | undefined;
-  /** The same before encoding, for routing rules. */
+  /** The metadata before encoding, for routing rules. */
   readonly plainMetadata: RoutedCall["metadata"];
   readonly node: string | undefined;
   readonly attempts: number;
-  /** See CallOptions. */
   readonly idempotencyKey: string | undefined;
-  /** After how long another server is asked as well, in ms. */
+  /**
+   * The delay in ms before a second server is called; `"usual"` means the method's latency
+   * quantile.
+   */
   readonly hedge: number | "usual" | undefined;
   readonly balancer: Balancer;
-  /** What it is told, where that is more than the service. */
+  /** The balancer's input, if it differs from the target's default. */
   readonly selection: Selection | undefined;
-  /** The call being served that this one is made for. */
+  /** The parent call, if this call is made while serving one. */
   readonly ambient: Ambient | undefined;
-  /** For how long a node that is away is tried again before another one is, in ms. */
+  /** How long an unavailable node is retried before the call fails over to another. */
   readonly waitMs: number;
-  /** Set where related calls are to be under way on one node alone: what they have in common. */
+  /**
+   * For graceful failover: the key of the related calls, which must all be in flight on one node.
+   */
   readonly related: string | undefined;
   readonly takeOver: TakeOver | undefined;
 }
 
-/** Has a call taken over that ended because its node reloads; undefined if that is not why, or nobody takes it. */
+/**
+ * Repeats, after a reload of this node, a call that the reload ended before it could run. Returns
+ * undefined if the call failed for another reason, or cannot be taken over.
+ */
 export function takenOver(
   { takeOver, target }: Pick<CallPlan, "takeOver" | "target">,
   { input, items, options, session }: CallArguments,
@@ -164,44 +171,44 @@ export function takenOver(
   return takeOver(target.method, args, spentMs);
 }
 
-/** How an attempt ended without an answer. */
+/** The failure of one attempt. */
 export interface AttemptFailure extends Failure {
-  /** False: nothing left this process. */
+  /** False if no byte left this process. */
   readonly sent: boolean;
   readonly cause?: unknown;
 }
 
-/** Failures of a node, rather than of the call: another node may do better. */
+/** Failures of the node rather than of the call, so another node may succeed. */
 const othersMayDoBetter: ReadonlySet<string> = new Set([
   "link_lost",
   "unavailable",
   "overloaded",
 ]);
-/** Failures that no node mends, even though nothing was sent. */
+/** Failures that would recur on any node, even though nothing was sent. */
 const nobodyDoesBetter: ReadonlySet<string> = new Set(["too_large", "invalid_argument"]);
 
 const longestDeadlineMs = 2 ** 32 - 1;
 
-/** Milliseconds as the frame takes them; undefined for no deadline. */
+/** Converts a timeout to the frame's deadline field. Returns undefined for no deadline. */
 export function wireDeadline(ms: number): number | undefined {
   return ms === Infinity ? undefined : Math.min(longestDeadlineMs, Math.max(1, Math.floor(ms)));
 }
 
-/** An exchange that is over without an answer. */
+/** The reason why an exchange ended without a response. */
 export type ExchangeEnd = Parameters<ExchangeHandlers["closed"]>[0];
 
-/** The end of an exchange, as a failure of the attempt. */
+/** Converts the end of an exchange to the failure of an attempt. */
 export function failureOfReset(reason: ExchangeEnd): AttemptFailure {
   const { sent } = reason;
   const refused = reason.code === "overloaded" || reason.code === "unhandled" ||
     reason.code === "permission_denied";
   const message = reason.message === "" ? reason.code : reason.message;
-  // Every node handles calls, except while its services stop or start.
+  // Every node has a handler for calls, except while its services plugin stops or starts.
   const code = reason.code === "unhandled" ? "unavailable" : codeOfReset(reason.code);
   return { code, message, sent, mayHaveRun: sent && !refused };
 }
 
-/** A dial that failed, as a failure of the call. */
+/** Converts a dial error to the failure of a call. */
 export function unreached(error: unknown): Failure {
   const code = codeOf(error);
   const known = code === "overloaded" || code === "closed";
@@ -209,7 +216,7 @@ export function unreached(error: unknown): Failure {
   return { code: known ? code : "unavailable", message, mayHaveRun: false };
 }
 
-/** Why a call still waits for a server. */
+/** Returns the error message for a call that found no server. */
 export function nobodyServes(
   target: RoutingTarget,
   known: ReturnType<Routing["versions"]>,
@@ -227,41 +234,43 @@ export function nobodyServes(
 }
 
 const lost = "link_lost";
-/** Between two rounds over all able nodes. */
+/** The backoff between two rounds over all eligible nodes. */
 const roundBackoff = { initial: 50, cap: 1000, least: 0.5 };
-/** Links that are lost within so long are lost at one moment, in ms. */
+/** Links lost within this time count as one failure. */
 const momentMs = 10;
-/** Servers that may go down with a call: the first may be chance. */
+/**
+ * A call is not retried after this many servers died while serving it. The first may be a
+ * coincidence.
+ */
 const mostFallen = 2;
-/** The most retries that the frame's field can say. */
+/** The largest retry budget that a frame can carry. */
 const most = 255;
 
 /**
- * Whether a call may be tried once more, and what that costs it.
+ * Decides whether a call may be retried, and charges its retry budget.
  *
- * An attempt that never left, or that was refused by a node which does not serve
- * the method (any more, or yet), costs nothing, and any call may make another: it
- * tries for as long as its deadline allows, so that the restart of an only server
- * is a pause and no failure. An idempotent call is made again after all that is
- * the node's failure rather than its own, and any call that a node had no time to begin with. That
- * costs one unit of the call's budget, and one of what this node allows all calls of the service
- * together ({@linkcode RetryAllowance}). Links that go down at one moment are one misfortune, often
- * this node's own, and cost one unit together. But a call may itself be what kills or
- * freezes its server: one that two servers went down with is given to no third. A
- * call with an idempotency key, idempotent or not, pays the same for being made again
- * where it was lost.
+ * - An attempt that was never sent, or was refused by a node that does not serve the method, is
+ *   free. Any call retries it until its deadline, so the restart of a sole server is only a pause.
+ * - An idempotent call is retried after any failure of the node, and any call is retried if an
+ *   overloaded node did not start it. This costs one unit of the call's budget, and one of the
+ *   service's budget on this node ({@linkcode RetryAllowance}).
+ * - After a lost link, an idempotent call or a call with an idempotency key is retried for one unit
+ *   of its own budget. Links lost at the same moment cost one unit together, because they usually
+ *   have one cause, often on this node.
+ * - A call may itself crash or freeze its server. After two servers have died with it, it is not
+ *   sent to a third.
  *
- * The budget is what the caller allows. A call that is made while serving another one also draws on
- * what that one has left, which its other calls draw on too. What is left goes along in the frame;
- * whoever serves the call tells what its own calls have used of it. So retries at several layers add
- * up instead of multiplying. (What is used below a link that breaks nobody tells.)
+ * The caller sets the budget. A nested call also draws on the budget of its parent, which it shares
+ * with its siblings. The remaining budget travels in the request, and the response reports how much
+ * of it the server's own calls have left. Retries at several layers therefore add up instead of
+ * multiplying. (Retries used beyond a link that breaks are not reported.)
  */
 export class Retries {
   readonly #parts: Pick<CallParts, "allowance" | "routing">;
   readonly #plan: CallPlan;
   #left: number;
   #sent = 0;
-  /** Servers whose links were lost with the call, each start by its id and generation. */
+  /** The servers whose links were lost during the call, by id and generation. */
   #lost: Map<string, NodeRef> | undefined;
   #lostAtMs = -Infinity;
   #rounds = 0;
@@ -274,12 +283,12 @@ export class Retries {
     this.#left = ambient === undefined ? own : Math.min(own, ambient.retriesLeft);
   }
 
-  /** What goes along with an attempt. */
+  /** Returns the budget to send with an attempt. */
   send(): number {
     return this.#sent = Math.min(this.#left, this.#plan.ambient?.retriesLeft ?? most, most);
   }
 
-  /** The server says how much of what it was sent is left. */
+  /** Records how much of the sent budget the server has left. */
   returned(left: number): void {
     const used = Math.max(0, this.#sent - left);
     this.#left = Math.max(0, this.#left - used);
@@ -287,7 +296,10 @@ export class Retries {
     if (ambient !== undefined) ambient.retriesLeft = Math.max(0, ambient.retriesLeft - used);
   }
 
-  /** An attempt has failed, at `server` if it was linked: whether another may be made. */
+  /**
+   * Returns true, and charges the budget, if a failed attempt may be retried. `server` is the
+   * attempt's node, if it was linked.
+   */
   allowed(
     { sent, code, mayHaveRun }: AttemptFailure,
     nowMs: number,
@@ -296,7 +308,7 @@ export class Retries {
     if (!sent) return !nobodyDoesBetter.has(code);
     if (code === "unavailable" && !mayHaveRun) return true;
     const { target, idempotencyKey } = this.#plan;
-    // With a key, the node that was asked would know the call again.
+    // With an idempotency key, the same node recognizes the retry.
     const again = target.idempotent
       ? othersMayDoBetter.has(code)
       : code === "overloaded"
@@ -313,12 +325,12 @@ export class Retries {
     return fallen.length < mostFallen && this.#spend();
   }
 
-  /** Every able node has been tried: how long to pause before the next round, in ms. */
+  /** Returns the pause before the next round, after all eligible nodes have been tried. */
   nextRoundMs(random: number): number {
     return backoffMs(roundBackoff, this.#rounds++, random);
   }
 
-  /** Takes one retry, if there is one. */
+  /** Takes one retry from the budget. Returns false if it is empty. */
   #spend(): boolean {
     const { ambient } = this.#plan;
     if (this.#left <= 0 || (ambient !== undefined && ambient.retriesLeft <= 0)) return false;
@@ -329,25 +341,25 @@ export class Retries {
 }
 
 /**
- * The calls of one idempotency key. Only the start of the node that ran a call knows it again by its
- * key, so a repeat has to go there, whatever the balancer would choose. The key of a method that may
- * run twice needs none of this.
+ * The node that the calls with one idempotency key are pinned to. Only the incarnation that ran a
+ * call recognizes its key, so a repeat must go there, whatever the balancer would choose.
+ * Idempotent methods are not pinned.
  */
 export interface KeyedPlace {
-  /** Where the last of them went; undefined while none has been sent, or none can have run. */
+  /** The node of the last call; undefined while no call can have run. */
   node: NodeRef | undefined;
 }
 
-/** How far a call has come. */
+/** The state of a call, for its error. */
 export interface CallProgress {
   readonly target: MethodTarget;
-  /** Where it was tried last. */
+  /** The node of the last attempt. */
   readonly node: ServerNode | undefined;
   readonly attempts: number;
   readonly mayHaveRun: boolean;
 }
 
-/** A failure that arose on this side. */
+/** Creates the error for a failure on the calling side. */
 export function callFailed(
   progress: CallProgress,
   code: ErrorCode,
@@ -357,7 +369,7 @@ export function callFailed(
   return new CallError(code, `${whereOf(progress)}: ${message}`, placeOf(progress, cause));
 }
 
-/** The failure of the last attempt, as that of the whole call. */
+/** Creates the error of a call from the failure of its last attempt. */
 export function callFailedLike(progress: CallProgress, failure: AttemptFailure): CallError {
   const message = `${whereOf(progress)}: ${failure.message}`;
   const { mayHaveRun } = progress;

@@ -1,16 +1,15 @@
 /**
- * Calls that have arrived and wait for this process to have time.
+ * Admission control for incoming calls: queues them while the event loop is busy.
  *
- * Handlers that compute keep the event loop busy, and what waits in sockets meanwhile is neither
- * answered nor refused, however urgent it is. So the handlers of one turn run for a few milliseconds
- * at a time. What arrives beyond that is taken out of the sockets all the same, which costs little,
- * and waits here, in the order of `protocols/balancing/work_queue.ts`. In between the loop has its
- * turn: answers leave, and more is read.
+ * CPU-bound handlers block the event loop, and requests still in the sockets are then neither
+ * answered nor refused, however urgent they are. So handlers start for only a few milliseconds per
+ * turn. Further calls are still read, which is cheap, and wait here in the order of
+ * `protocols/balancing/work_queue.ts`. Between time slices, the event loop sends responses and
+ * reads more requests.
  *
- * A call that has waited for half of its time is refused; a critical one waits to its end. That time
- * began before the call was read, nobody says how long before, and so it is taken to be as long as the
- * loop was late. Whatever a handler awaits has to wait for the same loop again, and so its lateness
- * counts once more.
+ * A call that has waited for half of its time is refused. A critical one waits until its deadline.
+ * The time that a call spent in the socket is unknown, and is estimated as the event loop's lag.
+ * The lag is counted a second time, because a handler's awaits will suffer it again.
  */
 import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -21,33 +20,36 @@ import type { Deadlines, TurnClock } from "../../core/kit/time.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
 import type { ServedCall } from "./served_call.ts";
 
-/** How long the handlers of one turn may have taken, in ms, when one more begins. */
+/** No further handler starts once the handlers of one turn have run for this long. */
 const sliceMs = 4;
-/** How long turn may have followed on turn, in ms, before what is still in the sockets is looked at. */
+/**
+ * After this much time in back-to-back turns, calls are queued so that the other sockets get read.
+ */
 const busyMs = 20;
-/** Handlers at most between two looks at the clock, and only while so many take less than this, in ms. */
+/**
+ * The clock is read at least every `longestStride` handlers. The stride grows only while it takes
+ * less than `shortMs`.
+ */
 const longestStride = 16;
 const shortMs = 0.25;
-/** Lateness of the loop that says nothing, in ms. */
+/** Event loop lag below this is ignored. */
 const leastLateMs = 10;
-/** The time of a call that has no deadline, in ms. */
+/** The time assumed for a call that has no deadline. */
 const usualMs = 5000;
 
-/** A call that waits. */
 interface WaitingCall extends Disposable {
   readonly call: ServedCall;
   readonly body: Uint8Array;
-  /** Monotonic time at which it has waited for too long. */
+  /** The monotonic time at which the call is refused. */
   readonly untilMs: number;
 }
 
-/** What a backlog is made of. */
 interface BacklogParts {
   readonly host: Host;
   /** Read in each turn that brings calls. */
   readonly clock: TurnClock;
   readonly deadlines: Deadlines;
-  /** Begins a call that has waited. */
+  /** Starts a call that has waited. */
   begin(call: ServedCall, body: Uint8Array): void;
 }
 
@@ -62,13 +64,16 @@ export class Backlog implements Disposable {
   #unseen = 1;
   #stride = 1;
   #lookedMs = 0;
-  /** When this turn began, if a call has come in it. */
+  /** When this turn started, if a call has arrived in it. */
   #turnMs: number | undefined;
-  /** When the last such turn ended. */
+  /** When the last turn with calls ended. */
   #endedMs = 0;
-  /** What such turns took of late: what one socket brings is one, and many may follow on each other. */
+  /**
+   * The time spent in recent turns with calls. Each socket's read is one turn, and many may run
+   * back to back.
+   */
   #spentMs = 0;
-  /** For how long what arrives in this turn has waited to be read, as far as one can tell. */
+  /** The estimated time that this turn's calls waited before they were read. */
   #lateMs = 0;
 
   constructor(parts: BacklogParts) {
@@ -76,12 +81,14 @@ export class Backlog implements Disposable {
     this.#lag = new Lag(parts.host);
   }
 
-  /** How many calls wait. */
   get size(): number {
     return this.#queue.size;
   }
 
-  /** Whether a call may begin at once: none waits, and there is time for one more. */
+  /**
+   * Returns true if a call may start at once: the queue is empty, and the time slice is not used
+   * up.
+   */
   admits(call: ServedCall): boolean {
     if (this.#turnMs === undefined) this.#turn();
     if (this.#lateMs > 0) {
@@ -97,17 +104,17 @@ export class Backlog implements Disposable {
     return nowMs - this.#turnMs! < sliceMs;
   }
 
-  /** The first call of a turn. */
+  /** Starts the accounting of a turn, at its first call. */
   #turn(): void {
     const nowMs = this.#turnMs = this.#lookedMs = this.#parts.clock.now();
     this.#unseen = this.#stride;
-    // Time that went to other things since is taken off.
+    // Subtract the time that has gone to other work since.
     this.#spentMs = Math.max(0, this.#spentMs - (nowMs - this.#endedMs));
     const lateMs = this.#lag.read(nowMs);
     this.#lateMs = lateMs < leastLateMs ? 0 : lateMs;
   }
 
-  /** To be told at the end of each turn in which the clock was read. */
+  /** Must be called at the end of each turn in which the clock was read. */
   turnOver(): void {
     if (this.#turnMs === undefined) return;
     this.#endedMs = this.#parts.host.now();
@@ -115,7 +122,7 @@ export class Backlog implements Disposable {
     this.#turnMs = undefined;
   }
 
-  /** Has a call wait for its turn. @param body valid during the call only. */
+  /** Queues a call. @param body Valid only until this method returns. */
   add(call: ServedCall, body: Uint8Array): void {
     const { clock, deadlines } = this.#parts;
     const patienceMs = this.#patienceMs(call);
@@ -134,7 +141,10 @@ export class Backlog implements Disposable {
     if (!this.#working) void outsideCalls(() => this.#work());
   }
 
-  /** Refuses what a caller can do without most, in favour of something more urgent. False: there is nothing. */
+  /**
+   * Refuses a caller's least important queued call in favour of a more urgent one. Returns false if
+   * there is none.
+   */
   makeRoom(caller: string, priority: Priority): boolean {
     const place = this.#queue.dispensable(caller, priority);
     place?.work.call.refuse();
@@ -145,7 +155,7 @@ export class Backlog implements Disposable {
     this.#lag[Symbol.dispose]();
   }
 
-  /** How long a call may wait from now, in ms. */
+  /** Returns how much longer a call may wait. */
   #patienceMs(call: ServedCall): number {
     const leftMs = call.deadline();
     const timeMs = leftMs === Infinity ? usualMs : leftMs;
@@ -184,10 +194,10 @@ export class Backlog implements Disposable {
   }
 }
 
-/** How often the loop is looked at, in ms. */
+/** The interval of the timer that measures the lag. */
 const beatMs = 20;
 
-/** How late the event loop runs, seen by a beat that goes on for as long as somebody asks. */
+/** Measures event loop lag with a timer that runs only while the value is being read. */
 class Lag implements Disposable {
   readonly #host: Pick<Host, "now" | "after">;
   #beat: Timer | undefined;
@@ -207,7 +217,7 @@ class Lag implements Disposable {
     this.#host = host;
   }
 
-  /** In ms. */
+  /** Returns the lag in ms. */
   read(nowMs: number): number {
     this.#asked = true;
     if (this.#beat === undefined) this.#start(nowMs);

@@ -19,7 +19,10 @@ export function attemptsOf(attempts: number): number {
   throw invalid(`attempts is ${attempts}; it must be an integer from 1 to ${mostAttempts}`);
 }
 
-/** The options that choose a server or limit retries, which a session's owner and deadline do. */
+/**
+ * The options that choose a server or limit retries. For a session, its owner and the deadline
+ * decide those.
+ */
 const routingOptions = ["node", "affinity", "fencingEpoch", "attempts", "hedge"] as const;
 
 export function checkSessionOptions(options: CallOptions): void {

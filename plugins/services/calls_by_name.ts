@@ -21,7 +21,6 @@ import {
   type StreamOptions,
 } from "./client.ts";
 
-/** What {@linkcode CallsByName} needs. */
 interface ByNameParts {
   readonly caller: Caller;
   readonly directory: Directory;
@@ -35,19 +34,22 @@ interface NamedCall {
   readonly args: CallArguments;
 }
 
-/** Targets that are remembered with their routes. */
+/** The size limit of the caches of method targets. */
 const maxTargets = 1024;
 
 /**
- * Calls by name: for those who have no definition, such as the command line and
- * the HTTP gateway. The directory says which kind a method is and whether it
- * may be repeated; the serving node checks the input as it does everybody's.
+ * Calls services without their definitions, for the command line and the HTTP gateway. The
+ * directory supplies a method's kind and idempotence. The server validates the input, as for any
+ * call.
  */
 export class CallsByName {
   readonly #parts: ByNameParts;
   readonly #defaults: ClientDefaults;
   readonly #targets = new Map<string, MethodTarget>();
-  /** What the directory said at `#revision`: a search reads the records of all nodes. */
+  /**
+   * Caches lookups for the directory's `#revision`, because a search reads the records of all
+   * nodes.
+   */
   readonly #found = new Map<string, MethodTarget>();
   #revision = -1;
 
@@ -138,7 +140,10 @@ export class CallsByName {
     throw failure("invalid_argument", `${route}: ${problem}`, service, method);
   }
 
-  /** The method, or undefined while nobody serves the service. Throws `not_found` when those who do have no such method. */
+  /**
+   * Returns the method, or undefined while no node serves the service. Throws `not_found` if its
+   * servers have no such method.
+   */
   #find(service: string, method: string, options: NamedOptions): MethodTarget | undefined {
     const { node, version = 1, preferredVersion = 1 } = options;
     if (node !== undefined) return this.#search(service, method, options);
@@ -177,7 +182,7 @@ export class CallsByName {
     const highest = Math.max(...versions);
     const version = Math.max(least, Math.min(preferredVersion, highest), Math.min(...versions));
     const { kind, timeoutMs } = able[versions.indexOf(highest)].description;
-    // Somebody's older version may not be: only what holds everywhere holds.
+    // A method counts as idempotent only if it is so in every served version.
     const idempotent = able.every((it) => it.description.idempotent);
     if (offers.some((it) => it.session)) {
       const session = namedSessionTarget(able, version, least);
@@ -274,17 +279,15 @@ function failure(
   return new CallError(code, message, { service, method, remedy });
 }
 
-/** How long, and until whose signal. */
+/** The limits of a wait for a service. */
 export interface AppearanceOptions {
-  /** In milliseconds. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
 }
 
 /**
- * Waits until `serves` is true, which is asked again at every change of the directory.
- * @returns false at the end of the time, when the signal aborts, or at once when too many wait for this
- * service already.
+ * Waits until `serves` returns true. It is called again at every change of the directory.
+ * @returns False on timeout or abort, or at once if too many callers already wait for this service.
  */
 export function appears(
   service: string,

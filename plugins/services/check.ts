@@ -1,14 +1,14 @@
 /**
- * A service's own word on how it does on this node: whether its database answers, for one.
+ * The application-level health check of a service, such as whether its database answers.
  *
- * Links tell that a node is there, and breakers that it fails; but what only its program knows, its
- * program has to say before calls fail for it. So the node that serves asks, and tells all others by
- * its record in the directory: no caller checks anything, however many there are. The verdict is
- * that of protocols/health.ts, so it neither flaps nor comes from a single failure, and a record is
- * written no more than once in a few seconds for it.
+ * Links show that a node is up, and circuit breakers that calls fail. Only the application can
+ * report a problem before calls fail. The serving node runs the check and publishes the result in
+ * its directory record, so callers do no checking of their own. The status comes from
+ * protocols/health.ts, so it neither flaps nor changes after a single failure, and it rewrites the
+ * record at most once in a few seconds.
  *
- * The first check runs at once, and the service is not ready before one has passed. Failures until
- * then are part of starting, and do not count against its health afterwards.
+ * The first check runs at once, and the service is not ready until one has passed. Earlier failures
+ * are part of starting, and do not count against its later health.
  */
 import { type HealthLimits, HealthTracker } from "@mycnet/protocols/health";
 import { textOf } from "@mycnet/protocols/text";
@@ -21,26 +21,24 @@ import { regularly } from "../../core/kit/time.ts";
 import { maxReason } from "../shared/service_record.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
 
-/** How services are asked. */
+/** The settings of service health checks. */
 export interface CheckSettings {
   readonly intervalMs: number;
-  /** How long an answer may take. */
   readonly timeoutMs: number;
   readonly failureThreshold: number;
 }
 
-/** What a check is made with. */
 interface CheckParts {
   readonly host: Host;
   readonly settings: () => CheckSettings;
   readonly check: NonNullable<ServeOptions["check"]>;
-  /** It has become ready, or there is other trouble, or none any more. */
+  /** Called when the service becomes ready, or its health changes. */
   readonly changed: () => void;
 }
 
 /** Runs a service's health check on this node periodically. */
 export class ServiceCheck implements Disposable {
-  /** What is wrong; undefined while it is healthy. */
+  /** The current problem; undefined while the service is healthy. */
   trouble: HealthReport | undefined;
   /** True once a check has passed. */
   ready = false;
@@ -48,7 +46,7 @@ export class ServiceCheck implements Disposable {
   readonly #parts: CheckParts;
   readonly #tracker: HealthTracker;
   readonly #beat: Disposable;
-  /** Of the check that is under way, however long it takes. */
+  /** Aborts the running check. Stays set until the check returns, even after its timeout. */
   #running: AbortController | undefined;
 
   constructor(parts: CheckParts) {
@@ -66,7 +64,6 @@ export class ServiceCheck implements Disposable {
     outsideCalls(() => queueMicrotask(() => void this.#ask()));
   }
 
-  /** Asks no more. */
   [Symbol.dispose](): void {
     this.#disposed = true;
     this.#beat[Symbol.dispose]();
@@ -75,7 +72,7 @@ export class ServiceCheck implements Disposable {
 
   async #ask(): Promise<void> {
     if (this.#disposed) return;
-    // One that does not heed its signal is not asked twice at once.
+    // A check that ignores its signal must not run twice at once.
     if (this.#running !== undefined) {
       return this.#failed("its previous health check is still running");
     }

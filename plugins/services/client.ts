@@ -1,12 +1,11 @@
 /**
- * The calling side: from a function's arguments to a call on its way.
+ * The calling side: turns a client's method call into an outgoing call.
  *
- * Options are looked for in this order: of the call, of the client, of the
- * method's definition. A call made while serving another one inherits that
- * one's metadata (its own keys win), priority, and at most what is left of its
- * deadline and its retry budget (core/kit/call_context.ts).
+ * A call's options take precedence over the client's, and those over the method's definition. A
+ * nested call inherits its parent's metadata (its own keys win) and priority, and is limited by the
+ * parent's remaining deadline and retry budget (core/kit/call_context.ts).
  *
- * A client of a definition is a plain object with a function for each method.
+ * A client is a plain object with one function per method.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -64,7 +63,10 @@ import {
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
-/** The client of a service. Options are checked now, and a balancer's name at each call. */
+/**
+ * Creates the client of a service. Options are validated at once, and the balancer's name at each
+ * call.
+ */
 export function makeClient<M extends Methods, E extends ErrorSchemas>(
   caller: Caller,
   definition: ServiceDefinition<M, E>,
@@ -96,7 +98,7 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
   return client as unknown as Client<ServiceDefinition<M, E>>;
 }
 
-/** A method as calls are made to it. */
+/** Creates the target for calls to a method. */
 export function methodTarget(
   service: string,
   version: number,
@@ -125,9 +127,9 @@ export function methodTarget(
   };
 }
 
-/** Client options, checked. */
+/** Validated client options. */
 export interface ClientDefaults {
-  /** Whom a service's calls are chosen by now. */
+  /** Returns the current balancer for a service. */
   readonly balancer: (service: string) => Balancer;
   readonly timeoutMs: number | undefined;
   readonly attempts: number;
@@ -139,12 +141,11 @@ export interface ClientDefaults {
   readonly isValidated?: true;
 }
 
-/** What {@linkcode Caller} needs. */
 interface CallerParts extends SessionCallParts {
   readonly chain: MiddlewareChain;
   readonly self: Principal;
   readonly balancers: LiveList<Balancer>;
-  /** The balancers of clients that name none. */
+  /** Supplies the balancer for clients that name none. */
   readonly rules: RouteRules;
 }
 
@@ -174,13 +175,13 @@ export class Caller {
     };
   }
 
-  /** The node to which a call would go now. */
+  /** Returns the node that a call would go to now. */
   route(service: string, options: RouteOptions = {}): string | undefined {
     const hasRules = this.#parts.rules.table(service) !== undefined;
     return this.#probe(service, hasRules ? options : { ...options, method: undefined }).chosen;
   }
 
-  /** Why a call would go where it goes. */
+  /** Explains where a call would go now, and why. */
   explain(service: string, options: RouteOptions = {}): RouteExplanation {
     return this.#probe(service, options).explain();
   }
@@ -190,7 +191,7 @@ export class Caller {
     return new RouteProbe(this.#parts, service, balancer, options);
   }
 
-  /** Calls a method with one answer. */
+  /** Calls a method that has a single response. */
   unary(target: MethodTarget, defaults: ClientDefaults, args: CallArguments): Promise<unknown> {
     try {
       if (args.options !== undefined) this.#validate(defaults, args.options);
@@ -204,7 +205,7 @@ export class Caller {
     }
   }
 
-  /** Calls a method that answers with items. Nothing is sent before the first is asked for. */
+  /** Calls a streaming method. Nothing is sent until the first item is requested. */
   stream(
     target: MethodTarget,
     defaults: ClientDefaults,
@@ -257,7 +258,7 @@ export class Caller {
     const sinceMs = host.now();
     const ambient = ambientCall();
     const call = this.#middlewareCall(target, defaults, args, ambient);
-    // Where the node reloads, what stands around the call is run again as well.
+    // Handle the takeover here, so that the middleware also runs again after a reload.
     const { takeOver, ...others } = defaults;
     try {
       return await chain.run(call, () => {
@@ -321,7 +322,10 @@ export class Caller {
     };
   }
 
-  /** Nearly all calls of a method are made alike: without options, and by nobody who is served. */
+  /**
+   * Returns the plan of a call. Most calls have no options and no parent call, and reuse the
+   * target's cached plan.
+   */
   #plan(target: MethodTarget, defaults: ClientDefaults, args: CallArguments): CallPlan {
     const ambient = ambientCall();
     if (args.options !== undefined || ambient !== undefined || target.uploads) {
@@ -371,7 +375,7 @@ export class Caller {
       idempotencyKey: idempotencyKey === undefined ? undefined : keyOf(idempotencyKey, target),
       hedge: hedgeOf(options.hedge, target),
       balancer: defaults.balancer(target.service),
-      // Nearly always the service is all there is to tell, and the target has that ready.
+      // Most calls use the default selection, which the target has cached.
       selection: affinity === undefined && fencingEpoch === undefined &&
           (priority ?? "normal") === "normal"
         ? undefined
@@ -386,9 +390,9 @@ export class Caller {
   }
 
   /**
-   * Finds a balancer at each call, since plugins come and go, and the rules may change; while
-   * nothing does, that is three comparisons. A default that does not run is no caller's mistake:
-   * calls go by the rules of `adaptive` then, and health says so.
+   * Returns a function that looks up the balancer at each call, because plugins and rules can
+   * change. While they do not, the lookup costs three comparisons. A missing default balancer is
+   * not the caller's mistake: calls fall back to `adaptive`, and the health check reports it.
    */
   #balancerNamed(given: string | undefined): (service: string) => Balancer {
     const { balancers, rules, host } = this.#parts;
@@ -413,14 +417,14 @@ export class Caller {
   }
 }
 
-/** Says that a balancer does not run, and which do. */
+/** Returns the error text for a balancer that is not running, with the available ones. */
 export function noBalancer(name: string, balancers: LiveList<Balancer>): string {
   const names = balancers.entries().map((it) => it.plugin).join(", ") || "none";
   return `${JSON.stringify(name)}, but no such balancer is running: configure it under plugins; ` +
     `available: ${names}`;
 }
 
-/** What a caller sees of an error that arose on its own side. */
+/** Converts an error on the calling side to a `CallError` that names the method. */
 function asCallError(error: unknown, target: MethodTarget): CallError {
   const { name, method: called, details } = partsOf(error, "name", "method", "details");
   if (name === "CallError" && called !== undefined) return error as CallError;

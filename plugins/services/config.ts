@@ -102,7 +102,7 @@ export const config = z.strictObject({
   ...renamedServicesKeys,
 });
 
-/** The configuration as the parts of the layer read it, times in milliseconds. */
+/** The parsed configuration in the form that the plugin's components use, with durations in ms. */
 export type LayerSettings = ReturnType<typeof settingsOf>;
 
 export function settingsOf(it: z.output<typeof config>) {

@@ -15,7 +15,10 @@ export interface DeclaredError {
 /** The key in the message of a failed session call. */
 const sessionKey = /^ of "(?:[^"\\]|\\.)*"/;
 
-/** Reads an error that a handler of `service` threw. Those of the runtime's services never pass. */
+/**
+ * Returns the declared error that a handler of `service` threw, if it is one. Errors of the
+ * runtime's own services are never passed on.
+ */
 export function declaredErrorOf(service: string, error: unknown): DeclaredError | undefined {
   if (codeOf(error) !== "application") return undefined;
   const { service: origin, errorName: name, data } = partsOf(error, "service", "errorName", "data");

@@ -1,16 +1,16 @@
 /**
- * The directory: what every node offers, as far as this node has heard.
+ * The service directory: this node's view of which node offers which services.
  *
- * There is one record a node, a latent spore of the kind `services` that its owner alone
- * writes. How it is proved, which of two counts, how it travels and when it ends is the
- * same as for any spore (plugins/spores); this file is the index by service that calls look
- * into. An owner that said goodbye is served no more, though its spore stays for a while.
+ * Each node has one record, a latent spore of kind `services` that only its owner writes. Records
+ * are signed, versioned, replicated and expired like any spore (plugins/spores). This file indexes
+ * them by service. A node that has said goodbye gets no calls, although its spore stays for a
+ * while.
  *
- * A record is held and passed on as its owner signed it, but of what it offers a node
- * believes only what its own policy lets the owner serve, whoever handed it on.
+ * A record is stored and forwarded as its owner signed it. But this node uses only the services
+ * that its own policy lets the owner serve, regardless of which node forwarded the record.
  *
- * What this node ceases to offer its own calls still find until it is gone: what is under
- * way on a node that stops may need what else is served there.
+ * A service that this node has withdrawn stays visible to its own calls until it has drained,
+ * because in-flight calls on a stopping node may need its other services.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
@@ -26,14 +26,14 @@ import type { Host } from "../../core/kernel/host.ts";
 import type { Offer, Offers } from "./offers.ts";
 import { nodeDetails } from "./rules/node_details.ts";
 
-/** Nodes that an error names. */
+/** The maximum number of denied nodes listed in an error. */
 const maxDenied = 5;
 const kind = "services";
 
-/** What a node says in its record. */
+/** The content of a node's record. */
 type RecordBody = Pick<ServiceRecord, "addresses" | "services" | "troubles">;
 
-/** What it says there for routing rules. See `NodeDetails`. */
+/** The fields of a record that routing rules use. See `NodeDetails`. */
 interface RuleFields {
   readonly metadata?: Readonly<Record<string, string>> | undefined;
   readonly ruled?: readonly string[] | undefined;
@@ -49,16 +49,15 @@ interface Entry {
   left: boolean;
 }
 
-/** What a directory is made with. */
 interface DirectoryParts {
   readonly host: Host;
   readonly spores: Spores;
-  /** This node's id, and where it is reached at first. */
+  /** This node's id and its initial addresses. */
   readonly self: string;
   readonly addresses: readonly string[];
-  /** Who may serve what. */
+  /** Decides which nodes may serve which services. */
   readonly policy: Policy;
-  /** Runs after every change of what is served where, or of somebody's addresses. */
+  /** Runs after every change of a node's services or addresses. */
   readonly changed: (record: ServiceRecord, gone: boolean) => void;
 }
 
@@ -78,10 +77,10 @@ export class Directory implements Offers {
   readonly #serving = new Map<string, Map<string, Offer>>();
   #own: ServiceRecord;
   #ruleFields: RuleFields = {};
-  /** Services of this node that are told to nobody any more, and not gone yet. */
+  /** Services that this node has withdrawn from its record, and that are still draining. */
   readonly #leaving = new Map<string, ServiceDescription>();
 
-  /** Says that this node serves nothing yet. */
+  /** Publishes a record without services. */
   constructor({ host, spores, self, addresses, policy, changed }: DirectoryParts) {
     this.#host = host;
     this.#spores = spores;
@@ -95,7 +94,7 @@ export class Directory implements Offers {
     return this.#held.size + 1;
   }
 
-  /** What became of the records that other nodes sent. */
+  /** The counts of received records, by outcome. */
   get counts(): { readonly merged: number; readonly refused: number; readonly dropped: number } {
     return this.#spores.table.countsOf(kind);
   }
@@ -106,9 +105,9 @@ export class Directory implements Offers {
   }
 
   /**
-   * Changes what this node says of itself.
-   * @throws {MycnetError} `too_large` when even without JSON Schemas it does not fit a record; nothing
-   * is changed then.
+   * Updates this node's record.
+   * @throws {MycnetError} `too_large` if the record is too large even without JSON Schemas. Nothing
+   * is changed in that case.
    */
   publish(part: Partial<RecordBody>, ruleFields: RuleFields = this.#ruleFields): void {
     const body = this.#encode(part, ruleFields);
@@ -142,7 +141,7 @@ export class Directory implements Offers {
     return body;
   }
 
-  /** The table holds another spore, or has dropped one. */
+  /** Updates the index after the spore table has stored or dropped a spore. */
   sporeChanged(source: HeldSpore, gone: boolean): void {
     if (source.spore.kind !== kind) return;
     const { node, generation } = source.value as ServiceRecord;
@@ -150,7 +149,8 @@ export class Directory implements Offers {
     const before = this.#held.get(node);
     if (gone) this.#held.delete(node);
     else {
-      // Whoever says goodbye publishes nothing afterwards: a later version was merely slower.
+      // A node publishes nothing after its goodbye, so a later record of that incarnation was only
+      // delayed.
       const left = before?.left === true && before.record.generation === generation;
       this.#held.set(node, { source, ...this.#judge(source), left });
     }
@@ -169,7 +169,7 @@ export class Directory implements Offers {
     this.#touched(record, false);
   }
 
-  /** A service that was left out of this node's record is not served any more. */
+  /** Removes a withdrawn service of this node after it has drained. */
   gone(name: string): void {
     const before = this.#ownOffers;
     if (!this.#leaving.delete(name)) return;
@@ -178,13 +178,14 @@ export class Directory implements Offers {
   }
 
   /**
-   * What gossip says of a node's record: a hash of it; empty where it serves nothing, or where
-   * no record of it is held.
+   * Returns the hash by which gossip identifies a node's record. Empty if the node serves nothing,
+   * or its record is unknown.
    */
   hash(node: string): string {
     const held = this.#source(node);
     if (held === undefined || (held.value as ServiceRecord).services.length === 0) return "";
-    return held.spore.hash.slice(0, 11); // A hint, no proof, and gossip has little room.
+    // A prefix is enough: it is only a hint, and gossip messages are small.
+    return held.spore.hash.slice(0, 11);
   }
 
   /** The ids of all nodes with a record, sorted. */
@@ -192,20 +193,20 @@ export class Directory implements Offers {
     return [...this.#held.keys(), this.#own.node].sort();
   }
 
-  /** There is a link to this start of the node. */
+  /** Reports a link to this incarnation of a node, which cancels its goodbye. */
   linked(node: string, generation: number): void {
     const held = this.#held.get(node);
     if (held?.left && held.record.generation <= generation) this.#setLeft(held, false);
   }
 
-  /** This start of the node said goodbye. */
+  /** Reports that this incarnation of a node said goodbye. */
   left(node: string, generation: number): void {
     const held = this.#held.get(node);
     if (held === undefined || held.left || held.record.generation > generation) return;
     this.#setLeft(held, true);
   }
 
-  /** The policy is another: what is held is judged anew. */
+  /** Applies a changed policy to all stored records. */
   judgeAnew(): void {
     for (const held of this.#held.values()) {
       const before = held.record;
@@ -231,7 +232,7 @@ export class Directory implements Offers {
     return [this.#own, ...present];
   }
 
-  /** See the contract of services. */
+  /** Returns the certificate chain that signed each node's record. See the `Services` contract. */
   chains(): ReadonlyMap<string, readonly Uint8Array[]> {
     const present = this.records().map(({ node }) =>
       [node, this.#source(node)!.spore.signed[2]] as const
@@ -240,8 +241,9 @@ export class Directory implements Offers {
   }
 
   /**
-   * Every service, in the highest version that somebody serves, with all nodes that serve it, sorted by name.
-   * @param gone true for nodes that are left out.
+   * Returns every service in its highest served version, with all nodes that serve it, sorted by
+   * name.
+   * @param gone Returns true for nodes to leave out.
    */
   services(gone: (node: string) => boolean = () => false): ServiceListing[] {
     const found = new Map<string, { node: string; service: ServiceDescription }[]>();
@@ -273,7 +275,7 @@ export class Directory implements Offers {
     return this.#spores.table.tier("latent").get(recordKey(node));
   }
 
-  /** Leaves out of a record what its owner may not serve. */
+  /** Removes from a record the services that its owner may not serve. */
   #judge({ spore, value }: HeldSpore): Pick<Entry, "record" | "denied"> {
     const record = value as ServiceRecord;
     const owner = { cluster: spore.cluster, type: spore.type, id: spore.origin };
@@ -348,7 +350,7 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
   return names;
 }
 
-/** A service with methods by name, kind and idempotence alone, for when its schemas do not fit. */
+/** Returns a service's description without its schemas, for a record that would be too large. */
 function withoutSchemas(
   { name, version, methods, session }: ServiceDescription,
 ): ServiceDescription {

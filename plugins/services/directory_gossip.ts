@@ -1,18 +1,16 @@
 /**
- * Word of records by gossip: who serves something else than this node believes.
+ * Uses membership gossip to detect and fetch stale directory records.
  *
- * Records travel over links (plugins/spores/latent.ts), so news of a node to which nobody
- * here is linked waits for a comparison, or for ever. Gossip reaches everybody, but
- * has no room for records; so each member carries the hash of its own as a tag. A
- * node that holds another record than the hash says fetches it: after a moment,
- * since over links it is mostly on its way already, it asks a linked node, and if
- * that does not help, dials the owner. What arrives is believed for its signature
- * alone; the hash is a hint that anybody with the gossip key may have written.
+ * Records travel over links (plugins/spores/latent.ts), so the record of a distant node may arrive
+ * late or never. Gossip reaches every member but is too small for records, so each member gossips
+ * its record's hash as a tag. If a tag differs from the stored record, this node waits briefly,
+ * because the record is usually on its way. It then asks a linked node, and if that fails, dials
+ * the owner. Only the record's signature is trusted: any holder of the gossip key could have
+ * written the hash.
  *
- * So a wrong hash must cost little. A value that did not come true is not pursued
- * again, an owner that does not answer is tried a few times, further and further
- * apart, and between two fetches from one node there is a pause that doubles while
- * they bring nothing. All else is left to the comparisons over links.
+ * A wrong hash must therefore be cheap. A value that proved wrong is not fetched again, and an
+ * owner that does not answer is retried a few times. The pause between fetches of one node doubles
+ * while they fail. Anything missed is left to anti-entropy over links.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { type GossipTag, type Member, servicesTag } from "../../core/contracts/membership.ts";
@@ -22,41 +20,43 @@ import type { Host, Timer } from "../../core/kernel/host.ts";
 import { type Directory, recordKey } from "./directory.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
 
-/** Fetches under way at a time. */
+/** The maximum number of concurrent fetches. */
 const maxFetches = 4;
-/** Members whose tags are remembered. */
+/** The maximum number of members whose tags are tracked. */
 const maxMembers = 10_000;
-/** How long a fetch waits at least, in ms: links bring most news within that. */
+/** The minimum delay before a fetch. Most records arrive over links within this time. */
 const leastDelayMs = 100;
-/** By how much fetches are spread for each member, in ms, so that not everybody asks at once. */
+/** The jitter of a fetch, per member, so that not all nodes ask at once. */
 const spreadPerMemberMs = 10;
 const maxSpreadMs = 10_000;
-/** How long an answer may take, in ms. Tags come a second late at the most: then a newer one is here. */
+/**
+ * The timeout for a fetch. A tag lags its record by at most a second, so a newer tag has arrived by
+ * then.
+ */
 const answerMs = 1500;
-/** How long the owner may take to be dialled, in ms. */
+/** The timeout for dialling the owner. */
 const dialMs = 5000;
-/** Attempts for one value of a tag. */
+/** The maximum number of fetches for one value of a tag. */
 const maxAttempts = 4;
-/** The pause after a fetch from a node: the first, and the longest, in ms. */
+/** The initial and the maximum pause between fetches of one node's record. */
 const firstPauseMs = 2000;
 const longestPauseMs = 300_000;
 
-/** What {@linkcode DirectoryGossip} needs. */
 interface DirectoryGossipParts {
   readonly host: Host;
   readonly peers: Peers;
   readonly directory: Directory;
   readonly latent: LatentExchange;
-  /** Members of other clusters are none of ours. */
+  /** Members of other clusters are ignored. */
   readonly cluster: string;
 }
 
-/** One member's word. */
+/** One member's tag, and the state of fetching its record. */
 interface MemberTag {
   tag: string;
-  /** True when this value has been pursued enough. */
+  /** True once this value needs no more fetches. */
   settled: boolean;
-  /** A fetch is under way, waits for its turn, or for its moment. */
+  /** True while a fetch is scheduled, queued or running. */
   planned: boolean;
   attempts: number;
   pauseMs: number;
@@ -66,15 +66,15 @@ interface MemberTag {
 /** Detects stale directory records from the hash that each member gossips as a tag. */
 export class DirectoryGossip implements GossipTag, Disposable {
   readonly name = servicesTag;
-  /** Fetches begun since the node started. */
+  /** The number of fetches since the node started. */
   fetches = 0;
   readonly #parts: DirectoryGossipParts;
   readonly #told = new Map<string, MemberTag>();
-  /** Nodes that are to be fetched, each once, after its moment. */
+  /** The timers of the scheduled fetches, one per node. */
   readonly #due = new Map<string, Timer>();
-  /** Nodes whose moment has come, while others are fetched. */
+  /** Nodes whose fetch is due, and waits for a free slot. */
   readonly #waiting: string[] = [];
-  /** Those who wait for a word to come true. */
+  /** The callbacks of fetches that wait for their record. */
   readonly #watchers = new Set<() => void>();
   readonly #listeners = new Set<() => void>();
   readonly #ended = new AbortController();
@@ -96,7 +96,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  /** A member came, changed, or went. */
+  /** Handles a member that joined, changed or left. */
   heard({ id, state, tags, node }: Member): void {
     if (id === this.#parts.directory.own.node || this.#ended.signal.aborted) return;
     if (node?.cluster !== this.#parts.cluster || state === "dead" || state === "left") {
@@ -124,7 +124,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     this.#plan(id, told);
   }
 
-  /** A member is none any more. */
+  /** Stops tracking a member. */
   forget(id: string): void {
     this.#told.delete(id);
     this.#due.get(id)?.[Symbol.dispose]();
@@ -134,7 +134,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     this.#look();
   }
 
-  /** The directory holds another record of a node. */
+  /** Handles a change of a node's record in the directory. */
   recordChanged(node: string): void {
     if (node !== this.#parts.directory.own.node) return this.#look();
     const value = this.value();
@@ -152,7 +152,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     this.#listeners.clear();
   }
 
-  /** True while a node's word is not what the directory holds, and it is worth looking. */
+  /** Returns a node's tag if it differs from the stored record and is still worth fetching. */
   #wanted(id: string): MemberTag | undefined {
     const told = this.#told.get(id);
     if (told === undefined || told.settled) return undefined;
@@ -206,11 +206,14 @@ export class DirectoryGossip implements GossipTag, Disposable {
     const came = directory.hash(id) === told.tag;
     told.pauseMs = came ? firstPauseMs : Math.min(2 * told.pauseMs, longestPauseMs);
     told.notBeforeMs = host.now() + told.pauseMs;
-    // Where the owner has spoken and says something else, the tag is old, or a lie.
+    // If the owner answered with a different record, the tag is stale or forged.
     if (told.tag === tag && !came) told.settled = spoke || told.attempts >= maxAttempts;
   }
 
-  /** Asks the owner if it is linked, else anybody who is. True: nothing is left to be asked. */
+  /**
+   * Asks the owner if it is linked, or else a random linked node. Returns true if there is no need
+   * to dial the owner.
+   */
   async #askLinked(id: string): Promise<boolean> {
     const { host, peers, latent } = this.#parts;
     const owner = peers.link(id);
@@ -221,7 +224,10 @@ export class DirectoryGossip implements GossipTag, Disposable {
     return await this.#comes(id) || owner !== undefined;
   }
 
-  /** Dials the owner: both ends of a new link compare what they hold. True: the owner was reached. */
+  /**
+   * Dials the owner, because a new link synchronizes both ends' records. Returns true if the owner
+   * was reached.
+   */
   async #dialOwner(id: string): Promise<boolean> {
     const { host, peers } = this.#parts;
     const { signal } = this.#ended;
@@ -238,7 +244,10 @@ export class DirectoryGossip implements GossipTag, Disposable {
     return true;
   }
 
-  /** Resolves with true as soon as a node's word is true or withdrawn; false if that takes too long. */
+  /**
+   * Resolves with true when a node's record matches its tag or is no longer wanted, and with false
+   * on timeout.
+   */
   #comes(id: string): Promise<boolean> {
     const { host } = this.#parts;
     const fulfilled = () => this.#ended.signal.aborted || this.#wanted(id) === undefined;

@@ -1,20 +1,22 @@
 /**
- * What a client does with work whose node fails or leaves, beside trying the next one at once.
+ * The failover modes of a client, other than trying the next node at once.
  *
- * `graceful` is for related work of which no two nodes may do something at the same time: calls of
- * one affinity go where others of it are under way, and if that node takes no more, they wait until
- * those are over. Then the balancer chooses, and the rest follows. `{ wait }` is for nodes that are
- * soon back, and then know what others would have to find out.
+ * `graceful` is for related calls that must never run on two nodes at the same time. Calls with one
+ * affinity key go to the node that has others in flight. If that node accepts no more, they wait
+ * until those have finished, and the balancer then chooses a new node.
+ *
+ * `{ wait }` is for nodes that come back soon, and have state that other nodes would have to
+ * rebuild.
  */
 import type { ClientOptions } from "../../core/contracts/services.ts";
 import { durationMs } from "../../core/kernel/config.ts";
 import { CallError } from "../../core/kit/failure.ts";
 
-/** What a client has said, read. */
+/** A client's parsed `failover` option. */
 export interface Failover {
-  /** True: see {@linkcode RelatedCalls}. */
+  /** See {@linkcode RelatedCalls}. */
   readonly graceful: boolean;
-  /** For how long a node that is away is tried again before another one is, in ms. */
+  /** How long an unavailable node is retried before the call fails over to another. */
   readonly waitMs: number;
 }
 
@@ -37,23 +39,26 @@ interface Group {
   readonly waiting: Set<() => void>;
 }
 
-/** Where calls of one affinity are under way. It holds nothing of those that are over. */
+/**
+ * Tracks the node on which each affinity key has calls in flight. Keys without such calls use no
+ * memory.
+ */
 export class RelatedCalls {
   readonly #groups = new Map<string, Group>();
 
-  /** The node that has some; undefined when nothing is under way. */
+  /** Returns the node that has calls in flight for this key, if any. */
   node(affinity: string): string | undefined {
     return this.#groups.get(affinity)?.node;
   }
 
-  /** One more goes there. */
+  /** Counts a call to that node. */
   enter(affinity: string, node: string): void {
     const group = this.#groups.get(affinity);
     if (group !== undefined) group.calls++;
     else this.#groups.set(affinity, { node, calls: 1, waiting: new Set() });
   }
 
-  /** One of them is over. After the last, whoever waits for that goes on. */
+  /** Ends a call. After the last one, the waiting calls continue. */
   leave(affinity: string): void {
     const group = this.#groups.get(affinity);
     if (group === undefined || --group.calls > 0) return;
@@ -61,7 +66,10 @@ export class RelatedCalls {
     for (const goOn of group.waiting) goOn();
   }
 
-  /** Runs `goOn` once nothing is under way, unless that is taken back. There must be something now. */
+  /**
+   * Runs `goOn` when the key has no more calls in flight, unless the result is disposed. It must
+   * have some now.
+   */
   wait(affinity: string, goOn: () => void): Disposable {
     const { waiting } = this.#groups.get(affinity)!;
     waiting.add(goOn);

@@ -1,4 +1,4 @@
-/** What the tests of this room share: nodes with the real service layer over fake peers. */
+/** Test fixtures: nodes with the real service layer over fake peers. */
 import { defaultBreakerConfig, RoundRobin } from "@mycnet/protocols/balancing";
 import {
   type MessageFields,
@@ -100,7 +100,7 @@ export interface FakeNode {
   readonly latent: LinkExchange;
 }
 
-/** Who may be believed is decided by `trust`; by default everybody, by fiat. */
+/** How a fake node signs and verifies records. By default, all are accepted unauthenticated. */
 export type FakeTrust = (
   self: NodeDescription,
 ) => Pick<Identity, "sign" | "verify"> & Partial<Pick<Identity, "onCredentials">>;
@@ -121,7 +121,7 @@ export class FakeNetwork implements AsyncDisposable {
     this.clock = new FakeHost(seed);
   }
 
-  /** Adds a node, linked to nobody. */
+  /** Adds a node without links. */
   add(
     id: string,
     options: {
@@ -130,13 +130,13 @@ export class FakeNetwork implements AsyncDisposable {
       trust?: FakeTrust;
       addresses?: string[];
       tracing?: Tracing;
-      /** Where it stands. Default: it does not say. */
+      /** Default: none. */
       datacenter?: string;
-      /** The same. */
+      /** Default: none. */
       rack?: string;
-      /** The part of a processor that its process uses. Default 0. */
+      /** The CPU utilization of its process, from 0 to 1. Default 0. */
       busy?: () => number;
-      /** What membership says of others. Default: nothing. */
+      /** The membership state of other nodes. Default: unknown. */
       stateOf?: (id: string) => NodeState | undefined;
     } = {},
   ): FakeNode {
@@ -205,12 +205,12 @@ export class FakeNetwork implements AsyncDisposable {
     return there;
   }
 
-  /** Lets everything that is under way arrive. */
+  /** Delivers everything that is in flight. */
   settle(): Promise<void> {
     return this.clock.barrier();
   }
 
-  /** The node is gone without a word. */
+  /** Removes a node without a goodbye. */
   async crash(id: string): Promise<void> {
     const node = this.#node(id);
     this.nodes.delete(id);
@@ -238,13 +238,13 @@ export class FakeNetwork implements AsyncDisposable {
   }
 }
 
-/** Exact shares, which tests can count. */
+/** A round-robin balancer, so that tests can count exact shares. */
 function inTurn(): Balancer {
   const turns = eachSubject(100, () => new RoundRobin<Candidate>(({ health }) => shareOf(health)));
   return { id: "round_robin", select: (nodes, { subject }) => turns(subject).next(nodes) };
 }
 
-// A service to call, servers that do as they are told, and a caller linked to them.
+// A test service, scriptable servers, and a caller linked to them.
 
 export const work = defineService("work", {
   version: 1,
@@ -256,7 +256,7 @@ export const work = defineService("work", {
   },
 });
 
-/** A server whose handlers do what the test says, and that counts what it ran. */
+/** Serves `work` with the test's behaviour, and records the inputs that it ran. */
 export function server(node: FakeNode, behave: (input: string) => unknown = (it) => it) {
   const ran: string[] = [];
   const run = async (input: string) => {
@@ -297,7 +297,7 @@ export async function failureOf(promise: Promise<unknown>): Promise<CallError> {
   return error;
 }
 
-// Services to put into directories, signatures that only one node can make, and rows of nodes.
+// Directory fixtures: services, fake signatures, and chains of nodes.
 
 export const directoryType = messageTypes["service.directory"];
 
@@ -314,14 +314,14 @@ export function serve(node: FakeNode, name: string, version = 1): AsyncDisposabl
   return node.layer.serve(service(name, version), { get: () => 1 });
 }
 
-/** Who offers what, as one node sees it. */
+/** Returns the nodes of each service, as one node sees them. */
 export function view(node: FakeNode): Record<string, string[]> {
   return Object.fromEntries(
     node.layer.list().map(({ service, nodes }) => [service.name, [...nodes]]),
   );
 }
 
-/** A signature that only the named node could have made, as far as these tests go. */
+/** Fake signatures that are tied to the signer's id. */
 export const signed: FakeTrust = (self) => {
   const seal = (id: string, bytes: Uint8Array) =>
     new Uint8Array(createHash("sha256").update(`${id}:`).update(bytes).digest());
@@ -346,8 +346,8 @@ export function chainOf(network: FakeNetwork, ids: string[], trust?: FakeTrust):
   return nodes;
 }
 
-// Fake links for the tests of this room: they carry exchanges as real ones do (order, credit, bytes
-// that are valid during the call only), and can be cut or made silent.
+// Fake links. Like real ones, they keep order, use credit, and pass bytes that are valid only
+// during the callback. They can be cut or silenced.
 
 /** Credit of one direction of an exchange in bytes. */
 export const windowBytes = 4096;
@@ -445,7 +445,7 @@ class FakeExchange implements IncomingExchange {
   }
 }
 
-/** What a fake link delivers in one turn. */
+/** The number of deliveries per microtask. */
 const atOnce = 64;
 
 /** One end of a link between two fake nodes. */
@@ -455,12 +455,12 @@ class FakeLink implements PeerLink {
   readonly owner: FakePeers;
   other!: FakeLink;
   usable = true;
-  /** Undefined: there is room. */
+  /** Set while the link is full. */
   noRoom: PromiseWithResolvers<void> | undefined;
   health: LinkInfo["health"] = "healthy";
   roundTripMs: number | undefined = 1;
   readonly exchanges = new Set<FakeExchange>();
-  /** True: what is sent from this end never arrives. */
+  /** If true, nothing sent from this end arrives. */
   silent = false;
   /** Exchanges opened from this end. */
   opened = 0;
@@ -542,7 +542,10 @@ class FakeLink implements PeerLink {
     return Promise.resolve();
   }
 
-  /** Delivers in order, in a later microtask, some at a time as a read does, unless this end is silent by then. */
+  /**
+   * Delivers in order, in a later microtask and in chunks like a real read, unless this end is
+   * silent by then.
+   */
   carry(run: () => void): void {
     if (this.#carried.push(run) > 1) return;
     const read = () => {
@@ -553,7 +556,7 @@ class FakeLink implements PeerLink {
     queueMicrotask(read);
   }
 
-  /** Nothing is heard of the other end any more, and what it was asked for is not known. */
+  /** Marks the link as unresponsive, and notifies its open exchanges. */
   fallSilent(): void {
     this.usable = false;
     for (const { handlers } of this.exchanges) (handlers as ExchangeHandlers).silent?.();
@@ -590,7 +593,7 @@ class FakePeers implements Peers {
   readonly unreachable = new Set<string>();
   /** Dials so far. */
   dials = 0;
-  /** What is wrong with nodes, by id. */
+  /** Overrides of the nodes' health statistics, by id. */
   readonly ill: Record<string, Partial<HealthStatistics>> = {};
 
   constructor(dial: FakeDial, host: Host, self: NodeDescription) {
@@ -665,7 +668,7 @@ class FakePeers implements Peers {
     return Promise.resolve();
   }
 
-  /** Says something else of a node that has no link. */
+  /** Changes the reported info of a node that has no link. */
   gone(id: string, about: Partial<PeerInfo>): void {
     this.#lost.set(id, { ...this.#lost.get(id)!, ...about });
   }

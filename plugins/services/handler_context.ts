@@ -18,7 +18,7 @@ interface ContextSource extends Ambient, Omit<CallContext, "service" | "method">
   readonly sentInput: Uint8Array | undefined;
 }
 
-/** The part of a call that is its handler's to see. */
+/** Returns the context that a call's handler receives. */
 export function contextOf(call: ContextSource): CallContext {
   if (call.sessionCall !== undefined) return new SessionContext(call);
   return call.method.uploads ? new UploadingContext(call) : new Context(call);
@@ -113,7 +113,7 @@ export function middlewareCallOf(
     caller,
     input,
     ...(call.sessionCall && { key: call.sessionCall.key }),
-    // Made only when asked for: a signal costs a deadline of its own.
+    // A getter, because creating the signal also starts a deadline timer.
     get signal() {
       return call.signal;
     },

@@ -4,7 +4,7 @@ import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../core/kernel/e
 import type { Failure } from "../../core/kit/failure.ts";
 import { isNotOwner } from "../../core/kit/session_call.ts";
 
-/** What helps against an error that a service or its middleware made, unless it says so itself. */
+/** The default remedy for an error that a service or its middleware created. */
 const serviceSaysSo = "The service returned this error; see its message for the cause.";
 
 const trueOfOuterCall: ReadonlySet<string> = new Set([
@@ -14,25 +14,25 @@ const trueOfOuterCall: ReadonlySet<string> = new Set([
   "unavailable",
 ]);
 
-/** What is no fault of the server and may pass, in words that name no lock and no node. */
+/**
+ * Coordination errors that are not the server's fault, with messages that name no lock and no node.
+ */
 const ofCoordination: Partial<Record<string, string>> = {
   lock_held: "a lock that the service needs is held",
   no_quorum: "the service cannot reach a quorum",
 };
 
 /**
- * What a caller learns of something that was thrown on the server.
+ * Returns the failure that a caller may see for an error thrown on the server. Undefined means
+ * `internal`: the text stays on the server, because it may be confidential.
  *
- * A `CallError` that a handler or a middleware made says what it means to say.
- * One that came out of a nested call says something about *that* call: only
- * what is as true of this one (too late, too much, nobody there) passes on; an
- * `invalid_argument` from below is this server's own fault. What helps against a
- * code of the runtime's is advice about the runtime ("present the token"), so an
- * error of the service's own says instead that it is one. `lock_held` and
- * `no_quorum` keep their code: as `internal` they would open the breaker of a
- * sound server. Everything else is
- * `internal` and its text stays here, since it may name what callers should
- * not know.
+ * - A `CallError` that a handler or middleware created is passed on. The default remedy of its code
+ *   is about the runtime ("present the token"), so it is replaced.
+ * - A `CallError` from a nested call is about that call. It is passed on only if its code also
+ *   applies to this one: a deadline, a cancellation, overload or unavailability. A nested
+ *   `invalid_argument` is this server's own fault.
+ * - `lock_held` and `no_quorum` keep their code, because `internal` would open the circuit breaker
+ *   of a healthy server.
  */
 export function meantForCaller(
   error: unknown,

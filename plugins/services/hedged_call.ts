@@ -1,21 +1,21 @@
 /**
- * A call that is made twice if its answer takes longer than usual (Dean and Barroso, "The tail at
- * scale", 2013).
+ * Hedged calls: a slow call is sent to a second server (Dean and Barroso, "The tail at scale",
+ * 2013).
  *
- * Once 95 % of the answers of a method would be here, another server is asked the same. The first
- * answer counts, and whoever is left is told to stop. One call in twenty may be made twice and no
- * more, since where everything is slow all servers have enough to do.
+ * By default the hedge is sent after the method's 95th percentile latency. The first response wins,
+ * and the other call is cancelled. At most one call in twenty is hedged, because hedges would only
+ * add load when all servers are slow.
  */
 import { RetryAllowance, UsualTime } from "@mycnet/protocols/balancing";
 import type { CallArguments, CallParts, CallPlan } from "./attempts.ts";
 import { UnaryCall } from "./unary_call.ts";
 
-/** So many answers allow for one call that is made twice. */
+/** The number of responses that earn one hedge. */
 const answersPerHedge = 20;
-/** Calls made twice in one go. */
+/** The maximum burst of hedges. */
 const burst = 10;
 
-/** How many calls may be made twice. */
+/** Creates the budget for hedged calls. */
 export function hedgeAllowance(): RetryAllowance {
   return new RetryAllowance(answersPerHedge, burst);
 }
@@ -33,7 +33,8 @@ export function hedgedCall(
   const beganMs = clock.now();
   const first = new UnaryCall(parts, plan, args, body);
   const hedgeMs = plan.hedge === "usual" ? usual.ms : plan.hedge;
-  const afterMs = plan.related === undefined ? hedgeMs : undefined; // Those may not be on two nodes.
+  // Related calls must stay on one node.
+  const afterMs = plan.related === undefined ? hedgeMs : undefined;
   const { promise, resolve, reject } = Promise.withResolvers<unknown>();
   const calls = new Set([first]);
   const follow = (call: UnaryCall) =>

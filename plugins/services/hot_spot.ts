@@ -6,7 +6,10 @@ export const defaultHotSpotRate = 1000;
 const windowMs = 60_000;
 /** At most one sample is kept for this long, which bounds them to 13. */
 const sampleEveryMs = 5000;
-/** A hot spot ends below this share of the threshold, so that one at the edge is counted once. */
+/**
+ * A hot spot ends below this fraction of the threshold, so that a server near the threshold is
+ * counted once.
+ */
 const coolsBelow = 0.8;
 
 /** Counts the calls to one server over a rolling window of a minute. */

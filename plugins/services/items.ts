@@ -9,10 +9,10 @@ import { parseValue } from "../../core/kit/parsing.ts";
 import { inputError } from "../../core/kit/define_service.ts";
 import { encodeBody } from "./wire.ts";
 
-/** Bytes consumed before they are given back at once. */
+/** Credit is returned once this many bytes have been consumed. */
 const grantBytes = 16 * 1024;
 
-/** Who feeds an {@linkcode ItemQueue}. */
+/** The producer of an {@linkcode ItemQueue}. */
 interface ItemQueueOwner {
   /** The reader asked for the first item. */
   begin?(): void;
@@ -28,15 +28,15 @@ interface Waiter<T> {
 }
 
 /**
- * Items that arrive by call and leave by iteration, for one reader.
+ * A queue that turns pushed items into an async iterator for one reader.
  *
- * The sender's credit bounds it: whoever feeds it counts bytes, and gets them back as the reader
- * consumes, so it never holds more than the window that the link grants (256 KiB by default). Credit
- * is given back in portions, so that small items do not cost a frame each: when a sixteenth of the
- * usual window has been consumed, or when the reader waits (then the sender may be waiting as well).
+ * Flow control bounds it. Credit is returned as the reader consumes, so the queue never holds more
+ * than the link's window (256 KiB by default). To avoid a frame per small item, credit is returned
+ * in batches: after a sixteenth of the default window, or when the reader waits, because the sender
+ * may then be blocked.
  *
- * Reading ends with the end, the failure (after the items that came before it), or `return`, which
- * tells the owner that the reader lost interest.
+ * Iteration ends with `end`, with `fail` after the items queued before it, or with `return`, which
+ * notifies the producer.
  */
 export class ItemQueue<T> implements AsyncIterableIterator<T> {
   static {
@@ -51,14 +51,14 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   #begun = false;
   #over = false;
   #failure: { readonly error: unknown } | undefined;
-  /** Readers ahead of the items. One, unless somebody calls `next` without awaiting. */
+  /** Pending `next` calls. At most one, unless the reader calls `next` without awaiting. */
   #waiting: Waiter<T>[] = [];
 
   constructor(owner: ItemQueueOwner) {
     this.#owner = owner;
   }
 
-  /** An item of `bytes` on the wire. */
+  /** Adds an item that took `bytes` on the wire. */
   push(item: T, bytes: number): void {
     if (this.#over) return;
     const waiting = this.#waiting.shift();
@@ -71,14 +71,14 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
     }
   }
 
-  /** No more items. */
+  /** Ends the iteration after the queued items. */
   end(): void {
     if (this.#over) return;
     this.#over = true;
     for (const { resolve } of this.#waiting.splice(0)) resolve({ value: undefined, done: true });
   }
 
-  /** No more items, and this is why. The reader gets what is queued first. */
+  /** Fails the iteration after the queued items. */
   fail(error: unknown): void {
     if (this.#over) return;
     this.#over = true;
@@ -147,7 +147,10 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   }
 }
 
-/** An upload as its handler reads it, each item parsed when it is asked for. Ends at the caller's end; throws what a bad item or a lost caller is. */
+/**
+ * The upload that a handler iterates. Each item is validated when it is requested. Throws for an
+ * invalid item or a lost caller.
+ */
 export class ParsedUpload implements AsyncIterableIterator<unknown> {
   static {
     freeMethods(this);
@@ -183,7 +186,7 @@ function itemOf(parsed: SchemaResult<unknown>): Result<unknown> {
   return { value: parsed.value, done: false };
 }
 
-/** An upload on its way out: sends until the items end, fail, or nobody wants more. */
+/** Sends the items of an upload until they end or fail, or the call ends. */
 export class UploadSender {
   readonly #exchange: Exchange;
   readonly #failed: (code: "too_large" | "cancelled", error: unknown) => void;
@@ -192,8 +195,8 @@ export class UploadSender {
   #stopped = false;
 
   /**
-   * Starts at once.
-   * @param failed told when an item could not be had or could not be sent.
+   * Starts sending at once.
+   * @param failed Called if an item could not be read or sent.
    */
   constructor(
     exchange: Exchange,
@@ -205,14 +208,14 @@ export class UploadSender {
     this.#send(items);
   }
 
-  /** There is room again. */
+  /** Resumes sending when the exchange has credit again. */
   writable(): void {
     const room = this.#room;
     this.#room = undefined;
     room?.();
   }
 
-  /** The call is over: nobody wants more. */
+  /** Stops sending because the call has ended. */
   stop(): void {
     if (this.#stopped) return;
     this.#stopped = true;

@@ -43,7 +43,10 @@ export function enterKeyed<M extends ServedMethod>(
   return request.refusal ?? new KeyedExchange(method, exchange, request);
 }
 
-/** What an input says; one that cannot be read is refused later, by its bytes as good as any. */
+/**
+ * Returns the input's canonical bytes. An undecodable input is refused later, so its raw bytes will
+ * do.
+ */
 function said(body: Uint8Array): Uint8Array {
   try {
     return inputBytes(decodeBody(body));
@@ -126,7 +129,7 @@ class KeyedExchange<M extends ServedMethod> implements ServerExchange {
     return true;
   }
 
-  /** Responds once the link has room, which bounds the cost of a peer that does not read. */
+  /** Responds once the link is writable, which bounds the cost of a peer that does not read. */
   #send(body: Uint8Array, fields?: MessageFields): boolean {
     const exchange = this.#exchange;
     if (!exchange?.link?.full) return exchange?.respond(body, fields) ?? true;

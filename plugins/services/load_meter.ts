@@ -2,12 +2,14 @@
 import type { Host } from "../../core/kernel/host.ts";
 import { fullLoad } from "./server_node.ts";
 
-/** How long a reading of the processor time holds, in ms: it costs some 15 us. */
+/** How long a reading of the CPU time is cached. A reading costs about 15 µs. */
 const loadLastsMs = 250;
-/** A sixteenth of full: what is less is not worth saying with every answer. */
+/** A load below a sixteenth of full is not reported, to keep responses small. */
 const leastLoad = fullLoad / 16;
 
-/** How busy this process is: the part of one processor that it uses, since one thread runs the handlers. */
+/**
+ * Measures this process's load as a fraction of one CPU core, because one thread runs all handlers.
+ */
 export class LoadMeter {
   readonly #host: Host;
   #hint: number | undefined;
@@ -20,7 +22,7 @@ export class LoadMeter {
     this.#usedMs = host.processorTime();
   }
 
-  /** As the frame has it; undefined for idle. */
+  /** Returns the load in the frame's encoding; undefined if the process is idle. */
   read(nowMs: number): number | undefined {
     const passedMs = nowMs - this.#atMs;
     if (passedMs < loadLastsMs) return this.#hint;

@@ -1,19 +1,20 @@
 /**
- * What a server counts of each of its methods.
+ * The per-method statistics of a server.
  *
- * Calls and errors are counted exactly. Timing a call takes two readings of the clock, a fifth of
- * what the fastest calls cost, so only the first few of each millisecond are all timed; of the
- * others one in `stride` is, and stands for as many. A call's time runs from when it was let in to
- * when its handler finished. Labels come from definitions and from the table of error codes: no
- * caller can add a series.
+ * Calls and errors are counted exactly, and durations are sampled. Timing a call takes two clock
+ * readings, a fifth of the cost of the fastest calls. So only the first few calls of each
+ * millisecond are all timed. Of the rest, one in `stride` is timed and weighted accordingly. A
+ * duration runs from a call's admission to the end of its handler.
+ *
+ * Labels come only from definitions and the table of error codes, so no caller can add a series.
  */
 import type { MethodStatistics } from "../../core/contracts/services.ts";
 import type { MetricFamily, MetricSample } from "../../core/contracts/telemetry.ts";
 import { Histogram, histogramValue, RecentDurations } from "../shared/latency.ts";
 
-/** Calls of one millisecond that are all timed. */
+/** The number of calls per millisecond that are always timed. */
 const timedEachMs = 8;
-/** A prime, so that it keeps step with no size of batch. */
+/** A prime, so that sampling does not align with any batch size. */
 const stride = 31;
 
 /** The counts of one method. */
@@ -26,7 +27,10 @@ export class MethodMeter {
   #timed = 0;
   #skipped = 0;
 
-  /** A call is let in. @returns for how many its time stands; 0: it is not to be timed. */
+  /**
+   * Counts an admitted call. @returns The weight of its duration sample; 0 if it is not to be
+   * timed.
+   */
   enter(nowMs: number): number {
     this.#active++;
     if (nowMs - this.#sinceMs >= 1) {
@@ -39,7 +43,7 @@ export class MethodMeter {
     return stride;
   }
 
-  /** A call that was let in has ended, with an error if there is a code. */
+  /** Counts the end of an admitted call. `code` is set if it failed. */
   leave(code: string | undefined): void {
     this.#active--;
     if (code === undefined) this.#calls++;
@@ -52,14 +56,14 @@ export class MethodMeter {
     this.#errors[code] = (this.#errors[code] ?? 0) + 1;
   }
 
-  /** So many calls took from `sinceMs` to `nowMs`. */
+  /** Records a duration sample with the weight `times`. */
   time(sinceMs: number, nowMs: number, times: number): void {
     this.#durations ??= { all: new Histogram(), recent: new RecentDurations() };
     this.#durations.all.record(nowMs - sinceMs, times);
     this.#durations.recent.record(nowMs - sinceMs, nowMs, times);
   }
 
-  /** The figures now. */
+  /** Returns the current statistics. */
   read(nowMs: number): Omit<MethodStatistics, "service" | "method"> {
     const [p50Ms, p99Ms] = this.#durations?.recent.percentilesMs([0.5, 0.99], nowMs) ?? [];
     return {
@@ -73,7 +77,7 @@ export class MethodMeter {
   }
 }
 
-/** The figures of a node's methods as metrics. */
+/** Returns the metrics for the statistics of a node's methods. */
 export function methodFamilies(
   node_id: string,
   figures: () => readonly MethodStatistics[],

@@ -1,17 +1,17 @@
 /**
- * Middleware: what every call passes through, on both sides.
+ * The middleware chain that calls pass through, on the client and on the server.
  *
- * On the client's side it wraps the whole call, all attempts together, and may
- * change the metadata before anything is sent. On the server's side it stands
- * before the input is parsed, so that a caller who may not call learns nothing
- * of the schema. The first registered is the outermost: it sees the call first
- * and the answer last. `next()` resolves with the answer (for methods with
- * items: with the iterable, which may be wrapped) and is called at most once.
- * What a middleware throws fails the call as if the handler had thrown it.
+ * On the client it wraps the whole call, including all attempts, and may change the metadata before
+ * anything is sent. On the server it runs before the input is parsed, so an unauthorized caller
+ * learns nothing about the schema.
  *
- * Items are made long after `next()` was called. Each step of a generator sees the
- * AsyncLocalStorage that the middleware around it had set, and when the reader leaves,
- * everything that stands between it and the source is closed at once.
+ * The first middleware registered is the outermost. `next()` may be called at most once, and
+ * resolves with the response or, for a stream, with an iterable that may be wrapped. An error
+ * thrown by a middleware fails the call as if the handler had thrown it.
+ *
+ * Stream items are produced long after `next()` has returned. Each step of a generator still sees
+ * the AsyncLocalStorage set by the middleware around it. When the reader stops, every iterator
+ * between it and the source is closed at once.
  */
 import type { Middleware, MiddlewareCall } from "../../core/contracts/services.ts";
 import { Passage, sourceFromHere } from "../../core/kit/item_source.ts";
@@ -22,25 +22,25 @@ export class MiddlewareChain {
   #all: readonly Middleware[] = [];
 
   /**
-   * True when a call of a service passes some. Those of the runtime's own services do not: what a program
-   * asks of its callers, such as a tenant, no node could say there.
+   * Returns true if middleware applies to a service's calls. The runtime's own services are exempt,
+   * because their callers cannot supply what a program may require, such as a tenant.
    */
   wraps(service: string): boolean {
     return this.#all.length > 0 && !isRuntimeService(service);
   }
 
-  /** Adds one, innermost, until disposed. */
+  /** Adds a middleware as the innermost one, until the result is disposed. */
   use(middleware: Middleware): Disposable {
     const own: Middleware = (call, next) => middleware(call, next);
     this.#all = [...this.#all, own];
     return { [Symbol.dispose]: () => void (this.#all = this.#all.filter((it) => it !== own)) };
   }
 
-  /** Sends a call through what is registered now, and into `last`. */
+  /** Passes a call through the current middleware, and then to `last`. */
   async run(call: MiddlewareCall, last: () => unknown): Promise<unknown> {
     const all = this.#all;
     const streaming = call.kind === "stream" || call.kind === "duplex";
-    /** What the innermost steps that are done have come to. */
+    /** The stream returned by the most recently completed step. */
     let given: Passage<unknown> | undefined;
     const pass = (answer: unknown) => {
       if (!streaming || answer === given) return answer;
@@ -59,7 +59,8 @@ export class MiddlewareChain {
           }
           passed = true;
           const rest = step(index + 1);
-          rest.catch(() => {}); // Who does not wait for it has answered by itself.
+          // A middleware that does not await `next()` has produced its own response.
+          rest.catch(() => {});
           return rest;
         }),
       );

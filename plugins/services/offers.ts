@@ -1,38 +1,40 @@
-/** What routing reads of the service directory. */
+/** The view of the service directory that routing uses. */
 import type { MethodDescription } from "../../core/contracts/services.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
 
-/** The directory as routing reads it. */
+/** The directory as routing sees it. */
 export interface Offers {
-  /** Grows with every change. */
+  /** Increases with every change. */
   readonly revision: number;
-  /** How many nodes have a record. */
+  /** The number of nodes that have a record. */
   readonly size: number;
   /** Every node that serves a service. */
   serving(service: string): readonly Offer[];
-  /** Some of the nodes that offer a service and may not serve it, for error messages. */
+  /**
+   * Returns some of the nodes that offer a service but are denied by policy, for error messages.
+   */
   denied(service: string): readonly string[];
 }
 
 /** One node's offer of one service. */
 export interface Offer {
   readonly node: string;
-  /** The start that offers it. */
+  /** The incarnation that offers the service. */
   readonly generation: number;
   readonly version: number;
-  /** Of the service. */
+  /** The names of the service's methods. */
   readonly methods: ReadonlySet<string>;
-  /** The same with their schemas. */
+  /** The methods with their schemas. */
   readonly described?: readonly MethodDescription[];
-  /** False: nothing is known of how to reach it but the links it makes itself. */
+  /** False if the node has no address, and is reachable only over links that it dials. */
   readonly dialable: boolean;
-  /** Of the node, as certified. */
+  /** The node's certified trust level. */
   readonly trust: number;
-  /** It is this node, which serves it to itself alone, and not for long. */
+  /** True for a service that this node has withdrawn, and serves only to itself while it drains. */
   readonly leaving?: boolean;
-  /** What the node itself says of the service there; undefined while it is healthy. */
+  /** The result of the service's health check on that node; undefined while it is healthy. */
   readonly trouble?: HealthReport | undefined;
-  /** What routing rules need to know of the node. */
+  /** Returns the node's properties that routing rules match on. */
   details(): NodeDetails;
 }
 

@@ -1,29 +1,26 @@
 /**
- * One call being made: attempts at nodes until one answers, or no more may be made.
+ * The state machine of one outgoing call: attempts on nodes until one responds or no retry is left.
  *
- * A call is in one of these places: looking for a node, waiting for the
- * directory to name one, waiting for a link, under way on an exchange, or
- * pausing before another round. One deadline stands over all of it. What
- * happens after a failed attempt:
- * - Nothing was sent (no link, no room), or the node refused to run it: the call
- *   goes to another node at once, whatever the method is; nothing can have run.
- * - Something was sent, the method is idempotent, and the failure is the
- *   node's rather than the call's: the same, as far as its retries go
- *   ({@linkcode Retries}). If the link was lost, to one in another rack, where there
- *   is one: racks die as a whole, and who else was in it may not be missed yet.
- * - Something was sent, the link was lost, and the call has an idempotency key: it
- *   is made again to the same start of the same node, which knows whether it ran.
- *   So is a later call with that key ({@linkcode KeyedPlace}).
- * - Nothing is heard of the server, which may compute or be dead: an idempotent call
- *   waits for half of the time that it has left, and then asks another that answers.
- * - Otherwise it has failed. `mayHaveRun` sums over all attempts.
- * A client may say that it waits for a node that failed, or for related calls (failover.ts).
- * Routing rules assign a call to a group of nodes once, and all its attempts follow that route, unless
- * the rules change meanwhile. A call that names a node, or is bound to one, has no route.
- * When every able node has been tried, a round is over: it pauses and starts anew.
+ * A call is choosing a node, waiting for the directory to list one, waiting for a link, in flight,
+ * or pausing between rounds. One deadline covers all of these. After a failed attempt:
+ * - If nothing was sent, or the node refused to run it, any call goes to another node at once.
+ * - If the node failed and the method is idempotent, it does so too, within its budget
+ *   ({@linkcode Retries}). After a lost link it prefers another rack, because a whole rack may have
+ *   failed unnoticed.
+ * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
+ *   of the same node, which knows whether it ran. Later calls with that key go there too
+ *   ({@linkcode KeyedPlace}).
+ * - If the server is silent, it may be busy or dead. An idempotent call waits for half of its
+ *   remaining time, and then tries a node that responds.
+ * - Otherwise the call fails. `mayHaveRun` is true if any attempt may have run.
  *
- * A stream's deadline is for its first item, or, where the caller named none, for a
- * server that takes it up: then it lasts until one side ends it or the link is lost.
+ * When all eligible nodes have been tried, the call pauses and starts another round. A client may
+ * instead wait for a failed node, or for related calls (failover.ts). Routing rules assign a route
+ * once, and all attempts follow it unless the rules change. A call that is pinned to a node has no
+ * route.
+ *
+ * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
+ * server. The stream then lasts until one side ends it or the link is lost.
  */
 import {
   type MessageFields,
@@ -65,9 +62,9 @@ import type { Choice } from "./routing.ts";
 import type { Route } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
 
-/** What a hedge takes over from the call that it repeats. */
+/** The state that a hedge inherits from the original call. */
 export interface FirstAttempt {
-  /** The servers that have been asked already. */
+  /** The servers that have been tried already. */
   readonly asked: ReadonlySet<string>;
   readonly route: Route | undefined;
 }
@@ -81,55 +78,58 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   protected readonly args: CallArguments;
   readonly #body: Uint8Array;
   protected exchange: Exchange | undefined;
-  /** True once it was answered, failed, or was given up. */
+  /** True once the call has succeeded, failed or been abandoned. */
   protected over = false;
-  /** False once another attempt could not start from the beginning. */
+  /** False once items have been transferred, so that the call cannot be restarted. */
   #replayable = true;
   #flowing = false;
-  /** True while a server that has said nothing else serves it. */
+  /** True while a server has accepted the stream but sent no item. */
   #accepted = false;
   readonly #retries: Retries;
   #startedAt = 0;
-  /** When the attempt that is under way was sent. */
+  /** When the current attempt was sent. */
   #askedAt = 0;
   #attempts = 0;
   #mayHaveRun = false;
   #node: ServerNode | undefined;
   #link: PeerLink | undefined;
-  /** The one start of a node that would know the call again by its key; no other may run it. */
+  /** The only incarnation that may run the call, because only it knows the idempotency key. */
   #bound: NodeRef | undefined;
-  /** Of a call with an idempotency key that must not run twice: where it went. */
+  /** For a non-idempotent call with an idempotency key: the node that the key is pinned to. */
   #place: KeyedPlace | undefined;
   #excluded: Set<string> | undefined;
-  /** Where the service's rules send it, as of `#rulesRevision`; undefined without rules. */
+  /** The route under the service's rules, as of `#rulesRevision`; undefined without rules. */
   #route: Route | undefined;
   #rulesRevision = -1;
   /** True once the metric of routing rules has counted it. */
   #isRouted = false;
   #lastFailure: AttemptFailure | undefined;
-  /** True while no exchange carries it: then the node ends it when it stops. */
+  /** True while the call is in the parking lot, which fails it if the node stops. */
   #parked = false;
-  /** True once it has waited for anything: time has passed since the call began. */
+  /** True once the call has waited for anything, so that time has passed since its start. */
   #waited = false;
-  /** Looks for a server whenever the directory has changed. */
+  /** Set while the call waits for a server. Runs at each change of the directory. */
   #look: (() => void) | undefined;
   #deadline: Deadline | undefined;
   #pause: Deadline | undefined;
-  /** The node that failed and is tried again, and when that is over. */
+  /** With `failover: { wait }`: the failed node that is being retried, and the end of that wait. */
   #stay: string | undefined;
   #stayOver: Deadline | undefined;
-  /** True while it counts among the related calls that are under way. */
+  /** True while the call is counted in `RelatedCalls`. */
   #isRelated = false;
   #relatedOver: Disposable | undefined;
   #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
-  /** Runs what it is given where the call was made, since attempts may start elsewhere: for the uploaded items. */
+  /**
+   * Restores the caller's async context for reading the upload, because attempts may start in
+   * another.
+   */
   #here: (<T>(run: () => T) => T) | undefined;
   #span: Span | undefined;
-  /** What its requests carry; looked up where the call was made, since attempts may start elsewhere. */
+  /** Captured in the caller's async context, because attempts may start in another. */
   #trace: TraceContext | undefined;
 
-  /** @param body the input. */
+  /** @param body The encoded input. */
   constructor(
     parts: CallParts,
     plan: CallPlan,
@@ -150,12 +150,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#retries = new Retries(parts, plan);
   }
 
-  /** The answer of a method that gives one, or the end of a stream. */
+  /** Handles the response, or the end of a stream. */
   protected abstract answered(body: Uint8Array): void;
-  /** The call has failed. */
   protected abstract failed(error: CallError): void;
 
-  /** Starts. Never throws. */
+  /** Starts the call. Never throws. */
   protected begin(): void {
     const { signal, ambient, timeoutMs, target, node, idempotencyKey } = this.plan;
     const { tracing } = this.parts;
@@ -186,17 +185,19 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#tryNext(this.#startedAt);
   }
 
-  /** The server that is being asked, if one is. */
+  /** The server of the attempt in flight, if any. */
   get server(): string | undefined {
     return this.exchange === undefined ? undefined : this.#node?.id;
   }
 
-  /** Where the service's rules send it; undefined without rules. */
+  /** The route under the service's rules; undefined without rules. */
   get route(): Route | undefined {
     return this.#route;
   }
 
-  /** Whether a node that it may use, and that is not excluded, has the method. See `Routing.offered`. */
+  /**
+   * Returns true if an eligible node that is not excluded has the method. See `Routing.offered`.
+   */
   offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
     const { routing, router, host } = this.parts;
     return this.#route === undefined
@@ -204,17 +205,17 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       : router.offered(this.#route, host.now(), excluded, linked);
   }
 
-  /** For how long it has been under way, in ms. */
+  /** The time since the call started. */
   protected get spentMs(): number {
     return this.parts.clock.now() - this.#startedAt;
   }
 
-  /** The caller wants no more. */
+  /** Cancels the call without an error, because the caller has stopped reading. */
   protected abandon(): void {
     this.#giveUp(undefined, "cancelled");
   }
 
-  /** An item of a stream is here. The deadline was for the first, the rest may take its time. */
+  /** Reports a stream item. The deadline covers only the first one. */
   protected flowing(): void {
     if (this.#flowing) return;
     this.#flowing = true;
@@ -228,7 +229,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#giveUp(this.#error(code, message, cause), "cancelled");
   }
 
-  /** An answer that cannot be read. */
+  /** Returns the error for a response that cannot be decoded. */
   protected unreadable(): CallError {
     if (this.plan.target.isCounted) this.parts.counts.failed++;
     this.#mayHaveRun = true;
@@ -237,7 +238,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     return error;
   }
 
-  // What the exchange tells.
+  // Events of the exchange.
 
   item(_body: Uint8Array): void {}
 
@@ -290,7 +291,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (!this.over) this.#attemptFailed(failureOfReset(reason));
   }
 
-  /** The call that this one is made for is over. */
+  /** Cancels the call because its parent has ended. */
   cancel(): void {
     this.#giveUp(this.#error("cancelled", "the parent call has ended"), "cancelled");
   }
@@ -299,9 +300,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#giveUp(this.#error("closed", "this node is stopping or reloading"), "shutting_down");
   }
 
-  // The way.
+  // Attempts.
 
-  /** A node to try, or undefined if there is none or a rule's function has failed the call. */
+  /**
+   * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
+   */
   #choose(now: number, choice: Choice): ServerNode | undefined {
     const { plan, parts: { routing, router } } = this;
     const { target } = plan;
@@ -336,7 +339,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #tryNext(now: number): void {
     if (this.over) return;
     const { plan, parts } = this;
-    // What is related is under way there, and nothing of it may be elsewhere.
+    // While related calls are in flight on a node, this call must go there too.
     const held = plan.related && parts.related.node(plan.related);
     const node = this.#choose(now, {
       balancer: plan.balancer,
@@ -369,7 +372,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #open(node: ServerNode, given: PeerLink): void {
     if (this.over) return;
     const items = this.plan.target.streaming || this.plan.target.uploads;
-    // It has as much queued as it should: whoever calls faster than it carries waits here.
+    // Backpressure: a caller that is faster than the link waits here.
     const isFull = given.full && !(this.plan.priority === "critical" && given.takesCritical);
     const link = isFull || (items && given.crowded)
       ? this.parts.routing.roomy(node, given, items)
@@ -413,7 +416,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#upload = this.#here!(() => new UploadSender(exchange, this.args.items!, failed));
   }
 
-  /** Opens when the link can be had, unless the node serves this no more by then. */
+  /**
+   * Opens the exchange once the link is ready, unless the node no longer serves the method by then.
+   */
   #openLater(node: ServerNode, ready: Promise<PeerLink>): void {
     this.#park();
     const open = (link: PeerLink) => {
@@ -430,7 +435,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     });
   }
 
-  /** The server has been silent for long: asks another, if one is linked. */
+  /** Moves the call from a silent server to another linked one, if there is any. */
   #leaveSilent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined || exchange.link.usable) return;
@@ -450,12 +455,12 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     else this.#reject(failure);
   }
 
-  /** What is under way has failed: that may say something of the server. */
+  /** Reports the failed attempt to the server's circuit breaker and latency estimate. */
   #blame(code: string): void {
     if (this.exchange === undefined) return;
     const now = this.parts.clock.now();
     const { target, timeoutMs } = this.plan;
-    // For how long items flow, or fail to, is up to the caller and the data, not to the server.
+    // A stream's duration depends on the caller and the data, not on the server.
     const isOpen = this.#accepted || this.#flowing || target.uploads;
     const tookMs = isOpen ? 0 : now - this.#askedAt;
     if (code !== "deadline_exceeded") return this.#node!.failed(code, tookMs, timeoutMs, now);
@@ -468,7 +473,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #mayRepeat(failure: AttemptFailure): boolean {
     const { host, parking } = this.parts;
     if (!this.#replayable || parking.closed) return false;
-    // What is said of that node is out of date, and may be right of others.
+    // That node's directory record is stale, but other nodes may have the method.
     if (failure.code === "not_found" && !failure.mayHaveRun) return this.#offeredElsewhere(false);
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
   }
@@ -479,14 +484,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     return this.offered(asked, linked);
   }
 
-  /** Makes another attempt after one that failed. */
+  /** Starts another attempt after a failure. */
   #repeat(failure: AttemptFailure): void {
     this.#lastFailure = failure;
     this.#mayHaveRun ||= failure.mayHaveRun;
     const { host, counts } = this.parts;
     const node = this.#node!.id;
     const { target } = this.plan;
-    // Whether it ran only that node can tell: it is asked again.
+    // Only that node knows whether the call ran, so it is pinned there.
     if (failure.mayHaveRun && !target.idempotent) {
       this.#bound = { id: node, generation: this.#link!.peer.generation };
     } else if (!this.#staysWith(node, failure)) {
@@ -498,7 +503,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       }
     }
     if (this.#accepted) {
-      // Another server has to take it up, and has the time for that which the first one had.
+      // The next server gets the full timeout to accept the stream.
       this.#accepted = false;
       if (this.plan.patient) this.#expireIn(this.plan.timeoutMs);
     }
@@ -514,7 +519,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     else this.#endRound();
   }
 
-  /** Whether a node that is away is to be tried again before any other; one that is there and fails is not. */
+  /**
+   * Returns true if the call waits for this node. It waits only for an unavailable node, not for
+   * one that returned an error.
+   */
   #staysWith(node: string, { sent, code, mayHaveRun }: AttemptFailure): boolean {
     const { waitMs } = this.plan;
     const away = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
@@ -524,7 +532,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#stayOver = this.parts.deadlines.add(waitMs, () => {
       this.#stay = undefined;
       (this.#excluded ??= new Set()).add(node);
-      // It may be on its way there: if that fails, the next one is tried.
+      // An attempt on that node may be in progress. If it fails, the next node is tried.
       if (this.#pause === undefined && this.#look === undefined) return;
       if (this.exchange !== undefined) return;
       this.#pause?.cancel();
@@ -543,7 +551,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     });
   }
 
-  /** Every able node has been tried. */
+  /** Pauses after all eligible nodes have been tried. */
   #endRound(): void {
     const pauseMs = this.#retries.nextRoundMs(this.parts.host.random());
     this.#excluded = undefined;
@@ -592,17 +600,17 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.parts.parking.leave(this);
   }
 
-  /** Of an attempt that leaves now, for its server. */
+  /** Returns the remaining time, to be sent with an attempt. */
   #leftMs(): number {
     const { plan } = this;
-    // A first attempt that waited for nothing leaves in the moment in which the call began.
+    // A first attempt that has not waited still has the full timeout.
     if (this.#attempts === 1 && !this.#waited) return wireDeadline(plan.timeoutMs)!;
     return wireDeadline(plan.timeoutMs - this.spentMs)!;
   }
 
-  // The end.
+  // Completion.
 
-  /** Sets the deadline anew; the call that this one is made for may have an earlier one. */
+  /** Replaces the deadline. The parent call may have an earlier one. */
   #expireIn(ms: number): void {
     this.#deadline?.cancel();
     const left = Math.min(ms, this.plan.ambient?.deadline() ?? Infinity);
@@ -624,7 +632,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     const last = this.#lastFailure;
     if (last !== undefined && this.exchange === undefined) {
-      // It is not the answer that was late: no server could be asked again.
+      // No attempt is in flight, so report the last failure instead of a timeout.
       const message = `${last.message}; tried for ${Math.round(timeoutMs)} ms`;
       return this.#reject({ ...last, message });
     }
@@ -644,7 +652,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #error(code: ErrorCode, message: string, cause?: unknown): CallError {
-    // Whatever is under way has been sent, as far as anybody can tell.
+    // An attempt in flight must be assumed to have been sent.
     const mayHaveRun = this.#mayHaveRun || this.exchange !== undefined;
     return callFailed(this.#progress(mayHaveRun), code, message, cause);
   }
@@ -653,7 +661,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     return { target: this.plan.target, node: this.#node, attempts: this.#attempts, mayHaveRun };
   }
 
-  /** The one node that may be tried, if there is such a one. */
+  /** The only node that may be tried, if the call is pinned. */
   get #only(): string | undefined {
     return this.#bound?.id ?? this.plan.node ?? this.#stay;
   }

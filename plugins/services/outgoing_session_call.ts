@@ -47,7 +47,7 @@ const ignoreAnswer: ExchangeHandlers = {
   writable() {},
 };
 
-/** What session calls need of the node. */
+/** The dependencies of session calls. */
 export interface SessionCallParts extends CallParts {
   readonly sessions: SessionRouter;
 }
@@ -66,7 +66,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #shard: number | undefined;
   /** The node of the latest attempt. */
   #node: string | undefined;
-  /** What was known of that node then. */
+  /** The directory's information on that node at the time. */
   #host: KnownHost | undefined;
   #attempts = 0;
   #pauses = 0;
@@ -373,7 +373,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#reject({ code, message, mayHaveRun: this.exchange !== undefined }, cause);
   }
 
-  /** Ends the call without an error, because the caller wants no more. */
+  /** Ends the call without an error, because the caller has stopped reading. */
   protected abandon(): void {
     if (!this.over) this.#finish();
   }

@@ -1,6 +1,4 @@
-/**
- * The plugin `services`: typed calls between nodes, and the directory of who serves what.
- */
+/** The `services` plugin: typed calls between nodes, and the service directory. */
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import { identity, policy } from "../../core/contracts/identity.ts";
 import { gossipTags, membership } from "../../core/contracts/membership.ts";
@@ -22,7 +20,7 @@ import { methodFamilies } from "./meter.ts";
 import { config, settingsOf } from "./config.ts";
 import { ServiceMemory, ServiceNode } from "./service_node.ts";
 
-/** The plugin. */
+/** The plugin that provides `Services`. */
 const plugin: Plugin<Services> = definePlugin({
   name: "services",
   summary: "Typed, load-balanced service calls and the service directory.",
@@ -92,7 +90,8 @@ const plugin: Plugin<Services> = definePlugin({
     });
     const told = () => node.setAddresses(peers.addresses);
     scope.own(scope.host.on(addressesChanged, told));
-    // The record outlives the node, and nodes that start later would take it for one that joins.
+    // Clear the addresses: the record outlives the node, and later nodes would take it for a
+    // joining one.
     scope.own({ [Symbol.dispose]: () => void (scope.closing.aborted && node.setAddresses([])) });
     scope.own(transports.each(() => {
       told();

@@ -3,38 +3,38 @@ import type { Selection } from "../../core/contracts/services.ts";
 import type { Offer } from "./offers.ts";
 import { farAway, type ServerNode } from "./server_node.ts";
 
-/** An able node and how promising it is, 0 the most. */
+/** An eligible node and its rank. Rank 0 is the best. */
 export interface RankedNode {
   readonly node: ServerNode;
   readonly rank: number;
-  /** As the rules have it, and halved by bad health. */
+  /** The configured weight, halved if the node's health is bad. */
   readonly weight: number;
   readonly offer: Offer;
 }
 
-/** A service as a client means it, with the routes found last. */
+/** A service as a client requests it, with its cached ranking. */
 export interface RoutingTarget {
   readonly service: string;
-  /** The lowest version that will do. */
+  /** The lowest acceptable version. */
   readonly version: number;
-  /** What is to be called; undefined for any of its methods. */
+  /** The method to call; undefined for any method. */
   readonly method: string | undefined;
   readonly selection: Selection;
-  /** Set for a group of a routing rule: returns those of the able nodes that belong to it. */
+  /** Set for a group of a routing rule: returns the eligible nodes that belong to it. */
   readonly narrow?: (able: readonly RankedNode[]) => RankedNode[];
-  /** All able nodes, ordered by id. */
+  /** All eligible nodes, ordered by id. */
   able: readonly RankedNode[];
-  /** Those among which calls are shared out. */
+  /** The nodes that the balancer chooses from. */
   best: readonly ServerNode[];
-  /** Those that can be reached, linked or not. */
+  /** The nodes that are linked or worth dialling. */
   reachable: readonly ServerNode[];
-  /** True if one of those is linked, or has not failed its last dial. */
+  /** True if a reachable node is linked, or has not failed its last dial. */
   isUsable: boolean;
   rankedAt: number;
   revision: number;
 }
 
-/** Makes a target that nothing is known of yet. */
+/** Creates a target that has not been ranked yet. */
 export function routingTarget(service: string, version: number, method?: string): RoutingTarget {
   const selection = { subject: service, method };
   const unranked = {
@@ -48,7 +48,7 @@ export function routingTarget(service: string, version: number, method?: string)
   return { service, version, method, selection, ...unranked };
 }
 
-/** However small a node says it is beside the largest, it keeps this weight. */
+/** The minimum capacity weight of a node, relative to the largest. */
 const leastCapacityWeight = 0.01;
 /** Ranks after 0, which is that of a healthy, linked node. */
 export const heldBackRank = 1;
@@ -56,16 +56,16 @@ export const unlinkedRank = 2;
 export const sickRank = 3;
 export const avoidedRank = 4;
 export const lackingRank = 5;
-/** What is said of nodes of each rank that are not candidates. */
+/** The label of each rank in an explanation, for nodes that are not candidates. */
 export const standings: readonly string[] = [
-  "spared", // There are enough others, or nearer ones with room.
+  "spared", // There are enough other nodes, or nearer ones with spare capacity.
   "held back",
   "not linked",
   "unhealthy",
   "avoided",
   "lacks the method",
 ];
-/** The mean load from which on this datacenter's servers count as full. */
+/** The mean load at which this datacenter's servers count as full. */
 const fullFrom = 0.8;
 
 /** The lowest rank; Infinity without nodes. */
@@ -85,8 +85,9 @@ export function reachableOf(able: readonly RankedNode[]): ServerNode[] {
 }
 
 /**
- * The nodes of this datacenter while they have room, else all. Where there are other datacenters,
- * nodes that refuse calls are left out: they answer so fast that a balancer would prefer them.
+ * Returns the nodes of this datacenter while they have capacity, or else all nodes. If there are
+ * other datacenters, nodes that refuse calls are left out: they respond so fast that a balancer
+ * would prefer them.
  */
 export function nearest(nodes: readonly ServerNode[]): readonly ServerNode[] {
   const near = nodes.filter(({ distance }) => distance < farAway);
@@ -97,7 +98,10 @@ export function nearest(nodes: readonly ServerNode[]): readonly ServerNode[] {
   return willing.length > 0 ? willing : offered;
 }
 
-/** The same for a retry. A call that two nodes have refused has one attempt left, and goes far. */
+/**
+ * Like `nearest`, for a retry. A call that two nodes have refused has one attempt left, and goes to
+ * another datacenter.
+ */
 export function nearestForRetry(
   nodes: readonly ServerNode[],
   tried: readonly RankedNode[],
@@ -107,7 +111,10 @@ export function nearestForRetry(
   return far.length > 0 ? far : nodes;
 }
 
-/** Gives nodes their weights beside the heaviest that can be reached. True: some have another one. */
+/**
+ * Normalizes the weights to that of the heaviest reachable node. Returns true if any weight
+ * changed.
+ */
 export function balanced(able: readonly RankedNode[]): boolean {
   const best = bestRank(able);
   let heaviest = 0;
@@ -117,7 +124,7 @@ export function balanced(able: readonly RankedNode[]): boolean {
   let changed = false;
   for (const { node, rank, weight } of able) {
     const part = Math.min(1, weight / heaviest);
-    // A node that lacks one method is no change of the service's weights.
+    // A node that lacks one method does not change the service's weights.
     if (rank !== lackingRank) {
       changed ||= part !== node.usage.weight;
       node.usage.weight = part;
@@ -142,9 +149,8 @@ export function weighByCapacity(able: readonly RankedNode[], isUnweighted: boole
 }
 
 /**
- * A server that has not answered yet, though it was asked a while ago, counts as the others do on
- * average: else it would get nothing more for as long as it has something under way, which with a
- * stream may be for ever.
+ * Assigns the mean latency to servers that have calls in flight but no measurement yet. Otherwise
+ * such a server would get no more calls until one finishes, which a stream may never do.
  */
 export function assumeLatencies(able: readonly RankedNode[]): void {
   let sum = 0;

@@ -22,7 +22,7 @@ export class RouteProbe {
   readonly chosen: string | undefined;
   readonly #parts: Parts;
   readonly #balancer: Balancer;
-  /** Without rules. */
+  /** The target without routing rules. */
   readonly #whole: RoutingTarget;
   readonly #selection: Selection;
   readonly #route: Route | undefined;
@@ -30,7 +30,10 @@ export class RouteProbe {
   readonly #stage: Route | undefined;
   /** The positions of the rules that match. */
   readonly #matching: readonly number[];
-  /** What a rule's function threw, as it may for a call that is described without its input. */
+  /**
+   * The error from a rule's function, which may throw for a call that is described without its
+   * input.
+   */
   readonly #failure: string | undefined;
 
   constructor(parts: Parts, service: string, balancer: Balancer, call: RouteOptions) {

@@ -4,36 +4,36 @@ import type { ListedRule, RouteRule } from "../../core/contracts/services.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { defaultHotSpotRate } from "./hot_spot.ts";
 
-/** What the configuration says of sharing out calls. */
+/** The load balancing settings of the configuration. */
 export interface RouteSettings extends Required<Omit<RouteRule, "rules">> {
   /** By service. */
   readonly routes: Readonly<Record<string, RouteRule>>;
-  /** Servers of one service that this node uses. */
+  /** The maximum number of servers per service that this node uses. */
   readonly subset: number;
   readonly breaker: BreakerConfig;
-  /** Calls a second to one server above which it is a hot spot. */
+  /** The calls per second to one server above which it is a hot spot. */
   readonly hotSpotAbove?: number;
 }
 
 type SourcedRule = RoutingRule & Pick<ListedRule, "source">;
 
-/** Services for which something else than the configuration may hold. */
+/** The maximum number of services with settings or rules that are set at run time. */
 export const maxRoutes = 1000;
 
 /**
- * How this node shares out its calls. What the program or an operator said holds before the
- * configuration, and what was said of one service before what was said of all.
+ * The load balancing settings of this node. Those set at run time override the configuration, and
+ * those for one service override those for all.
  *
- * Routing rules add up instead, so that an operator's canary cannot remove a tenant's pin by
- * accident: those of the configuration, then the program's, then the cluster's. A rule replaces an
+ * Routing rules are concatenated instead, so that an operator's canary cannot remove a tenant's pin
+ * by accident: the configuration's, then the program's, then the cluster's. A rule replaces an
  * earlier one of the same name, in its position.
  */
 export class RouteRules {
   readonly #settings: () => RouteSettings;
-  /** By service; of all under the empty name. */
+  /** The settings made at run time, by service. The empty name stands for all services. */
   readonly #given: Map<string, RouteRule>;
   readonly #cluster: Map<string, readonly RoutingRule[]>;
-  /** Of services that have rules, until the next change. */
+  /** The compiled rules by service, cached until the next change. */
   readonly #tables = new Map<string, RuleTable>();
   #tablesRevision = -1;
   #seen: RouteSettings | undefined;
@@ -50,7 +50,7 @@ export class RouteRules {
     this.#given = given;
   }
 
-  /** Grows with every change. */
+  /** Increases with every change. */
   get revision(): number {
     const settings = this.#settings();
     if (settings !== this.#seen) {
@@ -60,17 +60,14 @@ export class RouteRules {
     return this.#revision;
   }
 
-  /** See {@linkcode RouteSettings}. */
   get subset(): number {
     return this.#settings().subset;
   }
 
-  /** See {@linkcode RouteSettings}. */
   get breaker(): BreakerConfig {
     return this.#settings().breaker;
   }
 
-  /** See {@linkcode RouteSettings}. */
   get hotSpotAbove(): number {
     return this.#settings().hotSpotAbove ?? defaultHotSpotRate;
   }
@@ -80,7 +77,7 @@ export class RouteRules {
     return this.#of(service).findLast((it) => it?.balancer !== undefined)!.balancer!;
   }
 
-  /** The weights of a service's nodes; those that it does not name have 1. */
+  /** The weights of a service's nodes. Unlisted nodes have weight 1. */
   weights(service: string): Readonly<Record<string, number>> {
     return Object.assign({}, ...this.#of(service).map((it) => it?.weights));
   }
@@ -135,7 +132,7 @@ export class RouteRules {
     return table;
   }
 
-  /** The balancers that are named, and where. */
+  /** Returns the balancers that the configuration names, each with its key. */
   named(): { readonly where: string; readonly balancer: string }[] {
     const { balancer, routes } = this.#settings();
     return [
@@ -162,7 +159,7 @@ export class RouteRules {
     this.#revision++;
   }
 
-  /** What holds for a service, the strongest last. */
+  /** Returns the settings that apply to a service, in increasing order of precedence. */
   #of(service: string): (RouteRule | undefined)[] {
     const settings = this.#settings();
     const configured = Object.hasOwn(settings.routes, service)

@@ -1,29 +1,28 @@
 /**
- * Routing: which nodes could take a call, and which are worth asking first.
+ * Routing: finds the nodes that are eligible for a call, and ranks them for the balancer.
  *
- * Able is every node whose record in the directory names the service in the client's version or a
- * higher one, this node included. Able nodes fall into ranks, and a balancer chooses within the
- * best rank that is not empty: a link that answers (as the one to itself does), one whose latest
- * ping is not answered yet or whose node drains, no link but no reason against dialling, nodes that
- * say themselves that the service is not well there, and last those that are silent,
- * whose breaker is open, that have no weight, that failed to answer a dial lately or are believed
- * dead, by whomever: only a dial can tell, and where gossip does not get through it is often wrong.
- * A degraded node stays where it is, with half of its weight: so it is not idle, and is found out
- * to be well again, and where all are degraded none loses anything. Nodes that lack the method, as
- * those do that a rolling update has not reached, are asked only where all do, or the caller names
- * one, so that somebody says so. A node that has left, in its own words, is not able at all.
+ * A node, including this one, is eligible if its directory record lists the service in the client's
+ * version or higher, and it has not left. Routing rules may narrow these to a group
+ * (rules/method_routes.ts). The balancer chooses within the best non-empty rank:
+ * - Linked and healthy. The loopback link always is.
+ * - Held back: its latest ping is unanswered, or the service is draining.
+ * - Not linked, with no reason against dialling.
+ * - Unhealthy according to the service's own health check.
+ * - Avoided: silent, circuit breaker open, weight 0, recently failed a dial, or reported dead. Only
+ *   a dial can confirm a death, and gossip is often wrong where it is blocked.
+ * - Lacks the method, as during a rolling update. Called only if all nodes lack it or the caller
+ *   names one, so that the caller gets a clear error.
  *
- * Of many servers this node uses some, its subset, others than the next node does, so that all have
- * work and none has a link to everybody. While calls go to those of them that are linked, the rest
- * is dialled in the background, a few at a time. So are the failed and the dead, one at a time and
- * rarer and rarer: nobody else may tell this node that they are back. Word of a newer start makes
- * all forgotten. Servers of other datacenters are offered once those of this one are full. A
- * balancer that keeps related work together chooses among all that can be reached, linked or not.
+ * A degraded node keeps its rank at half weight. It still gets calls, so its recovery is noticed,
+ * and nothing changes if all nodes are degraded.
  *
- * Routing rules come before all this: they narrow the able nodes to a group (rules/method_routes.ts).
+ * With many servers, each node uses its own subset, so that all servers get work and no node links
+ * to all of them. Unlinked servers of the subset are dialled in the background, a few at a time.
+ * Failed and dead ones are redialled one at a time with backoff, because nothing else may report
+ * their return. A new incarnation resets the backoff. Other datacenters are used once this one is
+ * full. A balancer with affinity chooses among all reachable nodes, linked or not.
  *
- * Ranking is paid for once in 100 ms, or when the directory, a link or a breaker changed, not at
- * each call.
+ * A ranking is cached for 100 ms, or until the directory, a link or a circuit breaker changes.
  */
 import { BreakerGroup, cheaperOfTwo, subset } from "@mycnet/protocols/balancing";
 import type { NodeRef } from "@mycnet/protocols/frame";
@@ -71,39 +70,42 @@ import {
 } from "./server_node.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
-/** What is known of one service. */
+/** The routing state of one service. */
 interface ServiceNodes {
-  /** By method; under undefined for choices that name none. */
+  /** By method. Choices that name no method use the key undefined. */
   readonly methods: Map<string | undefined, MethodServers>;
   /** By node. */
   readonly usages: Map<string, ServiceUsage>;
-  /** Where its calls are counted. Those of the runtime's own services are counted apart. */
+  /** The counters for its calls. The runtime's own services have separate ones. */
   readonly counts: RoutingCounts;
 }
 
-/** A choice among what is left. */
+/** The constraints on the choice of a node. */
 export interface Choice {
   readonly balancer: Balancer;
-  /** What the balancer is told. Default: the target's. */
+  /** The balancer's input. Default: the target's. */
   readonly selection?: Selection;
-  /** This node and no other. */
+  /** The only node that may be chosen. */
   readonly only?: string;
-  /** Not these. */
+  /** Nodes that must not be chosen. */
   readonly excluded?: ReadonlySet<string>;
 }
 
-/** Calls of one service that may wait for a server to appear, and half of those of all services. */
+/**
+ * The maximum number of calls per service that wait for a server. The total for all services is
+ * twice this.
+ */
 const maxWaiting = 10_000;
-/** Services of which something is remembered, whether anybody serves them or not. */
+/** The number of services with routing state, served or not, above which idle state is dropped. */
 const maxServices = 1000;
 /** Methods of one service with latencies and breakers of their own. Further ones share theirs. */
 const maxMethods = 128;
 const rankingLastsMs = 100;
-/** Background dials at once. */
+/** The maximum number of concurrent background dials. */
 const dialsAtOnce = 4;
-/** The same for nodes that failed or are believed dead: each may take its whole timeout. */
+/** The same limit for failed or dead nodes. Each such dial may take its whole timeout. */
 const revivalsAtOnce = 1;
-/** For how long a node is avoided that could not be dialled. */
+/** The backoff during which a node is avoided after a failed dial. */
 const avoidance = { initial: 250, cap: 30_000, least: 0.5 };
 /** Ranks the nodes that can serve a call, and lets a balancer choose within the best rank. */
 export class Routing {
@@ -117,15 +119,13 @@ export class Routing {
   readonly #rules: RouteRules;
   readonly #ways = new Map<string, Way>();
   readonly #services = new Map<string, ServiceNodes>();
-  /** With the service that each waits for. */
+  /** The callbacks of calls that wait for a server, each with its service. */
   readonly #waiting = new Map<() => void, string>();
   readonly #waits = new Shares(2 * maxWaiting);
   #linkRevision = 0;
   #dials = 0;
 
-  /**
-   * @param parts `left` tells of nodes that are not to be dialled, since they said that they leave.
-   */
+  /** @param parts `left` returns true for nodes that have said goodbye, and must not be dialled. */
   constructor(
     parts: {
       host: Host;
@@ -145,18 +145,19 @@ export class Routing {
     this.#left = parts.left ?? (() => false);
   }
 
-  /** A link came or went. */
+  /** Invalidates the rankings after a link has come up or gone down. */
   linksChanged(): void {
     this.#linkRevision++;
   }
 
-  /** The directory changed: whoever waits for a server looks again. */
+  /** Wakes the calls that wait for a server. */
   directoryChanged(): void {
     for (const look of [...this.#waiting.keys()]) look();
   }
 
   /**
-   * Has `look` run whenever the directory changes. False: too many wait for this service already.
+   * Runs `look` at each change of the directory. Returns false if too many calls already wait for
+   * this service.
    */
   wait(service: string, look: () => void): boolean {
     if (!this.#waits.take(service)) return false;
@@ -177,11 +178,11 @@ export class Routing {
     this.#waits.give(service);
   }
 
-  /** A node to try, or undefined when there is none (left). `now` is the host's. */
+  /** Returns a node to try, or undefined if there is none. `now` is the host's time. */
   choose(target: RoutingTarget, now: number, choice: Choice): ServerNode | undefined {
     this.refresh(target, now);
     const chosen = this.#chooseFrom(target, choice);
-    // Health may change without notice: look again rather than use what has just gone.
+    // A link can become unusable without an event. Rank again if the chosen one has.
     if (chosen?.link === undefined || chosen.link.usable) return chosen;
     this.#rank(target, now, target.revision);
     return this.#chooseFrom(target, choice);
@@ -204,8 +205,8 @@ export class Routing {
   }
 
   /**
-   * Whether a node that is not excluded is said to have the method, as of the last choice.
-   * @param linked true: and answers on a link.
+   * Returns true if a node that is not excluded has the method, according to the last ranking.
+   * @param linked True to consider only nodes with a usable link.
    */
   offered({ able }: RoutingTarget, excluded: ReadonlySet<string>, linked: boolean): boolean {
     const worst = linked ? unlinkedRank : lackingRank;
@@ -213,8 +214,8 @@ export class Routing {
   }
 
   /**
-   * The nodes that stand in the rack of one, if others can be reached elsewhere: where a node is lost,
-   * its rack may be.
+   * Returns the nodes in a lost node's rack, which may have failed with it. Empty if no node
+   * elsewhere is reachable.
    */
   rackOf(
     { able }: RoutingTarget,
@@ -228,7 +229,7 @@ export class Routing {
     return able.filter(isThere).map(({ node }) => node.id);
   }
 
-  /** What speaks for and against each node, as of the last choice. */
+  /** Explains the status of each node in the last ranking. */
   explain(
     { able, best, reachable, service }: RoutingTarget,
     balancer: Balancer,
@@ -274,7 +275,7 @@ export class Routing {
       const index = balancer.select(nodes, selection);
       const chosen = nodes[index];
       if (chosen !== undefined) return chosen;
-      // If it is async, what it throws would end the process.
+      // An async balancer returns a promise, whose unhandled rejection would end the process.
       eventual<unknown>(index)?.catch(() => {});
       this.#failed(
         balancer,
@@ -310,10 +311,9 @@ export class Routing {
   }
 
   /**
-   * In place of a link without room: another of several that has some, or this one once it has.
-   * Where no link takes one more stream, another is dialled.
-   * @param streaming true for room for a stream. Rejects with `overloaded` if there is no way to it
-   * now.
+   * Returns a replacement for a full link: another link with free capacity, or the same one once it
+   * is writable. If all links are at their stream limit, dials another.
+   * @param streaming True if the link must accept a stream. Rejects with `overloaded` if none does.
    */
   roomy(node: ServerNode, lacking: PeerLink, streaming: boolean): PeerLink | Promise<PeerLink> {
     const use = streaming ? "stream" : "spread";
@@ -327,13 +327,13 @@ export class Routing {
     });
   }
 
-  /** Whether a start of a node is linked and answers. */
+  /** Returns true if this incarnation of a node has a usable link. */
   stands({ id, generation }: NodeRef): boolean {
     const link = this.#peers.link(id);
     return link?.usable === true && link.peer.generation === generation;
   }
 
-  /** A usable link to a node, dialled if need be. */
+  /** Returns a usable link to a node, dialling if necessary. */
   connect(node: ServerNode): Promise<PeerLink> {
     return node.way.dialling ??= this.#dial(node.way);
   }
@@ -343,10 +343,7 @@ export class Routing {
     return this.#view.serving(service);
   }
 
-  /**
-   * Some of the nodes that offer a service and are not asked, since the policy does not let them
-   * serve it.
-   */
+  /** Returns some of the nodes that offer a service but are denied by policy. */
   denied(service: string): readonly string[] {
     return this.#view.denied(service);
   }
@@ -354,14 +351,14 @@ export class Routing {
   async #dial(node: Way): Promise<PeerLink> {
     this.#dials++;
     try {
-      // What a link does later is nobody's call.
+      // The link outlives the call, and must not inherit its context.
       const link = await outsideCalls(() => this.#peers.connect(node.id));
       node.failures = 0;
       node.avoidUntil = 0;
       return link;
     } catch (error) {
       const avoidMs = backoffMs(avoidance, node.failures, this.#host.random());
-      // What this process is short of is not the other's failure.
+      // A local limit is not the other node's failure.
       if (codeOf(error) !== "overloaded") node.failures++;
       node.avoidUntil = this.#host.now() + avoidMs;
       throw error;
@@ -389,7 +386,7 @@ export class Routing {
     this.#warm(target, used, now);
   }
 
-  /** Among whom calls are shared out. */
+  /** Returns the nodes that the balancer chooses from. */
   #sharing(
     able: readonly RankedNode[],
     reachable: readonly ServerNode[],
@@ -399,21 +396,22 @@ export class Routing {
     if (used === reachable) return nearest(best);
     const own = new Set(used);
     const ours = best.filter((it) => own.has(it));
-    // Until a quarter of its own are linked, this node makes do with whoever is.
+    // Until a quarter of the subset is linked, use any node of the best rank.
     return nearest(4 * ours.length >= used.length ? ours : best);
   }
 
-  /** Dials some of its own without a link, while others do the work. */
+  /** Dials unlinked nodes of the subset in the background. */
   #warm({ able, narrow }: RoutingTarget, used: readonly ServerNode[], now: number): void {
     const idle = able.filter(({ node: { way }, rank }) =>
       rank >= unlinkedRank && rank !== lackingRank && way.link === undefined &&
       way.dialling === undefined && !way.left && now >= way.avoidUntil
     );
     const best = bestRank(able);
-    // Where nobody is linked, calls dial, unless a routing rule lets them go elsewhere.
+    // If no node is linked, the calls themselves dial, unless a routing rule lets them go
+    // elsewhere.
     const callsDial = narrow === undefined && (best === unlinkedRank || best >= avoidedRank);
     if (idle.length === 0 || callsDial) return;
-    // Those that would be its own if they could be reached are tried again, too.
+    // Also redial the nodes that would be in the subset if they were reachable.
     const hoped = subset(able.map(({ node }) => node), this.#rules.subset);
     for (const { node, rank } of idle) {
       const gone = rank !== unlinkedRank;
@@ -437,7 +435,9 @@ export class Routing {
     return service;
   }
 
-  /** Names that nobody serves get no entry of their own, so that they cannot fill the bound. */
+  /**
+   * Methods that no node serves get no entry of their own, so that they cannot use up the limit.
+   */
   #method(
     { methods }: ServiceNodes,
     name: string | undefined,
@@ -459,7 +459,8 @@ export class Routing {
     const group = this.#method(service, target.method, offers);
     const { hotSpotAbove } = this.#rules;
     const able: RankedNode[] = [];
-    // What is gone leaves the work to the others: half of those may be cut off, and not all of them.
+    // The limit on open circuit breakers is a share of the usable servers, so that some always
+    // remain.
     let present = 0;
     for (const offer of offers) {
       const { node: id, generation, version, methods, dialable, leaving, trouble } = offer;
@@ -506,7 +507,9 @@ export class Routing {
     return node;
   }
 
-  /** The rank of a node by what links and peers say; undefined when there is no way to it. */
+  /**
+   * Returns a node's rank according to its links and peer state; undefined if it is unreachable.
+   */
   #look(node: ServerNode, dialable: boolean, now: number): number | undefined {
     const { way } = node;
     const link = this.#peers.link(node.id, "spread");
@@ -526,12 +529,12 @@ export class Routing {
     if (!dialable && (peer?.addresses.length ?? 0) === 0) return undefined;
     node.health = peer?.health ?? "healthy";
     if (peer !== undefined) this.#place(node, peer);
-    // What is known of the start before says nothing of this one.
+    // Ignore the state of an earlier incarnation.
     const known = peer !== undefined && peer.generation >= way.generation ? peer : undefined;
     way.left = known?.state === "left";
-    // With a link that is up and not usable it is silent: it computes, or is dead.
+    // A link that is up but not usable means that the node is busy or dead.
     const silent = known?.links.some(({ state }) => state === "up") === true;
-    // Gossip gets no answer from it, though others may.
+    // It does not answer this node's gossip probes, though it may answer others.
     const deaf = known?.state === "alive" && known.health === "unhealthy";
     const lost = known?.state === "dead" || way.left || silent || deaf;
     return lost || now < way.avoidUntil ? avoidedRank : unlinkedRank;
@@ -549,7 +552,7 @@ export class Routing {
         : 2;}
   }
 
-  /** Forgets the idle; those that still serve are made anew by the next ranking. */
+  /** Drops the state of idle nodes. The next ranking recreates it for those that still serve. */
   #forget(): void {
     const busy = new Set<string>();
     for (const [name, { methods, usages }] of this.#services) {
@@ -568,5 +571,4 @@ export class Routing {
   }
 }
 
-/** Where a node stands. */
 type Place = Pick<NodeDescription, "id" | "datacenter" | "rack" | "capacity">;

@@ -1,17 +1,15 @@
 /**
- * One call being served: from the bytes of its input to the bytes of its answer.
+ * One incoming call, from the bytes of its input to the bytes of its response.
  *
- * The way is: decode, middleware, parse the input, run the handler, parse what
- * came back through the middleware, encode, answer. A method of one answer whose schemas and handler
- * are synchronous goes that way without one promise. Two ends are kept apart.
- * *Over* is the exchange's: it was answered, or the caller is gone. *Released*
- * is the handler's: it has really finished, and only then does its place under
- * the limit of concurrent calls become free, or callers that give up at once
- * could start handlers without bound. A call that is over but not released has
- * its signal aborted and its nested calls cancelled. One that nobody has begun with yet (backlog.ts)
- * is released as soon as it is over. What a handler has answered
- * with a stream is closed then; a source that does not come to an end within a
- * moment is silent, does no work, and holds no place.
+ * The steps are: decode, run the middleware, validate the input, run the handler, validate the
+ * result, encode, respond. A unary method with synchronous schemas and handler needs no promise.
+ *
+ * A call ends in two steps. It is *over* when its exchange has ended: it has responded, or the
+ * caller is gone. It is *released* when its handler has finished. Only then is its slot in the
+ * concurrency limit freed, or callers that cancel at once could start handlers without bound. In
+ * between, its signal is aborted, its nested calls are cancelled, and its stream is closed. A
+ * stream that does not close promptly is assumed to be idle, and frees its slot anyway. A call that
+ * is still queued (backlog.ts) is released as soon as it is over.
  */
 import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -48,11 +46,11 @@ import { isEndless, type ServedMethod } from "./served_method.ts";
 import { meantForCaller } from "./handler_errors.ts";
 
 const nothing = new Uint8Array(0);
-/** Retries that a caller who names no budget grants to nested calls. */
+/** The retry budget for nested calls if the caller sent none. */
 const defaultRetryBudget = 2;
-/** How long a source that was closed may keep its place, in ms. */
+/** How long a stream that is being closed may keep its slot. */
 const closingMs = 100;
-/** How long a stream may take for its first item before the caller is told that it is served, in ms. */
+/** If a stream has no item after this long, the caller is told that it was accepted. */
 const acceptMs = 100;
 /** In a drain, an endless stream ends once it has had no item for this long, in ms. */
 const quietMs = 20;
@@ -62,25 +60,28 @@ export type ServerExchange =
   & Pick<IncomingExchange, "respond" | "fail" | "item" | "grant">
   & {
     readonly link?: Pick<PeerLink, "full" | "takesCritical" | "writable">;
-    /** True: what the handler comes to is wanted even if its caller gives up. */
+    /** True if the handler's result is recorded even if the caller cancels. */
     readonly keeps?: boolean;
-    /** Of one that `keeps`: tells the caller that this node answers no more, by a failure that is not the handler's. */
+    /**
+     * For an exchange that `keeps`: sends a failure to the caller without recording it as the
+     * result.
+     */
     part?(failure: Uint8Array): void;
-    /** Tells the caller that it is served. Absent: the answer is one, and says so itself. */
+    /** Tells the caller that its stream was accepted. */
     accept?(): void;
-    /** The handler has finished, whether it answered or not. */
+    /** Called when the handler has finished, whether or not it responded. */
     released?(): void;
   };
 
-/** What a served call needs of the server. */
+/** The part of the server that a served call uses. */
 export interface ServedCallOwner {
   readonly host: Host;
   readonly clock: TurnClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
-  /** How busy this process is, as answers say it; undefined while it is idle. */
+  /** The load reported in responses; undefined while the process is idle. */
   readonly loadHint: number | undefined;
-  /** The handler has finished; with a code, the call failed. */
+  /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: ServedCall, code: string | undefined): void;
 }
 
@@ -106,17 +107,16 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   over = false;
   /** True once the handler has finished. */
   finished = false;
-  /** True once it has left the backlog, or never was there. */
+  /** True once the call has started, directly or from the backlog. */
   begun = false;
-  /** Its place in the backlog, if it had to wait; given up with the call. */
+  /** The call's entry in the backlog, if it had to wait. Disposed when the call is released. */
   waiting: Disposable | undefined;
-  /** What it belongs to, where its caller traces. */
+  /** The caller's trace context, if any. */
   readonly trace: TraceContext | undefined;
   /** Ends with the handler; undefined without a tracer. */
   span: Span | undefined;
-  /** Of one that is timed: when it was let in, and for how many calls it stands (meter.ts). */
+  /** For a sampled call: when it was admitted, and the weight of the sample (meter.ts). */
   timing: { readonly sinceMs: number; readonly times: number } | undefined;
-  /** Why it failed. */
   #failure: { readonly code: string; readonly message: string } | undefined;
   readonly #owner: ServedCallOwner;
   readonly #exchange: ServerExchange;
@@ -130,12 +130,12 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   #nested: Set<NestedCall> | undefined;
   #uploaded: ItemQueue<unknown> | undefined;
   #upload: ParsedUpload | undefined;
-  /** What the handler answers with, until it has ended. */
+  /** The handler's stream, until it has ended. */
   #source: Source<unknown> | undefined;
   #room: (() => void) | undefined;
-  /** True once it holds no place any more. */
+  /** True once the call has freed its slot. */
   #left = false;
-  /** Items, either way. */
+  /** The number of items sent and received. */
   #items = 0;
 
   constructor(
@@ -173,7 +173,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     }
   }
 
-  /** Starts. The bytes are valid during the call only. Never throws. */
+  /** Starts the call. `body` is valid only until this method returns. Never throws. */
   run(body: Uint8Array): void {
     this.begun = true;
     if (this.method.isSession) return this.#runSession(body);
@@ -217,12 +217,12 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     else this.#parse(input);
   }
 
-  /** It waited for so long before it was read, and so has less time left than it says. */
+  /** Shortens the deadline by the time that the request waited before it was read. */
   arrivedBefore(ms: number): void {
     this.#deadlineAt -= ms;
   }
 
-  /** There is more to do than can be done in time: it is not begun. */
+  /** Fails the call with `overloaded` without starting it. */
   refuse(): void {
     const { service, name } = this.method;
     const left = this.#deadlineAt === Infinity
@@ -238,7 +238,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     });
   }
 
-  // What the exchange tells.
+  // Events of the exchange.
 
   item(body: Uint8Array): void {
     const uploaded = this.#uploaded;
@@ -283,7 +283,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     });
   }
 
-  /** The server is going and waits no longer. */
+  /** Fails the call because the drain has ended. */
   shutDown(): void {
     if (this.over) return;
     const failure: Failure = {
@@ -295,14 +295,14 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
       // The caller of a session retries on the next owner.
       ...(this.method.isSession && { details: { notOwner: true } }),
     };
-    // After a reload, whoever comes back with the key gets what the handler comes to.
+    // After a reload, a retry with the same idempotency key gets the handler's result.
     if (this.#started && this.#exchange.keeps) {
       this.#exchange.part!(encodeFailure(failure));
     } else this.#answerFailure(failure);
     this.#abort(new CallError("closed", "this node is stopping or reloading"));
   }
 
-  // What nested calls and the handler's context ask.
+  // Methods for nested calls and the handler's context.
 
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
@@ -337,7 +337,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     this.#nested?.delete(nested);
   }
 
-  // The way through.
+  // Processing steps.
 
   async #runThroughMiddleware(input: unknown): Promise<void> {
     const { method } = this;
@@ -360,7 +360,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   #parse(input: unknown): void {
     const parsed = parseValue(this.method.definition.input, input);
     if (parsed instanceof Promise) {
-      // Later, and on another stack.
+      // The continuation runs on another stack, so the call context must be restored.
       parsed.then((result) => serveWithin(this, (it) => it.#invoke(result), true));
     } else this.#invoke(parsed);
   }
@@ -399,7 +399,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     try {
       const body = encodeBodyShared(parsed.value, "output");
       const { link } = this.#exchange;
-      // A link copies what it is given at once; what has to wait needs bytes of its own.
+      // A link copies the body at once, but a response that has to wait needs its own copy.
       this.#respond(link === undefined || link.full ? copyOf(body) : body);
     } catch (error) {
       this.#threw(error);
@@ -407,11 +407,12 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
   }
 
   #respond(body: Uint8Array): void {
-    // The deadline may pass here before it does for the caller, who would take half the work for all.
+    // The deadline may pass here first, and the caller would then take a partial result for a
+    // complete one.
     if (this.#aborted !== undefined && !this.#exchange.keeps) return this.#threw(this.#aborted);
     const { link } = this.#exchange;
     if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
-      // Or a burst of large answers would be more than the link holds.
+      // Wait, or a burst of large responses would overflow the link's buffer.
       link.writable(undefined, body.length).then(
         () => this.over ? this.#release() : this.#respond(body),
         (error) => codeOf(error) === "overloaded" ? this.#answerFailure(unread) : this.#release(),
@@ -450,7 +451,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
         }
         if (!this.#exchange.item(encodeBody(parsed.value, "item"))) await this.#writable();
       }
-      // The caller had left before there was a source, which was not closed with the others then.
+      // The caller may have left before the stream existed, in which case it has not been closed
+      // yet.
       this.#closeSource();
     } catch (error) {
       this.#threw(error);
@@ -458,7 +460,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     }
   }
 
-  /** Nobody wants more of the items. */
+  /** Closes the handler's stream, and then releases the call. */
   #closeSource(): void {
     const source = this.#source;
     if (source === undefined) return;
@@ -506,14 +508,16 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     this.#answerFailure({ code: "application", message, mayHaveRun: true, errorName, data });
   }
 
-  /** What the caller is told of something that was thrown. */
+  /** Converts a thrown error to the failure that the caller sees. */
   #failureOf(error: unknown): Failure {
     const inChain = this.sessionCall !== undefined || this.sessions !== undefined;
     return meantForCaller(error, this.#started, inChain) ??
       this.#internal("Service handler failed.", errorFields(error));
   }
 
-  /** What the caller is told of a result that the declared schema refuses; the log learns which field. */
+  /**
+   * Returns the failure for a result that does not match its schema. Only the log names the field.
+   */
   #badOutput(part: string, issues: readonly SchemaIssue[], more?: LogFields): Failure {
     return this.#internal("Service handler returned a value that does not match its schema.", {
       part,
@@ -538,7 +542,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     this.#release();
   }
 
-  /** The caller is gone. */
+  /** Ends the call because the caller is gone. */
   #abandon(reason: CallError): void {
     this.over = true;
     this.#failure = reason;
@@ -562,7 +566,7 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
     this.#closeSource();
   }
 
-  /** The handler has finished. */
+  /** Releases the call after its handler has finished. */
   #release(): void {
     this.finished = true;
     this.#leave();

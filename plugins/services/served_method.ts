@@ -16,13 +16,19 @@ export interface ServedMethod {
   readonly kind: MiddlewareCall["kind"];
   /** True for a method of a session type, whose calls carry a `SessionCall`. */
   readonly isSession?: boolean;
-  /** True once a call of it may go on after its handler has returned (core/kit/call_context.ts). */
+  /**
+   * True once it is known that a call may continue after its handler has returned
+   * (core/kit/call_context.ts).
+   */
   lasting: boolean;
   // deno-lint-ignore no-explicit-any -- the types of handlers were checked where they were passed to serve.
   readonly handler: (input: any, context: any) => unknown;
 }
 
-/** Whether a drain need not wait for a stream. The runtime's own clients reopen theirs elsewhere. */
+/**
+ * Returns true if a drain need not wait for a stream. The runtime's own clients reopen theirs
+ * elsewhere.
+ */
 export function isEndless({ definition, service }: ServedMethod): boolean {
   return definition.stream !== undefined &&
     (definition.endless ?? isRuntimeService(service.name));

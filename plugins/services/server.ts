@@ -1,15 +1,14 @@
 /**
- * The serving side: which methods this node serves, and who may still enter.
+ * The serving side: the methods that this node serves, and the admission of calls.
  *
- * A call is refused at the door, before anything is decoded, when nobody serves
- * the method, or when the caller has as many under way as it may. Such refusals say
- * `mayHaveRun: false`, so that the caller can go elsewhere. Who is let in while there is much to do
- * waits for its turn (backlog.ts). A service leaves
- * once nobody chooses it any more (service_node.ts sees to that): it goes on taking
- * calls, which were on their way, until none is under way, and then takes no
- * more. Endless streams end at their next pause, so that subscribers can move to another node.
- * When its time is over before that, what is still running is told to
- * stop and its callers get an answer.
+ * A call is refused before its body is decoded if the method is not served, or its caller is at the
+ * concurrency limit. Such refusals have `mayHaveRun: false`, so the caller can try another node. An
+ * admitted call is queued while the event loop is busy (backlog.ts).
+ *
+ * A service drains after it has been withdrawn from the directory (service_node.ts). It keeps
+ * accepting calls that were already on their way, until none is in flight. Endless streams end at
+ * their next pause, so that subscribers can move to another node. If the drain times out, running
+ * handlers are aborted and their callers get an error.
  */
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
@@ -45,33 +44,32 @@ import { LoadMeter } from "./load_meter.ts";
 import { enterKeyed } from "./keyed_call.ts";
 
 /**
- * Inputs of one caller that may be in their handlers at once, in bytes, and half of those of all
- * callers. A link has the same bound for what it waits for; but a call that was given up keeps its input
- * until its handler has finished, and so may many, over many links.
+ * The maximum input bytes per caller in running handlers. The total for all callers is twice this.
+ * A link has the same limit for pending input, but cancelled calls keep their input until their
+ * handlers finish, and may come over many links.
  */
 const maxInputBytes = 256 * 1024 * 1024;
 /** Inputs up to this size are not counted: the number of calls bounds them. */
 const smallBytes = 4096;
 
-/** The bounds of a server. */
 interface ServerLimits {
-  /** Handlers running at once for one caller; for all together twice as many. */
+  /** The maximum number of running handlers per caller. The total for all callers is twice this. */
   readonly maxConcurrentCalls: number;
-  /** How deep a call may be nested in others. */
+  /** The maximum depth of nested calls. */
   readonly maxDepth: number;
-  /** Idempotency keys that are remembered with what came of them. */
+  /** The limits on cached responses for idempotency keys. */
   readonly results: ResultLimits;
-  /** How often each caller may call a service, where that is not for its program to say. */
+  /** Configured per-caller rate limits by service. They override the program's. */
   readonly rates: ReadonlyMap<string, Rate>;
 }
 
-/** What a server has done since it started. */
+/** Counts of incoming calls since the server started. */
 interface ServerCounts {
   /** Calls whose handler finished without failing. */
   served: number;
   /** Calls that failed, or whose caller left. */
   failed: number;
-  /** Calls that were not let in. */
+  /** Calls that were not admitted. */
   refused: number;
 }
 
@@ -79,14 +77,16 @@ interface ServerCounts {
 class Service {
   readonly definition: ServiceDefinition;
   readonly calls = new Bag<ServedCall>();
-  /** Who may call it, as its program says. */
+  /** The allowed callers that the program set. */
   readonly allow: readonly AllowedCaller[] | undefined;
-  /** How often each caller may call it, as its program says. */
+  /** The per-caller rate limit that the program set. */
   readonly rate: Rate | undefined;
-  /** The same by the limits that held when it was last called, which have the last word. */
+  /** The rate limiter in force, as of `limits`. */
   limiter: RateLimiter | undefined;
   limits: ServerLimits | undefined;
-  /** The same by the policy of this revision, which has the last word. */
+  /**
+   * The allowed callers in force, as of the policy's `revision`. The policy overrides the program.
+   */
   allowed: readonly AllowedCaller[] | undefined;
   revision = -1;
   leaving = false;
@@ -106,7 +106,6 @@ interface Route extends ServedMethod {
   readonly meter: MethodMeter;
 }
 
-/** What {@linkcode ServiceServer} needs. */
 interface ServerParts {
   readonly host: Host;
   readonly clock: TurnClock;
@@ -114,7 +113,7 @@ interface ServerParts {
   readonly chain: MiddlewareChain;
   /** Read at each call, so that it may be changed while the node runs. */
   readonly limits: () => ServerLimits;
-  /** Idempotency keys, of earlier servers too. */
+  /** The idempotency keys. They survive reloads. */
   readonly keys: KeyedRequests;
   readonly tracing: Tracing;
   readonly policy: Policy;
@@ -124,7 +123,7 @@ interface ServerParts {
 
 const notReady = "the service has not passed its health check on this node yet";
 
-/** An exchange that brings a call. */
+/** The exchange of an incoming call. */
 type IncomingCall = ServerExchange & {
   readonly link: Pick<PeerLink, "peer" | "tags" | "full" | "writable" | "catchingUp">;
 };
@@ -146,11 +145,11 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   readonly #services = new Map<string, Service>();
   /** By `service/method`. */
   readonly #routes = new Map<string, Route>();
-  /** Handlers running, by the node that called. */
+  /** Running handlers, by calling node. */
   readonly #places: Shares;
   /** Bytes of their inputs. */
   readonly #inputs = new Shares(2 * maxInputBytes);
-  /** Who waits for a service that leaves to have no call any more. */
+  /** The callbacks of drains that wait for calls to finish. */
   readonly #draining = new Set<() => void>();
 
   constructor(parts: ServerParts) {
@@ -171,17 +170,17 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.#backlog = new Backlog({ host, clock, deadlines, begin });
   }
 
-  /** Idempotency keys that are remembered. */
+  /** The number of cached idempotency keys. */
   get keys(): number {
     return this.#keyed.size;
   }
 
-  /** Handlers running now. */
+  /** The number of admitted calls that have not been released. */
   get active(): number {
     return this.#places.total;
   }
 
-  /** The same without the calls of the runtime's own services. */
+  /** Like `active`, without the calls of the runtime's own services. */
   get activeUserCalls(): number {
     let calls = this.active;
     for (const [name, service] of this.#services) {
@@ -190,17 +189,17 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     return calls;
   }
 
-  /** Calls that wait for this process to have time. */
+  /** The number of calls in the backlog. */
   get waiting(): number {
     return this.#backlog.size;
   }
 
-  /** How busy this process is, as answers say it; undefined while it is idle. */
+  /** The load reported in responses; undefined while the process is idle. */
   get loadHint(): number | undefined {
     return this.#load.read(this.clock.now());
   }
 
-  /** What was counted of each method. */
+  /** Returns the statistics of each method. */
   figures(): MethodStatistics[] {
     const nowMs = this.host.now();
     return Array.from(this.#routes.values(), ({ service, name, meter }) => ({
@@ -211,9 +210,9 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   }
 
   /**
-   * Starts to serve.
-   * @throws {MycnetError} `duplicate_handler` when this node serves that name already,
-   * `invalid_argument` naming the method that has no handler, or for a rate that is none.
+   * Starts serving a service.
+   * @throws {MycnetError} `duplicate_handler` if this node already serves that name;
+   * `invalid_argument` for a method without a handler, or an invalid rate.
    */
   add(
     definition: ServiceDefinition,
@@ -267,8 +266,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   }
 
   /**
-   * Serves until no call is under way, at most `drainMs`, then ends what is; the name is free
-   * afterwards. Services that leave at the same time go together, since one may need another.
+   * Waits up to `drainMs` for a service's calls, fails the rest, and removes the service. Services
+   * that drain at the same time are removed together, because one may call another.
    */
   async drain(name: string, drainMs: number): Promise<void> {
     const service = this.#services.get(name);
@@ -283,7 +282,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     service.leaving = true;
     for (const call of service.calls) call.leave();
     this.#draining.add(wake);
-    // Another call may have come in between the end of the last and this turn.
+    // Loop, because another call may have arrived since the last one ended.
     while (!late && this.#services.values().some((it) => it.leaving && it.calls.size > 0)) {
       await new Promise<void>((resolve) => look = resolve);
     }
@@ -295,7 +294,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     }
   }
 
-  /** To be told at the end of each turn in which the clock was read. */
+  /** Must be called at the end of each turn in which the clock was read. */
   turnOver(): void {
     this.#backlog.turnOver();
   }
@@ -304,7 +303,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.#backlog[Symbol.dispose]();
   }
 
-  /** A call arrives. The body is valid during this call only. Never throws. */
+  /** Handles an incoming call. `body` is valid only until this method returns. Never throws. */
   request(
     exchange: IncomingCall,
     fields: MessageFields,
@@ -412,7 +411,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     if (owner.leaving && owner.calls.size === 0) { for (const wake of this.#draining) wake(); }
   }
 
-  /** Why whoever is at the other end of a link may not call a service; undefined: it may. */
+  /** Returns why a link's peer may not call a service, or undefined if it may. */
   #denied(service: Service, link: IncomingCall["link"]): string | undefined {
     const { definition: { name }, revision, allow } = service;
     const policy = this.#policy;
@@ -427,7 +426,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     return reason;
   }
 
-  /** How long a caller has to wait before it may call a service again, in ms. */
+  /** Applies the rate limit. Returns how long the caller must wait, or 0 if it may call now. */
   #waitMs(service: Service, caller: Principal, fields: MessageFields): number {
     const limits = this.#limits();
     if (service.limits !== limits) {
@@ -438,7 +437,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     return service.limiter?.take(rateKey(caller, fields), this.clock.now()) ?? 0;
   }
 
-  /** Takes the place of one more call. Says why there is none. */
+  /** Takes a concurrency slot for a call. Returns the reason if none is free. */
   #enter(id: string, bytes: number, priority: Priority = "normal"): string | undefined {
     const placed = this.#places.take(id) ||
       (this.#backlog.makeRoom(id, priority) && this.#places.take(id));
@@ -458,7 +457,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     if (bytes > smallBytes) this.#inputs.give(id, bytes);
   }
 
-  /** Refuses a call that had a place. */
+  /** Refuses a call that has taken a slot, and frees it. */
   #turnAway(
     id: string,
     bytes: number,
@@ -514,8 +513,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
 }
 
 /**
- * Whose rate a call counts against: the gateway client that it names, or else the calling node. A
- * hyphae is not trusted to name one, and a nested call only inherits the name.
+ * Returns the rate limit key of a call: the gateway client that it names, or else the calling node.
+ * A hyphae is not trusted to name a client, and a nested call only inherits the name.
  */
 function rateKey({ id, type }: Principal, { metadata }: MessageFields): string {
   const decoded = type === "hyphae" || metadata === undefined
@@ -525,7 +524,7 @@ function rateKey({ id, type }: Principal, { metadata }: MessageFields): string {
   return client === undefined ? id : `client ${client.slice(0, 512)}`;
 }
 
-/** True for functions that are sure to go on after they have returned. */
+/** Returns true for async and generator functions, which continue after they have returned. */
 function isAsyncFunction(handler: unknown): boolean {
   return Object.prototype.toString.call(handler) !== "[object Function]";
 }

@@ -1,12 +1,14 @@
 /**
- * A node as a server of one method: what balancers see of it, and what is learnt of it by asking.
+ * The caller's state for one server of one method: the view that balancers get, updated by each
+ * call's outcome.
  *
- * Latency and failures differ by method, so each has a {@linkcode ServerNode} with a breaker of its
- * own. The methods of one service share their calls in flight ({@linkcode ServiceUsage}), and all
- * services share the {@linkcode Way} to the node. A failure that is the node's own counts as a slow
- * answer, and several in a row open the breaker; but not those of a node that has too much to do: it
- * does what it can, and without it the others would have more. A lost link says nothing of the server: whoever
- * answers again is asked again, and who does not is found out by dialling.
+ * Latency and failures differ by method, so each method has its own {@linkcode ServerNode} and
+ * circuit breaker. The methods of a service share their in-flight count ({@linkcode ServiceUsage}),
+ * and all services share the node's connection state ({@linkcode Way}).
+ *
+ * A server-side failure counts as a slow response, and several in a row open the breaker. Overload
+ * does not open it, because that would shift the load to the other servers. A lost link is not held
+ * against the server: the next dial shows whether it is down.
  */
 import { Breaker, type BreakerGroup, hashText, PeakEwma, score } from "@mycnet/protocols/balancing";
 import type { PeerLink } from "../../core/contracts/peers.ts";
@@ -14,14 +16,14 @@ import type { Candidate } from "../../core/contracts/services.ts";
 import type { HealthStatus } from "../../core/contracts/telemetry.ts";
 import { HotSpotDetector } from "./hot_spot.ts";
 
-/** What the field of the frame says of a node that is full. */
+/** The value of the frame's load field for a fully loaded node. */
 export const fullLoad = 0xffff;
 /**
- * For how long a node's word of its load holds. News comes with answers alone, so a node that is
- * spared for being busy could never take it back.
+ * How long a reported load is valid. Reports come only with responses, so a node that is avoided
+ * for being busy could otherwise never recover.
  */
 const loadLastsMs = 10_000;
-/** Failures that are the server's, as far as one can tell: another might have answered. */
+/** Failures that are attributed to the server, because another one might have succeeded. */
 const serverFailures: ReadonlySet<string> = new Set([
   "unavailable",
   "overloaded",
@@ -29,46 +31,49 @@ const serverFailures: ReadonlySet<string> = new Set([
   "deadline_exceeded",
 ]);
 
-/** A timeout that a caller has shortened opens no breaker below this, in ms: a pause is as long. */
+/**
+ * A caller's shortened timeout below this never opens a breaker, because a brief pause can last as
+ * long.
+ */
 const leastTimeoutMs = 100;
 
 /** For how long a server counts as full after `overloaded`, in ms. It doubles until it answers. */
 const refusalMs = { initial: 250, cap: 4000 };
 
-/** From this distance on a node stands in another datacenter. */
+/** The distance of a node in another datacenter. */
 export const farAway = 4;
 
-/** How calls have been shared out since the node started. */
+/** Routing counters since the node started. */
 export interface RoutingCounts {
   /** Requests that were sent to a server. */
   routed: number;
-  /** Of those, the ones that stayed in this datacenter. */
+  /** Requests that stayed in this datacenter. */
   near: number;
   /** Calls that failed because no server was found. */
   stranded: number;
-  /** Changes of a service's weights, be it by rule or by health. */
+  /** Changes of a service's weights, caused by rules or by health. */
   rebalanced: number;
   /** Times that a server became a hot spot. */
   hotSpots: number;
 }
 
-/** What is known of the way to a node, whatever is wanted there. */
+/** The link, dial failures and load of one server node, shared by all services. */
 export class Way {
   readonly id: string;
   link: PeerLink | undefined;
-  /** Under way, shared by all calls that wait for it. */
+  /** The dial in progress, shared by all calls that wait for it. */
   dialling: Promise<PeerLink> | undefined;
-  /** The latest start that is known to serve. */
+  /** The latest incarnation that is known to serve. */
   generation = 0;
-  /** True: it said goodbye, and is not dialled unasked. */
+  /** True if the node said goodbye. It is then not dialled in the background. */
   left = false;
-  /** Dials in a row that failed. */
+  /** Consecutive failed dials. */
   failures = 0;
-  /** Monotonic time until which it counts as hard to reach. */
+  /** The monotonic time until which the node is avoided. */
   avoidUntil = 0;
   /** See {@linkcode Candidate}. */
   load = 0;
-  /** Monotonic time at which it said so. */
+  /** The monotonic time at which `load` was reported. */
   loadAt = 0;
   readonly hotSpot = new HotSpotDetector();
 
@@ -77,13 +82,13 @@ export class Way {
   }
 }
 
-/** What the servers of one method have in common. */
+/** The state shared by all servers of one method. */
 export class MethodServers {
   readonly breakers: BreakerGroup;
   /** Undefined for choices that name no method. */
   readonly method: string | undefined;
   readonly nodes = new Map<string, ServerNode>();
-  /** A moving average of the answers of all servers, in ms; undefined before the first. */
+  /** The moving average of the latency over all servers; undefined before the first response. */
   usualMs: number | undefined;
 
   constructor(method: string | undefined, breakers: BreakerGroup) {
@@ -116,7 +121,7 @@ export class ServerNode implements Candidate {
   readonly usage: ServiceUsage;
   readonly way: Way;
   readonly breaker: Breaker;
-  /** How much it belongs to this node's subset. */
+  /** The hash score that decides whether the server is in this node's subset. */
   readonly score: number;
   health: HealthStatus = "healthy";
   roundTripMs: number | undefined;
@@ -143,7 +148,7 @@ export class ServerNode implements Candidate {
   readonly #changed: () => void;
   #generation = 0;
 
-  /** @param changed runs when its breaker admits others than before. */
+  /** @param changed Runs when the server's availability changes, which invalidates rankings. */
   constructor(
     way: Way,
     self: string,
@@ -164,7 +169,7 @@ export class ServerNode implements Candidate {
     this.#changed = changed;
   }
 
-  /** The latest start that is known to serve. */
+  /** The latest incarnation that is known to serve. */
   get generation(): number {
     return this.way.generation;
   }
@@ -178,7 +183,7 @@ export class ServerNode implements Candidate {
     this.way.link = link;
   }
 
-  /** Looks again at what changes by itself. A new start is judged anew. */
+  /** Updates the values that decay over time, and resets them for a new incarnation. */
   refresh(generation: number, nowMs: number): void {
     if (generation > this.#generation) {
       this.#generation = generation;
@@ -193,14 +198,17 @@ export class ServerNode implements Candidate {
     this.load = nowMs - this.way.loadAt < loadLastsMs ? this.way.load : 0;
   }
 
-  /** Whether breakers let a call through. Where no method is named: for any that was called. */
+  /**
+   * Returns true if the circuit breaker admits a call. Without a method, that of any called method
+   * suffices.
+   */
   admits(nowMs: number): boolean {
     if (this.#group.method !== undefined || this.#wasAsked) return this.breaker.admits(nowMs);
     const called = this.#called();
     return called.length === 0 || called.some(({ breaker }) => breaker.admits(nowMs));
   }
 
-  /** The breakers that are not closed, in words; those of all methods where none is named. */
+  /** Describes the breakers that are not closed. Without a method, it covers all called methods. */
   breakerNotes(): string[] {
     const nodes = this.#group.method === undefined ? this.#called() : [this];
     return nodes.filter(({ breaker }) => breaker.state !== "closed").map((it) => {
@@ -209,7 +217,7 @@ export class ServerNode implements Candidate {
     });
   }
 
-  /** The methods that were called on this start of the server. */
+  /** The methods that were called on this incarnation of the server. */
   #called(): ServerNode[] {
     return this.usage.methods.filter((it) => it.#wasAsked && it.#generation === this.#generation);
   }
@@ -221,9 +229,9 @@ export class ServerNode implements Candidate {
   }
 
   /**
-   * A request goes there.
-   * @param hasItems true for a stream or an upload, which may be idle for long: it counts only
-   * against others of its method.
+   * Records that a request was sent.
+   * @param hasItems True for a stream or an upload. It may be idle for long, so it counts only for
+   * its own method.
    */
   asked(hasItems: boolean): void {
     if (hasItems) this.inFlight++;
@@ -237,9 +245,9 @@ export class ServerNode implements Candidate {
   }
 
   /**
-   * It has answered.
-   * @param tookMs undefined for what takes as long as the caller likes, as a stream does.
-   * @param load as the frame says it; undefined: idle.
+   * Records a response.
+   * @param tookMs Undefined for a stream or an upload, whose duration depends on the caller.
+   * @param load The frame's load field. Absent: idle.
    */
   answered(tookMs: number | undefined, nowMs: number, load = 0): void {
     this.load = this.way.load = load / fullLoad;
@@ -253,14 +261,14 @@ export class ServerNode implements Candidate {
     if (this.breaker.answered()) this.#changed();
   }
 
-  /** It serves a stream, which may go on for ever: that is an answer, and no news of how long one takes. */
+  /** Records that a stream is being served. This counts as a success, without a latency sample. */
   serves(): void {
     if (this.breaker.answered()) this.#changed();
   }
 
   /**
-   * It has failed, after `tookMs` of the `patienceMs` that there were. Failures that are the call's
-   * own count for nothing.
+   * Records a failure after `tookMs` of a timeout of `patienceMs`. Failures caused by the call
+   * itself are ignored.
    */
   failed(code: string, tookMs: number, patienceMs: number, nowMs: number): void {
     if (!serverFailures.has(code)) return;
@@ -271,8 +279,7 @@ export class ServerNode implements Candidate {
       if (this.breaker.isOverLimit) this.#refused(nowMs);
       return;
     }
-    // Whoever tries it later finds a server of which nothing is known, and does not wait for it to
-    // be forgiven.
+    // Reset the latency, so that the penalty does not outlast the open breaker.
     this.#latency.forget();
     this.#changed();
   }
@@ -286,8 +293,8 @@ export class ServerNode implements Candidate {
   }
 
   /**
-   * A timeout shorter than the method's own has passed. That is evidence against the server only as
-   * far as the method's answers usually come sooner.
+   * Records the expiry of a timeout shorter than the method's own. It counts against the server
+   * only if the method usually responds sooner.
    */
   timedOutEarly(tookMs: number, patienceMs: number, nowMs: number): void {
     const { usualMs = Infinity } = this.#group;
@@ -298,7 +305,7 @@ export class ServerNode implements Candidate {
     }
   }
 
-  /** The request is over, however it ended. */
+  /** Records the end of a request, whatever its outcome. */
   released(hasItems: boolean): void {
     if (hasItems) this.inFlight--;
     else this.usage.addInFlight(-1);

@@ -63,39 +63,41 @@ import { ServiceServer } from "./server.ts";
 import { SessionRouter } from "./session_router.ts";
 import type { LayerSettings } from "./config.ts";
 
-/** How long those who are linked may take to hear that services leave, in ms: they are a round trip away, or not well. */
+/**
+ * The longest wait for linked nodes to confirm that services are withdrawn. Healthy ones need one
+ * round trip.
+ */
 const longestHearingMs = 1000;
 /** A Raft member serves until its node stops: it may be the only voter. */
 const servedWhileDrained = "mycnet.coordination";
 
-/** What the layer needs. */
 interface LayerParts {
   readonly host: Host;
   readonly peers: Peers;
   readonly identity: Identity;
-  /** Who may serve what. */
+  /** Decides which nodes may serve which services. */
   readonly policy: Policy;
   readonly spores: Spores;
   readonly latent: LatentExchange;
   readonly balancers: LiveList<Balancer>;
-  /** Read when needed, so that they may be changed. */
+  /** Read at each use, so that the settings can be reloaded. */
   readonly settings: () => LayerSettings;
-  /** What membership says of a node. Absent: nothing. */
+  /** A node's state according to membership, if known. */
   readonly stateOf?: (id: string) => NodeState | undefined;
-  /** Of earlier layers of this node. Default: there were none. */
+  /** The state kept across reloads. Default: empty. */
   readonly memory?: ServiceMemory;
   /** Default: no tracer. */
   readonly tracing?: Tracing;
 }
 
 /**
- * The service layer of a node: server, caller, directory and their links put together.
+ * The service layer of a node: connects the server, the caller and the directory.
  *
- * It owns what must be stopped in an order. First the services leave the
- * directory, so that nobody chooses them any more; then all who are linked say
- * that they have heard, behind which no call of theirs can come; then what is
- * under way drains. So a service that leaves costs nobody a call, not even one
- * that may not be repeated. Last the directory goes quiet, and the deadlines.
+ * It stops in an order that fails no call, not even one that cannot be retried:
+ * - The services are withdrawn from the directory.
+ * - All linked nodes confirm that, so no further call of theirs can arrive.
+ * - In-flight calls drain.
+ * - The directory and the deadline timers stop.
  */
 export class ServiceNode implements Services, AsyncDisposable {
   static {
@@ -118,13 +120,13 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #calls: CallCounts = { made: 0, failed: 0, retried: 0, hedged: 0 };
   readonly #parking = new ParkingLot();
   readonly #descriptions = new Map<string, ServiceDescription>();
-  /** Of services that say how they do. */
+  /** The health checks of the services that have one. */
   readonly #checks = new Map<string, ServiceCheck>();
   readonly #hints = new Map<string, { readonly addresses: string; readonly hint: Disposable }>();
   readonly #stop = new DisposableStack();
-  /** How long calls of single services may take when they leave, in ms, where that was said. */
+  /** The drain timeouts of individual services, where set. */
   readonly #drainMs = new Map<string, number | undefined>();
-  /** Services on their way out. */
+  /** The drains in progress. */
   readonly #leaving = new Set<Promise<void>>();
   #stopping: Promise<void> | undefined;
 
@@ -184,7 +186,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       directory.linked(peer.id, peer.generation);
       routing.linksChanged();
-      routing.directoryChanged(); // It may be to one that membership had given up.
+      routing.directoryChanged(); // The link may be to a node that membership had declared dead.
     }));
     this.#stop.use(host.on(linkDown, () => routing.linksChanged()));
     this.#stop.use(host.on(peerDown, ({ peer, left }) => {
@@ -194,7 +196,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       if (type === "reaped") this.#gossip.forget(member.id);
       else this.#gossip.heard(member);
       routing.linksChanged();
-      routing.directoryChanged(); // Whoever waits for a server looks again.
+      routing.directoryChanged(); // Wake the calls that wait for a server.
     }));
     this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
     const { cluster } = self;
@@ -338,23 +340,26 @@ export class ServiceNode implements Services, AsyncDisposable {
     return this.#sessions.use(log);
   }
 
-  /** What gossip tells of this node's services. */
+  /** The gossip tag with the hash of this node's record. */
   get tag(): GossipTag {
     return this.#gossip;
   }
 
-  /** Members that were there before this layer. */
+  /** Adds the members that were known before this layer started. */
   heardOf(members: readonly Member[]): void {
     for (const member of members) this.#gossip.heard(member);
   }
 
-  /** Where this node can be reached, for its record. */
+  /** Publishes this node's addresses in its record. */
   setAddresses(addresses: readonly string[]): void {
     const own = this.#directory.own.addresses;
     if (addresses.join(" ") !== own.join(" ")) this.#directory.publish({ addresses });
   }
 
-  /** Degraded while most of the places for calls are taken, others will not call what is served here, or the default balancer does not run. */
+  /**
+   * Reports degraded if a service is denied by policy, not ready or unhealthy, a configured
+   * balancer is not running, or the concurrency limit is nearly reached.
+   */
   health(): HealthReport {
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
       .find((it) => it !== undefined);
@@ -432,7 +437,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     return this.#parts.settings().drainTimeoutMs;
   }
 
-  /** Leaves with all services, then stops. Calls still being made fail with `closed`. */
+  /** Drains all services, then stops. Outgoing calls that still wait fail with `closed`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.#stopping ??= this.#dispose();
   }
@@ -491,7 +496,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     return check.trouble?.reason ?? "its health check has not passed yet";
   }
 
-  /** Why others do not call a service of this node, if they have the policy that this node has. */
+  /** Returns why nodes with this node's policy would not call a service here, if they would not. */
   #denied(name: string): string | undefined {
     const { policy, identity: { self } } = this.#parts;
     const reason = policy.refusal(self, "serve", name);
@@ -499,12 +504,17 @@ export class ServiceNode implements Services, AsyncDisposable {
       `other nodes will not call "${name}" on this node: ${reason} (plugins.policy.allow)`;
   }
 
-  /** What membership says of a node that no link proves to be there. */
+  /**
+   * Returns a node's state: alive if it has a usable link, and otherwise according to membership.
+   */
   #stateOf(id: string): NodeState | undefined {
     return this.#parts.peers.link(id)?.usable === true ? "alive" : this.#parts.stateOf?.(id);
   }
 
-  /** True for a node that is not shown: to be called dead is not to be dead, so it may still be dialled. */
+  /**
+   * Returns true for a node that is left out of listings. One that is reported dead may still be
+   * dialled.
+   */
   #gone(id: string): boolean {
     const state = this.#stateOf(id);
     return state === "dead" || state === "left";
@@ -517,7 +527,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#directory.publish({ services, troubles: this.#troubles }, this.#ruleFields(services));
   }
 
-  /** What this node's record says for the routing rules of its callers. */
+  /** Returns the fields of this node's record that its callers' routing rules use. */
   #ruleFields(services: readonly ServiceDescription[]): Parameters<Directory["assertFits"]>[1] {
     const { metadata = {} } = this.#parts.identity.self;
     const ruled = services.map(({ name }) => name).filter((it) =>
@@ -540,7 +550,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     );
   }
 
-  /** What services say of themselves that are not well here. */
+  /** The health reports of this node's services that are not healthy. */
   get #troubles(): Readonly<Record<string, HealthReport>> | undefined {
     const found = [...this.#checks].flatMap(([name, { ready, trouble }]) =>
       !ready || trouble === undefined ? [] : [[name, trouble] as const]
@@ -576,7 +586,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#routing.directoryChanged();
   }
 
-  /** Tells the peers where a node says it can be reached; who answers there has to prove who it is. */
+  /** Adds a record's addresses as a hint. The handshake still verifies the node that answers. */
   #hint({ node, addresses }: ServiceRecord, gone: boolean): void {
     const known = this.#hints.get(node);
     const wanted = gone ? "" : addresses.join(" ");
@@ -589,7 +599,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       const hint = peers.learn({ id: node, addresses, source: "directory", keep: false });
       this.#hints.set(node, { addresses: wanted, hint });
     } catch (error) {
-      // The peers hold as many as they may. What the node serves is known all the same.
+      // The address book is full. The node's services are still known.
       host.log.debug("Failed to add a node from the service directory as a peer.", {
         node,
         error: textOf(error),
@@ -598,27 +608,29 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 }
 
-/** Whether a balancer can be had; the rules of `adaptive` need no plugin. */
+/** Returns true if a balancer is available. `adaptive` works without its plugin. */
 function runs(name: string, balancers: LiveList<Balancer>): boolean {
   return name === "adaptive" || balancers.entries().some((it) => it.plugin === name);
 }
 
-/** What the calls of a node remember over a reload, which makes the layer itself anew. */
+/** The state of the service layer that survives a reload. */
 export class ServiceMemory {
-  /** What became of calls with an idempotency key that were served here. */
+  /** The results of incoming calls with an idempotency key. */
   readonly keys: KeyedRequests;
-  /** Where calls with one went. Has the same limits as the responses that a server caches. */
+  /**
+   * The nodes that outgoing calls with an idempotency key went to. Has the same limits as `keys`.
+   */
   readonly places: LruCache<KeyedPlace> = new LruCache(() => defaultResultLimits);
   readonly allowance: RetryAllowance = new RetryAllowance();
-  /** How calls are shared out, where the program or an operator said so. */
+  /** The load balancing settings made at run time. */
   readonly routes = new Map<string, RouteRule>();
   /** The last valid routing rules of the cluster, by service. */
   readonly clusterRules = new Map<string, readonly RoutingRule[]>();
   readonly ruleCounts: RuleCounts = new RuleCounts();
-  /** This node serves others no more. */
+  /** True once this node has started to drain. */
   drains = false;
 
-  /** @param now monotonic milliseconds. */
+  /** @param now Returns monotonic milliseconds. */
   constructor(now: () => number) {
     this.keys = new KeyedRequests({ now });
   }

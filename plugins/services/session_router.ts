@@ -134,7 +134,6 @@ export class SessionType {
   }
 }
 
-/** What {@linkcode SessionRouter} needs. */
 interface RouterParts {
   readonly host: Host;
   readonly peers: Peers;

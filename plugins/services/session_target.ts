@@ -1,4 +1,4 @@
-/** What a caller knows of a session's method, from a definition or from the directory. */
+/** The caller's description of a session's method, from a definition or from the directory. */
 import type { MethodDescription, ServiceDefinition } from "../../core/contracts/services.ts";
 import type { SessionDefinition } from "../../core/contracts/sessions.ts";
 import { describeMethod } from "../../core/kit/define_service.ts";

@@ -5,12 +5,10 @@ import { ItemQueue } from "./items.ts";
 import { decodeBody } from "./wire.ts";
 import { OutgoingCall } from "./outgoing_call.ts";
 
-/** A call that is answered by items. It starts when the first is asked for. */
+/** A call that returns a stream. It starts when the first item is requested. */
 export class StreamCall extends OutgoingCall {
-  /** The items. */
   readonly items: ItemQueue<unknown>;
 
-  /** Does not start yet. */
   constructor(parts: CallParts, plan: CallPlan, args: CallArguments, body: Uint8Array) {
     super(parts, plan, args, body);
     this.items = new ItemQueue({

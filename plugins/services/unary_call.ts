@@ -4,14 +4,13 @@ import { type CallArguments, type CallParts, type CallPlan, takenOver } from "./
 import { decodeBody } from "./wire.ts";
 import { type FirstAttempt, OutgoingCall } from "./outgoing_call.ts";
 
-/** A call with one answer. */
+/** A call with a single response. */
 export class UnaryCall extends OutgoingCall {
-  /** The answer. */
   readonly result: Promise<unknown>;
   #resolve!: (value: unknown) => void;
   #reject!: (error: CallError) => void;
 
-  /** Starts at once. */
+  /** Starts the call at once. */
   constructor(
     parts: CallParts,
     plan: CallPlan,
@@ -27,7 +26,7 @@ export class UnaryCall extends OutgoingCall {
     this.begin();
   }
 
-  /** Nobody wants the answer any more, and nobody gets one. */
+  /** Cancels the call. `result` then never settles. */
   drop(): void {
     this.abandon();
   }

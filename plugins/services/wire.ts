@@ -1,14 +1,13 @@
 /**
- * Calls on the wire.
+ * The wire format of service calls.
  *
- * A call is an exchange of type `service.call`: the route says `service/method`, the body is the input
- * in MessagePack (empty for undefined, which MessagePack cannot say). Items and answers are bodies of
- * the same kind. Failures are those of core/kit/failure.ts. Metadata is a map of strings in the frame's
- * metadata field; the key `:depth`, which users cannot write, counts how deep a call is nested, so that
- * services calling each other in a circle come to an end.
+ * A call is an exchange of type `service.call`. Its route is `service/method`, and its body is the
+ * input in MessagePack, or empty for undefined, which MessagePack cannot represent. Items and
+ * responses are encoded alike. Failures are defined in core/kit/failure.ts.
  *
- * Everything read here came over a network: reading checks each part, returns
- * undefined for what makes no sense, and throws nothing.
+ * Metadata is a map of strings in the frame's metadata field. The reserved key `:depth` holds the
+ * call's nesting depth, which ends call cycles. Received metadata is untrusted: decoding validates
+ * every part, and returns undefined instead of throwing.
  */
 import { decode, encode, encodeShared } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
@@ -16,9 +15,9 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import { CallError, type CallFailure, type Failure, maxBodyBytes } from "../../core/kit/failure.ts";
 import { copyOf } from "../../core/kit/slab.ts";
 
-/** Metadata: keys of one call. */
+/** The maximum number of metadata keys per call. */
 const maxMetadataKeys = 64;
-/** Metadata: bytes of one call, encoded. */
+/** The maximum encoded size of a call's metadata. */
 const maxMetadataBytes = 8192;
 
 const nothing = new Uint8Array(0);
@@ -30,15 +29,15 @@ const depthKey = ":depth";
 const sessionsKey = "mycnet.sessions";
 
 /**
- * A value as a body.
- * @param name what it is called in errors.
- * @throws what the codec throws for a value that cannot be sent, or {@linkcode CallError} `too_large`.
+ * Encodes a value as a body.
+ * @param name The value's name in error messages.
+ * @throws The codec's error for a value that cannot be sent, or {@linkcode CallError} `too_large`.
  */
 export function encodeBody(value: unknown, name?: string): Uint8Array {
   return copyOf(encodeBodyShared(value, name));
 }
 
-/** The same without bytes of its own: valid until the next value is encoded. */
+/** Like `encodeBody`, without a copy. The result is valid until the next value is encoded. */
 export function encodeBodyShared(value: unknown, name?: string): Uint8Array {
   if (value === undefined) return nothing;
   const body = encodeShared(value, name);
@@ -49,7 +48,7 @@ export function encodeBodyShared(value: unknown, name?: string): Uint8Array {
   );
 }
 
-/** What a body says. Throws what the codec throws for bytes that are not MessagePack. */
+/** Decodes a body. Throws if it is not valid MessagePack. */
 export function decodeBody(body: Uint8Array): unknown {
   return body.length === 0 ? undefined : decode(body);
 }
@@ -97,7 +96,6 @@ export function encodeMetadata(
   return bytes;
 }
 
-/** No metadata. */
 export const noMetadata: Readonly<Record<string, string>> = Object.freeze({});
 
 /** The metadata field of a call. */
@@ -107,7 +105,7 @@ interface DecodedMetadata {
   readonly sessions?: readonly string[];
 }
 
-/** Metadata and depth as they came; undefined when they are not what they should be. */
+/** Decodes the metadata field. Returns undefined if it is malformed. */
 export function decodeMetadata(
   bytes: Uint8Array,
 ): DecodedMetadata | undefined {
@@ -141,7 +139,7 @@ function invalid(message: string): CallError {
   return new CallError("invalid_argument", message);
 }
 
-/** What is said in place of an answer that would have to wait beside too many others. */
+/** The failure sent instead of a response when too many responses are queued on the link. */
 export const unread: Failure = Object.freeze({
   code: "overloaded",
   message: "too many unread responses are queued: read them, or make fewer concurrent calls",

@@ -105,7 +105,7 @@ export class Paths implements Disposable {
     this.#accepted.delete(member.groupKey);
   }
 
-  /** Looks for traffic at each of a link's own health checks, so that it needs no timer. */
+  /** Checks for traffic at each of a link's health checks, so that no extra timer is needed. */
   checked(link: Link): void {
     const dialled = link.direction === "dialled";
     const member = dialled || this.#accepted.size > 0 ? this.#links.get(link) : undefined;

@@ -7,8 +7,8 @@ import { relayKeyOf } from "./networks.ts";
 const maxRelays = 2;
 
 /**
- * Probes through a relay load a third node, so relays are tried only while the link's own pings
- * leave room for a gain, and less and less often if none is better.
+ * Probes through a relay load a third node. Relays are therefore tried only while the link's own
+ * pings show latency or loss that could be improved, and with backoff if none is better.
  */
 export class RelayTrials {
   readonly #context: PathsContext;

@@ -5,7 +5,7 @@ import { Carrier, type CarrierUser } from "./carrier.ts";
 
 const replayBytes = 256 * 1024;
 
-/** Looks after a connection while its peer has path channels. */
+/** Supervises a connection while its peer has path channels. */
 export interface Guardian {
   /** True while there are path channels, or they may return, so that written bytes are kept. */
   readonly protecting: boolean;
@@ -168,7 +168,10 @@ export class ResumableConnection implements Connection {
     queueMicrotask(() => this.#handlers?.closed(this.#lostWith));
   }
 
-  /** Writes what the carrier lacks, and lets the writer continue if there is room. */
+  /**
+   * Replays the bytes that the carrier has not sent, and resumes the writer if the buffer has
+   * space.
+   */
   pump(): void {
     const { stream, guardian } = this;
     const carrier = this.#carrier;
@@ -194,7 +197,7 @@ export class ResumableConnection implements Connection {
     if (fresh.length > 0) this.#handlers!.data(fresh);
   }
 
-  /** Tells a link from a path channel by the first four bytes. */
+  /** Distinguishes a link from a path channel by the first four bytes. */
   #sniff(bytes: Uint8Array): void {
     const divert = this.#divert!;
     const before = this.#matched;

@@ -13,7 +13,6 @@ const path = "/api/v1/routing";
 const body: z.ZodType<{ readonly service: string; readonly rules: readonly RoutingRule[] }> = z
   .strictObject({ service: z.string().max(63), rules: jsonRules });
 
-/** Returns the group of routes. */
 export function routingRoutes(
   rules: RouteRules,
   cluster: ClusterRules,

@@ -28,7 +28,6 @@ const prefix = `${kind}/${store}/`;
 const format = formatVersions["routing rules"];
 const stored = z.object({ format: z.literal(format), rules: jsonRules.nullable() });
 
-/** What {@linkcode ClusterRules} needs. */
 interface Parts {
   readonly host: Host;
   readonly spores: Spores;

@@ -34,7 +34,9 @@ export interface Route {
 /** A method as its routes see it. */
 interface RuledMethod {
   readonly routing: RoutingTarget;
-  /** The lowest version that will do. That of `routing` is higher where a caller prefers one. */
+  /**
+   * The lowest acceptable version. The version in `routing` is higher if the caller prefers one.
+   */
   readonly leastVersion: number;
 }
 
@@ -45,7 +47,6 @@ export interface RoutedMethod extends RuledMethod {
   rulesRevision: number;
 }
 
-/** What {@linkcode RuleRouter} needs. */
 interface RouterParts {
   readonly host: Host;
   readonly routing: Routing;
@@ -126,7 +127,7 @@ export class RuleRouter {
     return target.ruled = this.newRoutes(target);
   }
 
-  /** The same without the cache. */
+  /** Like `routesOf`, without the cache. */
   newRoutes(method: RuledMethod): MethodRoutes | undefined {
     const table = this.#rules.table(method.routing.service);
     return table && new MethodRoutes(table, method, this.#parts);
@@ -182,7 +183,10 @@ export class RuleRouter {
   }
 }
 
-/** Where no pool has a usable node: the first with one that is avoided, since only a dial can tell. */
+/**
+ * If no pool has a usable node, returns the first with an avoided one. Only a dial can confirm that
+ * it is down.
+ */
 function lastResort(route: Route, excluded: ReadonlySet<string> | undefined): Route {
   const { pool: { target }, next } = route;
   const hasOne = target.able.some(({ node, offer }) =>

@@ -1,4 +1,4 @@
-/** Reads from a node's signed directory record what routing rules select nodes by. */
+/** Reads the properties that routing rules match on from a node's signed directory record. */
 import { decode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import { X509Certificate } from "node:crypto";
