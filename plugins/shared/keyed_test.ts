@@ -195,14 +195,15 @@ Deno.test("an input is the same in whatever order its keys stand, and its lists 
   assert.deepEqual(inputBytes(undefined), inputBytes(undefined));
 });
 
-Deno.test("a repeat that is given up is let go of while the first still runs, and the others are told", async () => {
+Deno.test("an aborted repeat stops waiting, and other repeats still get the first result", async () => {
   const { requests } = make();
-  const enter = () => requests.enter("it", "it", "k", new Uint8Array(0), nobody);
-  const first = enter();
-  const [given, waiting] = [enter(), enter()];
-  assert(first.kind === "first" && given.kind === "repeat" && waiting.kind === "repeat");
-  given.leave();
-  assert.equal(await given.outcome, undefined);
-  first.recorder.respond(new Uint8Array(3));
-  assert.equal((await waiting.outcome)?.body.length, 3);
+  const enter = () => requests.enter("it", "it", "k", new Uint8Array(0));
+  const [first, aborted, waiting] = [enter(), enter(), enter()];
+  const controller = new AbortController();
+  const abandoned = aborted.replay(controller);
+  const replayed = waiting.replay(new AbortController());
+  controller.abort();
+  assert("code" in await abandoned);
+  first.record(true, new Uint8Array(3));
+  assert.deepEqual(await replayed, { ok: true, body: new Uint8Array(3) });
 });
