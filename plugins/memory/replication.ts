@@ -1,11 +1,16 @@
 /**
- * The plugin `replication`: keeps each memory on two nodes, and gives programs regions.
+ * The `replication` plugin: keeps each memory on two nodes, and provides regions to programs.
  *
- * A node has at most one replica of a memory (holding.ts). That is the primary (leadership.ts), which
- * finds and fills a backup and sends it checkpoints by the memory exchange; or a backup, which takes
- * over by itself when it loses its primary. Which is which, a record says (records.ts, and
- * `protocols/pages/record.ts` for why that is safe). memories.ts holds them together and answers other
- * nodes (questions.ts). Regions are one kind of memory (regions.ts, region.ts); views.ts shows them all.
+ * A node has at most one replica of a memory. The primary finds and fills a backup, and sends it
+ * checkpoints through the memory exchange. A backup takes over by itself when it loses its primary.
+ * A record in the coordination store assigns the roles; protocols/pages/record.ts explains why that
+ * is safe. The files in replication/:
+ *
+ * - memories.ts manages this node's replicas, and answers the requests in questions.ts.
+ * - holding.ts is one replica, and leadership.ts its role as primary.
+ * - records.ts reads and writes the records.
+ * - regions.ts and region.ts implement regions, one kind of memory.
+ * - views.ts has the admin routes, health and metrics.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
@@ -25,7 +30,7 @@ import { Regions } from "./replication/regions.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { Witnesses } from "./replication/witnesses.ts";
 
-/** The plugin. */
+/** The replication plugin. */
 const plugin: Plugin<Replication> = definePlugin({
   name: "replication",
   summary: "Replicates memory to a backup node, which takes over if the primary fails.",

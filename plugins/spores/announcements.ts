@@ -26,7 +26,6 @@ interface TypedLink {
   readonly peer: { readonly type: NodeType };
 }
 
-/** The dependencies of {@linkcode Announcements}. */
 interface AnnouncementParts<Link> {
   readonly host: Pick<Host, "now" | "after" | "random">;
   /** This node's type. */

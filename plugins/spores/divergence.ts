@@ -1,9 +1,11 @@
-/** Tells why this node's values differ from those of others, where gossip cannot mend that. */
+/** Health checks for spores that cannot converge: a full table, or a timestamp in the future. */
 import { sporeChanged, sporeRefused, type Spores } from "../../core/contracts/spores.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
 import type { Host } from "../../core/kernel/host.ts";
 
-/** How long a want of room is told of, in ms. While it lasts, comparisons bring the spore again. */
+/**
+ * How long a full table is reported. While it stays full, anti-entropy triggers the refusal again.
+ */
 const fullMs = 60_000;
 
 /** Reports why this node's values differ from other nodes' when gossip cannot repair them. */
@@ -11,7 +13,7 @@ export class Divergence implements Disposable {
   readonly #spores: Spores;
   readonly #stop = new DisposableStack();
   #full: { reason: string; atMs: number } | undefined;
-  /** No value has a later clock, so that the table need rarely be searched. */
+  /** An upper bound on the clocks of all values, so that the table is rarely searched. */
   #latest = 0;
 
   constructor(host: Host, spores: Spores) {
@@ -24,7 +26,7 @@ export class Divergence implements Disposable {
     }));
   }
 
-  /** @param maxSkewMs how far ahead other nodes let a clock be. */
+  /** @param maxSkewMs How far ahead of their clocks other nodes accept a timestamp. */
   health(maxSkewMs: number): HealthReport {
     const reason = this.#wantOfRoom() ?? this.#astray(maxSkewMs);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
@@ -40,7 +42,10 @@ export class Divergence implements Disposable {
     return `${full.reason}: raise maxRecords and maxBytes in plugins.spores`;
   }
 
-  /** It is not dated anew: if it is the present clock that is wrong, that would lose the write. */
+  /**
+   * Reports a value dated in the future. It is not re-dated: if the current clock is the wrong one,
+   * that would lose the write.
+   */
   #astray(maxSkewMs: number): string | undefined {
     const { table, now: { wallMs } } = this.#spores;
     const limit = (wallMs + maxSkewMs) * 1000;

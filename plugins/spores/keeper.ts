@@ -1,9 +1,11 @@
 /**
- * Keeps on disk the latent spores that are bound to nobody: values, and who was last seen where. So one
- * node that is left has them all. The file is a copy, written a moment after a change and verified when it
- * is read. It is a row of entries, each behind its length in four bytes: the whole may be larger than
- * anything that is decoded at once. Version 1 has no header; later versions start with `MYS` and a digit,
- * which is too large to be the length of an entry. With a state key the whole file is one encrypted record.
+ * Persists the unbound latent spores (values and node entries), so that one surviving node has them
+ * all.
+ *
+ * The file is a cache, written shortly after a change and verified when read. It is a sequence of
+ * entries, each with a four-byte length prefix, because the whole may be too large to decode at
+ * once. Version 1 has no header. Later versions start with `MYS` and a digit, which is too large to
+ * be an entry's length. With a state key, the whole file is one encrypted record.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { readSpore, type Spore } from "@mycnet/protocols/spore";
@@ -17,7 +19,10 @@ import { hasher } from "./kinds.ts";
 import { type NodeSpores, sporesPerTurn } from "./spores.ts";
 
 const file = "spores";
-/** From a change to its write, in ms, and one more for each spore: large tables are written rarely. */
+/**
+ * The delay from a change to its write. One ms per spore is added, so large tables are written
+ * rarely.
+ */
 const delayMs = 1000;
 const retryMs = 30_000;
 
@@ -37,7 +42,10 @@ function packed(entries: readonly Entry[]): Uint8Array {
   return bytes;
 }
 
-/** Passes over a spore that has changed on disk. @throws where the file is no row of entries any more. */
+/**
+ * Decodes the entries, skipping spores whose hash does not match. @throws if the framing is
+ * damaged.
+ */
 function* unpacked(bytes: Uint8Array): Generator<Entry> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   for (let at = 0; at < bytes.length;) {
@@ -53,7 +61,7 @@ function* unpacked(bytes: Uint8Array): Generator<Entry> {
 export class Keeper implements AsyncDisposable {
   /** Resolves when the file was read. */
   readonly loaded: Promise<void>;
-  /** Why the last write failed, or why none is made. */
+  /** Why the last write failed, or why writing is disabled. */
   problem: string | undefined;
   readonly #host: Host;
   readonly #spores: NodeSpores;
@@ -62,7 +70,10 @@ export class Keeper implements AsyncDisposable {
   readonly #listening: Disposable;
   #work: Promise<void>;
   #timer: Timer | undefined;
-  /** What is dated ahead of a clock that has gone back. It stays in the file, and is tried again. */
+  /**
+   * Entries dated in the future, because the clock was set back. They stay in the file and are
+   * retried.
+   */
   #early: Entry[] = [];
   #retry: Timer | undefined;
   #isStopped = false;
@@ -75,7 +86,7 @@ export class Keeper implements AsyncDisposable {
     this.#store = store;
     this.#cipher = RecordCipher.of(host);
     this.#listening = host.on(sporeChanged, ({ held: { spore }, gone }) => {
-      // When a node's services end, the time at which it was last seen is worth keeping.
+      // When a node's services expire, its last-seen time is worth saving.
       const matters = spore.tier === "latent" && (!spore.bound || gone && spore.type !== "hyphae");
       if (matters) this.#plan(delayMs + spores.table.tier("latent").size);
     });
@@ -137,7 +148,8 @@ export class Keeper implements AsyncDisposable {
   #flush(): void {
     this.#timer?.[Symbol.dispose]();
     this.#work = this.#work.then(async () => {
-      this.#timer = undefined; // Not before, so that one write at most waits for a slow disk.
+      // Cleared only here, so that at most one write queues behind a slow disk.
+      this.#timer = undefined;
       if (this.#isReadOnly) return;
       const { table, now } = this.#spores;
       const kept = table.tier("latent").values().filter(({ spore }) => !spore.bound)

@@ -1,10 +1,10 @@
 /**
- * What spores are about.
+ * The kinds of spores, with their keys and tiers.
  *
- *     services/<node>      what a node serves now                      latent
- *     node/<node>          what a node is, and where it was last       all tiers
- *     network/<history>    the cluster since its founding or recovery  primary, seed
- *     store/<name>/<key>   a value of `node.store`; empty: deleted     latent
+ * - `services/<node>` (latent): the services that a node currently serves.
+ * - `node/<node>` (all tiers): a node's description and last addresses.
+ * - `network/<history>` (primary, seed): the cluster since its bootstrap or last recovery.
+ * - `store/<name>/<key>` (latent): a value of `node.store`. An empty body is a tombstone.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { isNodeId } from "@mycnet/protocols/identity";
@@ -18,7 +18,10 @@ import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/service_record.ts";
 import { deletionMs } from "../shared/coordination/latent_tables.ts";
 
-/** How far ahead a deletion may end, in ms, with a day for clocks. No list shows one that takes room for ever. */
+/**
+ * The longest tombstone lifetime, plus a day for clock skew. Tombstones are not listed, so a
+ * permanent one would take space unnoticed.
+ */
 const longestDeletionMs = deletionMs.lasting + 86_400_000;
 
 const count = z.int().min(0);
@@ -28,9 +31,9 @@ const amount = z.number().optional();
 const nodeEntry = z.object({
   type: z.enum(["sclerotia", "rhizomorph"]),
   trust: count,
-  /** The start of the node that said so. */
+  /** The generation of the process that published the entry. */
   generation: count,
-  /** How many removals of its id its certificate knows of. */
+  /** The removal count in the node's certificate. */
   removals: count,
   addresses: z.array(z.string().max(255)).max(32).transform((all) => all.filter(isFullAddress)),
   version: label,
@@ -44,7 +47,10 @@ export type NodeEntry = z.output<typeof nodeEntry>;
 const networkEntry = z.object({
   /** How many recoveries led to this history. */
   epoch: count,
-  /** In a seed file: the how-manieth it is, how far coordination had got, and the hash of its other spores. */
+  /**
+   * In a seed file: its serial number, the coordination store's revision, and the hash of its other
+   * spores.
+   */
   file: z.object({ serial: count, revision: count, contents: z.string().max(64) }).optional(),
 });
 /** The body of a spore of the kind `network`. */
@@ -70,7 +76,7 @@ function readNode({ body, tier, subject, type, trust, signed: [, , chain] }: Spo
   return entry;
 }
 
-/** The kinds, as one node judges them. */
+/** Defines the kinds, with this node's rules for accepting them. */
 export function sporeKinds(
   { removals }: Identity,
   policy: Policy,
@@ -95,7 +101,7 @@ export function sporeKinds(
     store: {
       tiers: ["latent"],
       owned: false,
-      read: () => undefined, // Whoever reads a value brings its schema.
+      read: () => undefined, // The reader of a value supplies its schema.
       refusal: ({ cluster, type, origin: id, body, expiresAt }) =>
         body.length === 0 && (expiresAt || Infinity) > host.wallTime() + longestDeletionMs
           ? "it is a tombstone that would last longer than a week"

@@ -1,6 +1,6 @@
 /**
- * The plugin `latent`: spores by gossip over links, as `protocols/spore/gossip.ts` decides. It is
- * always present, since calls find their servers by it. It also says what and where this node is.
+ * The `latent` plugin: gossips spores over links, driven by protocols/spore/gossip.ts, and
+ * publishes this node's entry. It is always present, because calls find their servers through it.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type MessageFields, messageTypes, noFields } from "@mycnet/protocols/frame";
@@ -47,10 +47,13 @@ import { Announcements } from "./announcements.ts";
 import type { NodeEntry } from "./kinds.ts";
 import { OldDirectoryPeers } from "./old_directory.ts";
 
-/** Of the class `service`, which clients may send too: who may write what is judged spore by spore. */
+/**
+ * A frame type of the class `service`, which clients may send too. Write permission is checked per
+ * spore.
+ */
 const frameType = messageTypes["service.directory"];
 const lastInLine: MessageFields = Object.freeze({ priority: "low" });
-/** How long a session may take, in ms. */
+/** The timeout of an anti-entropy session. */
 const sessionMs = 30_000;
 
 const plugin: Plugin<LatentExchange> = definePlugin({
@@ -127,7 +130,6 @@ function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
   return kind === "node" || kind === "services" && (value as ServiceRecord).services.length === 0;
 }
 
-/** What a {@linkcode LinkExchange} is made with. */
 interface Parts {
   readonly id: string;
   /** This node's id. */
@@ -136,14 +138,14 @@ interface Parts {
   readonly host: Host;
   readonly spores: Spores;
   readonly peers: Peers;
-  /** True for a node that membership vouches for: nobody has to be asked about it. */
+  /** Whether membership reports a node as alive, so that no peer need be asked about it. */
   readonly isAlive: (node: string) => boolean;
   readonly config: () => { readonly interval: number; readonly fanout: number };
   /** Until this resolves, the node does not announce itself unless it serves something. */
   readonly booting?: NodeControl["booting"];
 }
 
-/** Gives the machine its links and its time. */
+/** Connects the spore gossip state machine to links and timers. */
 export class LinkExchange implements LatentExchange, Disposable {
   static {
     freeMethods(this);
@@ -155,7 +157,7 @@ export class LinkExchange implements LatentExchange, Disposable {
   readonly #parts: Parts;
   readonly #gossip: SporeGossip<PeerLink>;
   readonly #sending = new Set<PeerLink>();
-  /** Marks that have not been heard yet, by number. */
+  /** Unacknowledged marks, by number. */
   readonly #marks = new Map<number, { readonly link: PeerLink; readonly heard: () => void }>();
   readonly #sessions = new Map<PeerLink, PromiseWithResolvers<SporeOutcome | undefined>>();
   readonly #stop = new DisposableStack();
@@ -189,7 +191,7 @@ export class LinkExchange implements LatentExchange, Disposable {
         try {
           link.send(frameType, lastInLine, bytes);
         } catch {
-          // The link is going, which ends the wait at its other end.
+          // The link is closing, which also ends the peer's wait.
         }
       },
       refused: (link, refusal) => host.emit(sporeRefused, { ...refusal, from: link.peer.id }),
@@ -259,7 +261,10 @@ export class LinkExchange implements LatentExchange, Disposable {
     for (const { resolve } of this.#sessions.values()) resolve(undefined);
   }
 
-  /** Sends what waits for a link, as it has room; what is written in one turn goes out together. */
+  /**
+   * Sends a link's queued messages while it is writable. Messages written in one turn go out
+   * together.
+   */
   async #send(link: PeerLink): Promise<void> {
     const { signal } = this.#ended;
     this.#sending.add(link);
@@ -271,7 +276,7 @@ export class LinkExchange implements LatentExchange, Disposable {
         link.send(frameType, noFields, message);
       }
     } catch {
-      this.#forget(link); // It is going; whoever comes after it compares anew.
+      this.#forget(link); // The link is closing. Its replacement starts a new comparison.
     } finally {
       this.#sending.delete(link);
     }

@@ -21,7 +21,7 @@ const noticeName = "upgrade-this-node.calls-to-and-from-newer-nodes-fail";
 const empty = new Uint8Array(0);
 const notice = encode({ records: [[noticeName, 0, 0, 0, empty, empty, []]] });
 
-/** Peers that health names. */
+/** Maximum peers named in the health report. */
 const maxNamed = 5;
 
 /** The linked peers that use the old directory. */
@@ -35,7 +35,10 @@ export class OldDirectoryPeers implements Disposable {
     this.#listening = host.on(linkDown, ({ link }) => void this.#links.delete(link));
   }
 
-  /** Looks at a message of the spores' frame type. True: it is from an old peer, and no spore. */
+  /**
+   * Inspects a message of the spores' frame type. Returns true if it is from an old peer and must
+   * be ignored.
+   */
   takes(link: PeerLink, body: Uint8Array): boolean {
     if (this.#links.has(link)) return true;
     if (!digestPrefix.every((byte, at) => body[at] === byte)) return false;

@@ -1,4 +1,7 @@
-/** The plugin `spores`: the table of signed records that a node holds. It is always present. */
+/**
+ * The `spores` plugin: the node's table of spores (signed replicated records). It is always
+ * present.
+ */
 import { defaultSporeTableConfig as usual } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";

@@ -1,11 +1,11 @@
 /**
- * The plugin `primary`: spores that a majority has committed.
+ * The `primary` plugin: spores committed by consensus.
  *
- * They stand in one table of the coordination store, which every node with this plugin follows. That
- * table is the tier: what is not in it is dropped here, so after a restore the backup's word counts
- * again. Any node can write to the store, so each spore must bear a full node's signature all the same.
- * One elected full node commits what the nodes say of themselves, each write on condition that nobody
- * else was faster. Without a majority the tier stays as it was last seen.
+ * They are kept in one table of the coordination store, which every node with this plugin watches.
+ * That table is authoritative: spores missing from it are dropped here, so after a restore the
+ * backup's contents apply again. Any node can write to the store, so each spore must still be
+ * signed by a full node. One elected full node commits the nodes' entries, with conditional writes.
+ * Without a quorum the tier stays as last seen.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { maySignSpores, readSpore, type SporeOutcome } from "@mycnet/protocols/spore";
@@ -35,10 +35,10 @@ import { adoptionMs } from "./spores.ts";
 const table = "spores";
 const tier = "primary";
 const partner = "coordination";
-/** Spores in one transaction. */
+/** Maximum spores per transaction. */
 const batch = 64;
 
-/** The plugin. */
+/** The primary spore plugin. */
 const plugin: Plugin<SporeExchange> = definePlugin({
   name: "primary",
   summary: "Commits the cluster's history and node list by consensus, as signed spores.",
@@ -82,12 +82,12 @@ const plugin: Plugin<SporeExchange> = definePlugin({
 });
 export default plugin;
 
-/** The primary tier of one node, and the table that it mirrors. */
+/** Mirrors the coordination store's table into this node's primary tier. */
 class Ledger {
   readonly #spores: Spores;
   readonly #engine: Coordination;
   readonly #turns = new Turns(16, "exchanges with the coordination store are already queued");
-  /** Of the last that was taken in: a slow answer must not undo a later change. */
+  /** The last revision applied, so that a slow response cannot undo a later change. */
   #revision = 0;
 
   constructor(spores: Spores, engine: Coordination) {
@@ -118,9 +118,10 @@ class Ledger {
       const signed = entries.flatMap(({ key, value }) => {
         if (value === undefined) return [];
         const spore = readSpore(decoded(value), hasher);
-        if (spore?.key !== key) return [null]; // Refused, as no spore of that subject.
+        if (spore?.key !== key) return [null]; // Rejected: not a spore for this key.
         const before = held.get(key)?.spore;
-        // Not by the hash: the same words under a spoilt signature count for nobody who comes later.
+        // Compare the signature too. With an invalid one, the same content would be rejected by
+        // later readers.
         const isSame = before && hasher(encode(before.signed)) === hasher(value);
         if (isSame || spore.clock > (before?.clock ?? 0)) gone.delete(key);
         return [spore.signed];
@@ -132,7 +133,9 @@ class Ledger {
     });
   }
 
-  /** Makes the table say what is known here. @returns how many spores were written. */
+  /**
+   * Updates the store's table from this node's knowledge. @returns The number of spores written.
+   */
   async #commit(revisions: ReadonlyMap<string, number>, signal: AbortSignal): Promise<number> {
     const spores = this.#spores;
     const history = await ownHistory(this.#engine, signal);

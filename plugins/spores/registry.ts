@@ -1,9 +1,10 @@
 /**
- * What the primary and the seed tier say: the nodes of the cluster, and its history.
+ * The contents of the primary and seed tiers: the cluster's nodes and its history.
  *
- * A *history* begins when the coordination group is founded or recovered, and its *epoch* counts the
- * recoveries before it. Of two histories that of the higher epoch goes on. Between equal epochs no
- * machine can know which decisions matter, so neither writes over the other, and a person is asked.
+ * A history starts when the Raft group is bootstrapped or recovered, and its epoch counts the
+ * recoveries before it. Of two histories, the one with the higher epoch wins. With equal epochs no
+ * program can know which decisions matter, so neither overwrites the other, and an operator must
+ * choose.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, type SporeTable, sporeTiers } from "@mycnet/protocols/spore";
@@ -21,10 +22,10 @@ export interface History {
   readonly epoch: number;
 }
 
-/** How long a writer that stops tries to hand its office on, in ms. Without a majority it cannot. */
+/** How long a stopping writer tries to hand over its leadership, which needs a quorum. */
 const farewellMs = 500;
 
-/** Stands for the office of writing a tier. @param id the instance id of the exchange. */
+/** Stands for election as a tier's writer. @param id The instance id of the exchange. */
 export function standAsWriter(
   setup: LockSetup,
   id: string,
@@ -52,7 +53,7 @@ export function ofKind(table: SporeTable, kind: string): HeldSpore[] {
   );
 }
 
-/** Why a history may not speak for the cluster, with what helps; undefined: it may. */
+/** Why a history conflicts with a seed spore, with the remedy. Undefined if it does not. */
 export function contest(table: SporeTable, own: History): string | undefined {
   const [rival] = ofKind(table, "network")
     .map(({ spore, value }) => ({ spore, epoch: (value as NetworkEntry).epoch }))
@@ -73,8 +74,8 @@ export function contest(table: SporeTable, own: History): string | undefined {
 }
 
 /**
- * The latest that any tier knows of each node, by id. The higher tiers copy from here, so it goes by
- * the node's start and then by its own word, not by rank.
+ * The latest entry of each node in any tier, by id. The higher tiers copy from this, so the highest
+ * generation wins, and then the node's own spore, regardless of rank.
  */
 export function latestNodes(table: SporeTable): Map<string, NodeEntry> {
   const nodes = new Map<string, NodeEntry>();
@@ -85,7 +86,7 @@ export function latestNodes(table: SporeTable): Map<string, NodeEntry> {
   return nodes;
 }
 
-/** What is to be said of every node that is known. */
+/** Drafts a spore for every known node. */
 export function nodeDrafts(table: SporeTable): SporeDraft[] {
   return [...latestNodes(table)].sort(([a], [b]) => a < b ? -1 : 1)
     .map(([subject, entry]) => ({ kind: "node", subject, body: encode(defined(entry)) }));

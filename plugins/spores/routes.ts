@@ -26,7 +26,7 @@ export interface SporesView {
   readonly tiers: readonly {
     tier: SporeTier;
     validation: string;
-    /** Of the primary tier: `high`, or `none` on a node without keys, which cannot sign. */
+    /** For the primary tier: `high`, or `none` on a node without keys, which cannot sign. */
     encryption?: "high" | "none";
     spores: number;
     exchanges: string[];
@@ -43,7 +43,7 @@ export interface Explanation {
   readonly key: string;
   /** A preview of the winner's value, or its node's address. */
   readonly says: string;
-  /** `lostBy` is the first part of the key in which it is below the one that beat it. */
+  /** `lostBy` is the first ranking field in which a spore lost to the one that beat it. */
   readonly spores:
     readonly (SporeRank & { origin: string; lostBy?: keyof SporeRank | undefined })[];
 }
@@ -112,9 +112,9 @@ function says({ spore: { kind, body }, value }: HeldSpore): string {
 
 /**
  * Explains which spore won for a subject, and why.
- * @param subject with its kind, or without for all kinds. A store stands for its values, and a node
- * also for those that it has written.
- * @returns the first subjects, and how many more there are.
+ * @param subject With its kind, or without to match all kinds. A store matches its values, and a
+ * node also matches the values that it wrote.
+ * @returns The first subjects, and how many more there are.
  */
 export function explain(
   { table }: Spores,

@@ -1,10 +1,11 @@
 /**
- * The plugin `seed`: spores in a file outside the cluster, from which its nodes find each other again.
+ * The `seed` plugin: keeps spores in a file outside the cluster, so that its nodes can find each
+ * other again.
  *
- * Every node reads the file (seed/file.ts), at its start and then ever more rarely, and dials those in
- * it that it misses. One elected full node writes it. When every address has changed nobody can be
- * elected, so each full node also leaves its own latent spore beside the file, as `.at-<id>`, where
- * those look who miss it. An address is only where to knock: the handshake says who opened.
+ * Every node reads the file (seed/file.ts) at startup and then at growing intervals, and dials the
+ * listed nodes that it has no link to. One elected full node writes the file. If every address has
+ * changed there can be no election, so each full node also writes its own latent spore next to the
+ * file, as `.at-<id>`. An address is only a hint: the handshake authenticates the node.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { maySignSpores, readSpore } from "@mycnet/protocols/spore";
@@ -41,7 +42,7 @@ import { contest, latestNodes, ownHistory, standAsWriter } from "./registry.ts";
 import { SeedFile } from "./seed/file.ts";
 import { folderShelf, httpShelf, type Shelf } from "./seed/shelf.ts";
 
-/** Nodes that are dialled in one round. */
+/** Maximum nodes dialled per round. */
 const maxSought = 8;
 const dialMs = 2000;
 const missingKeyRemedy =
@@ -78,13 +79,13 @@ const config = z.strictObject({
   ...tlsFields,
 });
 
-/** The plugin. */
+/** The seed file plugin. */
 const plugin: Plugin<SporeExchange> = definePlugin({
   name: "seed",
   summary: "Maintains a signed seed file outside the cluster, so that nodes can find the cluster " +
     "without a known address.",
   provides: sporeExchange,
-  // Gossip is needed for this node's own spore, which it publishes.
+  // The latent plugin is needed because it publishes this node's own spore.
   needs: { spores, identity, peers, settings, latent: latentExchange, engine: maybe(coordination) },
   config: config.meta({
     "x-remote": ["location", "interval", "keep", "maxAge"],
@@ -93,7 +94,7 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     ...isUrl(location)
       ? httpPermissions([location], [tokenPath, caCertPath, certPath, keyPath], tokenEnv)
       : { read: [dirname(location)], write: [dirname(location)] },
-    net: true, // Nodes are wherever the file says.
+    net: true, // The nodes' addresses are only known from the file.
   }),
   async setup({ id, config, host, own, contribute, signal, needs }) {
     const { spores, engine, identity: { self }, settings: { baseDir } } = needs;
@@ -166,7 +167,7 @@ class SeedExchange implements SporeExchange {
     });
   }
 
-  /** Exchanges and seeks until the signal aborts. */
+  /** Syncs with the file and dials missing nodes, until the signal aborts. */
   async run(intervalMs: number, signal: AbortSignal): Promise<void> {
     const { host } = this.#parts;
     for (let round = 0; !signal.aborted; round++) {
@@ -176,7 +177,10 @@ class SeedExchange implements SporeExchange {
     }
   }
 
-  /** Makes this node the writer until the signal aborts. @throws when it fails: another may do better. */
+  /**
+   * Makes this node the writer until the signal aborts. @throws on a failure, so that another node
+   * can take over.
+   */
   async holdOffice(signal: AbortSignal): Promise<void> {
     this.#office = signal;
     await this.#attempt(signal);
@@ -203,7 +207,8 @@ class SeedExchange implements SporeExchange {
 
   async #write(signal: AbortSignal): Promise<number> {
     const { host, spores, engine, file } = this.#parts;
-    // The revision first: if a recovery comes between the two, the former history is not given its.
+    // Read the revision first, so that a recovery in between cannot pair the old history with a new
+    // revision.
     const { revision } = await engine!.read("spores", { key: "network", signal });
     const history = await ownHistory(engine!, signal);
     const reason = contest(spores.table, history);
@@ -228,7 +233,10 @@ class SeedExchange implements SporeExchange {
     }
   }
 
-  /** Full nodes seek each other; whoever is linked to none of them seeks anybody, them first. */
+  /**
+   * The nodes to dial. Full nodes dial each other. A node with no link to a full node dials any
+   * node, preferring full ones.
+   */
   #missed(): string[] {
     const { host, spores, peers, identity: { self } } = this.#parts;
     const isLost = !peers.links().some(({ peer }) => peer.type === "sclerotia");
@@ -239,7 +247,7 @@ class SeedExchange implements SporeExchange {
       .sort((a, b) => a.order - b.order).slice(0, maxSought).map(({ id }) => id);
   }
 
-  /** Never rejects: whoever does not answer is tried in another round. */
+  /** Dials a node. Never rejects: an unreachable node is tried in another round. */
   async #seek(id: string, signal: AbortSignal): Promise<void> {
     const { spores, peers, shelf } = this.#parts;
     const left = await shelf.read(`.at-${id}`, signal).catch(() => undefined);

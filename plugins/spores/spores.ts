@@ -1,13 +1,14 @@
 /**
- * A node's table of spores, and its signature under them.
+ * A node's table of spores, and the signing of its own.
  *
- * What a node says of itself has its start for a clock and counts on by sequence, so a later start
- * wins over all of an earlier one, which may still be running. A bound value has the start for its
- * sequence, since its clock cannot tell: that may have been wrong, or follow another writer's.
+ * A node's spores about itself use its generation as their clock and count up by sequence, so a
+ * later run beats everything from an earlier one, which may still be running. A bound value has the
+ * generation as its sequence, since its clock may have been wrong or may follow another writer's.
  *
- * A spore can be proved for no longer than its certificate counts. So a node signs anew what it wrote
- * when it gets another, and full nodes adopt the values whose writer was removed or has long been gone:
- * the same body under the same clock with the next sequence, which wins over nothing but the original.
+ * A spore is verifiable only while its certificate is valid. A node therefore re-signs its spores
+ * when it gets a new certificate. Full nodes adopt the values of writers that were removed or are
+ * long gone: they sign the same body and clock with the next sequence, which beats only the
+ * original.
  */
 import { trustOf } from "@mycnet/protocols/policy";
 import {
@@ -50,23 +51,22 @@ import { ownNames, rankBeside } from "../shared/removed_nodes.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs } from "../shared/coordination/latent_tables.ts";
 
-/** Sequences above this are nobody's: a thousand a second would take 278 years. */
+/** Higher sequences are implausible: at a thousand a second they would take 278 years. */
 const highestSequence = 2 ** 43;
-/** Spores that are verified or signed in one turn of the event loop. */
+/** Maximum spores verified or signed in one event loop turn. */
 export const sporesPerTurn = 32;
 const hourMs = 3_600_000;
-/** How long before the end of its certificate a spore is signed anew by others, in ms. */
+/** How long before its certificate expires a spore is re-signed by other nodes. */
 export const adoptionMs = 48 * hourMs;
 /** How long the value of a removed writer waits to be adopted, in ms. */
 const orphanMs = 60_000;
 
-/** What {@linkcode NodeSpores} is made with. */
 interface Parts {
   readonly host: Host;
   readonly identity: Identity;
   readonly policy: Policy;
   readonly config: () => SporeTableConfig;
-  /** The last sequences of what this node says of itself, by kind. They outlive a reload. */
+  /** The last sequences of this node's spores about itself, by kind. They survive a reload. */
   readonly sequences: Map<string, number>;
 }
 
@@ -83,10 +83,10 @@ export class NodeSpores implements Spores, Disposable {
   readonly #parts: Parts;
   readonly #kinds: ReadonlyMap<string, SporeKind>;
   readonly #stop = new DisposableStack();
-  /** The bound values that this start has written and nobody else has replaced, by key. */
+  /** The bound values that this run has written and no other node has replaced, by key. */
   readonly #bound = new Map<string, Spore>();
   readonly #signedHere = new WeakSet<Spore>();
-  /** Values that wait to be signed anew, by key. */
+  /** Values waiting to be re-signed, by key. */
   readonly #due = new Map<string, Spore>();
   /** The certificates that came with the last signature. */
   #chain: Proof["chain"] = [];
@@ -112,7 +112,7 @@ export class NodeSpores implements Spores, Disposable {
     });
     const log = new RareLog(host);
     this.#stop.use(host.on(sporeRefused, ({ isFault, ...fields }) => {
-      // Others hold the spores of a removed node a moment longer, which is nobody's trouble.
+      // Other nodes briefly keep a removed node's spores, which is harmless.
       const isTrouble = isFault || fields.check === "room" || fields.check === "temporal";
       log.say(isTrouble ? "warn" : "info", "Rejected a spore.", fields, fields.from);
     }));
@@ -142,7 +142,8 @@ export class NodeSpores implements Spores, Disposable {
     }
     const wallMs = host.wallTime();
     const last = this.table.tier(tier).get(`${draft.kind}/${draft.subject}`)?.spore.clock ?? 0;
-    // Written here while the clock was far ahead: nobody else took it, or would take what follows it.
+    // Written here while the clock was far ahead. No other node accepted it, or would accept a
+    // successor.
     const isAstray = last / 1000 - wallMs > config().maxSkewMs;
     const sequence = draft.bound ? identity.self.generation : 0;
     return this.#signed(tier, draft, nextSporeClock(wallMs, isAstray ? 0 : last), sequence);
@@ -158,7 +159,7 @@ export class NodeSpores implements Spores, Disposable {
       .map((it) => this.table.put(it));
   }
 
-  /** @throws where others would refuse it. */
+  /** Validates a spore. @throws if other nodes would reject it. */
   #admitted(spore: Spore, promised: Parameters<SporeTable["roomRefusal"]>[1]): ValidSpore {
     const kind = this.#kinds.get(spore.kind)!;
     let value: unknown;
@@ -201,9 +202,9 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   /**
-   * Takes a spore that this node has verified in an earlier run. A full node adopts a value whose signer
-   * has ceased to count since: nobody may have been running to do so in time.
-   * @returns false if it has to wait for the clock.
+   * Restores a spore that this node verified in an earlier run. A full node adopts a value whose
+   * signer has since become invalid, because no node may have been running to do so in time.
+   * @returns False if the spore is dated in the future and must be retried.
    */
   restore(spore: Spore, ageMs: number): boolean {
     const { table, now } = this;
@@ -266,7 +267,8 @@ export class NodeSpores implements Spores, Disposable {
   #signAnew(isDue: (held: HeldSpore) => boolean): void {
     const wasIdle = this.#due.size === 0;
     for (const { spore } of this.table.tier("latent").values().filter(isDue).toArray()) {
-      // What says that it has another trust than the certificate is refused: its writer says it anew.
+      // An entry whose trust differs from the certificate's would be rejected. Its writer publishes
+      // a new one.
       if (spore.kind === "node" && spore.trust !== this.trust) continue;
       if (this.#isOwn(spore)) this.publish(spore);
       else this.#due.set(spore.key, spore);
@@ -274,7 +276,10 @@ export class NodeSpores implements Spores, Disposable {
     if (wasIdle) this.#signDue();
   }
 
-  /** A few in each turn: ten thousand at once would stall every full node at the same moment. */
+  /**
+   * Re-signs a few values per turn: ten thousand at once would stall every full node at the same
+   * moment.
+   */
   #signDue(): void {
     if (this.closed.aborted) return;
     for (const [key, spore] of this.#due.entries().take(sporesPerTurn)) {
@@ -300,10 +305,10 @@ export class NodeSpores implements Spores, Disposable {
     this.#signAnew(({ spore, provableUntil }) => isAdoptable(spore) && provableUntil < soon);
   }
 
-  /** Nodes were removed: what they signed counts no more, nor what those did whom they certified. */
+  /** Drops the spores signed by removed nodes, or by nodes that they certified. */
   #dropRemoved(): void {
     const { table, now } = this;
-    // One signature stands for all under the same certificates: there may be many thousands.
+    // Verify one signature per certificate chain, since there may be many thousands of spores.
     const standing = new Map<string, boolean>();
     const stands = ({ signed, origin }: Spore) => {
       const signer = `${origin} ${signed[2].map(hasher)}`;
@@ -322,8 +327,8 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   /**
-   * Replaces a bound value of an earlier start, which would else live for as long as this one does: by
-   * what this start has written there, or by a deletion.
+   * Replaces a bound value from an earlier run, which would otherwise live as long as this run. The
+   * replacement is this run's value for the key, or a tombstone.
    */
   #disown({ spore }: HeldSpore): void {
     const { host, identity: { self } } = this.#parts;
@@ -338,18 +343,18 @@ export class NodeSpores implements Spores, Disposable {
     this.table.put({ spore: anew, value: undefined, provableUntil: Infinity });
   }
 
-  /** Others hold something as this node's own word that it does not remember. */
+  /** Handles a spore in this node's name that this process does not remember writing. */
   #contested({ key, kind, clock, sequence, signed: [, signature, chain] }: Spore): void {
     const { host, identity, sequences } = this.#parts;
     const generation = Math.ceil(clock / 1000);
     if (generation < identity.self.generation || sequence > highestSequence) return;
     const rank = rankBeside(identity, { signature, chain });
     if (generation === identity.self.generation && rank === 0) {
-      // Ours all the same, since it bears our signature: go on from there.
+      // It has this node's signature, so continue from its sequence.
       sequences.set(kind, Math.max(sequence, sequences.get(kind) ?? 0));
       this.#signAnew(({ spore }) => spore.key === key);
     } else if (rank <= 0 && identity.surpass(generation, rank < 0)) {
-      // All is signed anew under the raised generation: see the constructor.
+      // The `selfChanged` handler re-signs everything under the raised generation.
     } else if (!this.#warnedOfTwin) {
       this.#warnedOfTwin = true;
       host.log.warn(

@@ -1,9 +1,9 @@
 /**
- * The transport `memory`: nodes of one process, without sockets.
+ * The `memory` transport: connects the nodes of one process without sockets.
  *
- * Addresses are names: a node listens under its id unless told otherwise. It
- * authenticates nobody and keeps nothing secret, as everything in it is one
- * process anyhow. Its uses are tests, and several nodes in one program.
+ * Addresses are names, and a node listens under its id by default. It neither authenticates nor
+ * encrypts, since nothing leaves the process. It is meant for tests, and for several nodes in one
+ * program.
  */
 import { z } from "zod";
 import { settings } from "../../core/contracts/node.ts";
@@ -42,14 +42,17 @@ const config = z.strictObject({
   ),
 });
 
-/** By shape, not by class: it may come from another copy of the runtime. */
+/**
+ * Checks the shape instead of the class, because the value may come from another copy of the
+ * runtime.
+ */
 function isNetwork(value: unknown): value is MemoryNetwork {
   const it = value as Partial<Record<keyof MemoryNetwork, unknown>> | null;
   return typeof it === "object" && it !== null && typeof it.listen === "function" &&
     typeof it.find === "function" && typeof it.nextNumber === "function";
 }
 
-/** The plugin. */
+/** The in-memory transport plugin. */
 const memoryTransport: Plugin<Transport> = definePlugin({
   name: "memory",
   summary: "In-memory transport between nodes in one process, without sockets.",
@@ -101,7 +104,7 @@ class MemoryTransport implements Transport, Disposable {
 
   dial(address: string, options: { signal: AbortSignal; timeoutMs: number }): Promise<Connection> {
     return attempt({ host: this.#host, address: `memory://${address}`, ...options }, (attempt) => {
-      // A turn later, as anywhere else: a dial never completes within the call.
+      // As with other transports, a dial never completes synchronously.
       void this.#host.barrier().then(() => {
         if (attempt.signal.aborted) return;
         const listener = this.#network.find(address);
@@ -123,7 +126,7 @@ class MemoryTransport implements Transport, Disposable {
     return this.#queue.accept(handler);
   }
 
-  /** An inbound connection. False: it has stopped. */
+  /** Accepts an inbound connection. Returns false if the transport has stopped. */
   take(dialler: MemoryEnd): boolean {
     if (this.#stopped) return false;
     const end = this.#end(dialler.remoteAddress, dialler.localAddress);
@@ -155,15 +158,16 @@ class MemoryTransport implements Transport, Disposable {
   }
 }
 
-// Where memory transports of one process find each other: names to listeners.
+// The registry in which the memory transports of one process find each other by name.
 //
-// Nodes that were given no network of their own share one per process. It hangs
-// on globalThis under a registered symbol because it must be the same for every
-// copy of the runtime in the process (a user's plugin may load a second one),
-// which module state would not be. Tests that want a world of their own make a
-// network and pass it in the configuration, by value.
+// Nodes without their own network share one per process. It is stored on globalThis under a
+// registered symbol, because a user's plugin may load a second copy of the runtime, which would
+// have separate module state. Tests that need isolation create a network and pass it in the
+// configuration.
 
-/** Makes the far end of a connection to the end that dialled, or refuses by returning false. */
+/**
+ * Accepts a connection by creating the other end for the dialler, or refuses it by returning false.
+ */
 export type MemoryListener = (dialler: MemoryEnd) => boolean;
 
 /** A namespace of memory addresses. */
@@ -188,12 +192,12 @@ export class MemoryNetwork {
     };
   }
 
-  /** Who listens under a name. */
+  /** Returns the listener with this name, if any. */
   find(name: string): MemoryListener | undefined {
     return this.#listeners.get(name);
   }
 
-  /** A number for the dialling end's address, as a port is elsewhere. */
+  /** Returns a unique number for a dialling end's address, like an ephemeral port. */
   nextNumber(): number {
     return ++this.#dialled;
   }
@@ -201,41 +205,39 @@ export class MemoryNetwork {
 
 const shared = Symbol.for("mycnet.memory.network");
 
-/** The network of this process. */
+/** Returns the process-wide network. */
 export function sharedNetwork(): MemoryNetwork {
   const holder = globalThis as { [shared]?: MemoryNetwork };
   return holder[shared] ??= new MemoryNetwork();
 }
 
-// Two ends of a connection within one process.
+// The two ends of a connection within one process.
 //
-// A write is handed to the other end without a copy: it reads straight from the
-// writer's buffer, in slices, and `written` runs when the last slice was read,
-// so the buffer is free again exactly when the contract says so, and a reader
-// that pauses is felt at once. Each write crosses the event loop (`host.barrier`)
-// before it is delivered: no call returns into its caller, and two nodes that
-// talk without end leave timers and sockets their turn.
+// Writes are not copied. The other end reads slices of the writer's buffer, and `written` runs
+// after the last slice, so a paused reader causes backpressure at once. Each write waits for an
+// event loop turn (`host.barrier`) before delivery, so calls are never reentrant and busy nodes
+// cannot starve timers and sockets.
 //
-// An end lives until both sides know: `close` waits for the outstanding write,
-// then ends both; `destroy` drops it. `closed` comes a turn later, once.
+// `close` waits for the outstanding write and then closes both ends; `destroy` drops the write.
+// `closed` is called once, a turn later.
 
 /** The most bytes handed over in one call. */
 const sliceBytes = 65_536;
 
-/** What one end is made of. */
+/** Options of a {@linkcode MemoryEnd}. */
 export interface MemoryEndOptions {
-  /** Whose end it is. */
+  /** The host of the node that owns this end. */
   readonly host: Host;
   /** The instance id of the transport. */
   readonly transport: string;
   readonly localAddress: string;
   readonly remoteAddress: string;
   readonly closeTimeoutMs: number;
-  /** Runs once when the end is over. */
+  /** Called once when this end has closed. */
   readonly gone: () => void;
 }
 
-/** One end. */
+/** One end of an in-process connection. */
 export class MemoryEnd implements Connection {
   readonly transport: string;
   readonly localAddress: string;
@@ -251,7 +253,7 @@ export class MemoryEnd implements Connection {
   #paused = false;
   /** The outstanding write, and how much of it the peer has read. */
   #outgoing: { readonly bytes: Uint8Array; readonly written: () => void; read: number } | undefined;
-  /** A delivery to this end is on its way across the event loop, or running. */
+  /** True while a delivery to this end is scheduled or running. */
   #delivering = false;
   #closing: Timer | undefined;
   #gone = false;
@@ -266,7 +268,7 @@ export class MemoryEnd implements Connection {
     this.#onGone = options.gone;
   }
 
-  /** Ties two ends together; before anything else. */
+  /** Connects two ends. Must be called before either is used. */
   static join(a: MemoryEnd, b: MemoryEnd): void {
     a.#peer = b;
     b.#peer = a;
@@ -322,7 +324,7 @@ export class MemoryEnd implements Connection {
     while (this.#readable && outgoing !== undefined && outgoing.read < outgoing.bytes.length) {
       const slice = outgoing.bytes.subarray(outgoing.read, outgoing.read + sliceBytes);
       outgoing.read += slice.length;
-      // After `close` this end listens no more, but the peer's bytes still have to go somewhere.
+      // After `close` the peer's bytes are still consumed, but discarded.
       if (this.#closing === undefined) this.#handlers!.data(slice);
     }
     this.#delivering = false;
@@ -332,7 +334,7 @@ export class MemoryEnd implements Connection {
     if (writer.#closing !== undefined && writer.#outgoing === undefined) writer.#end();
   }
 
-  /** Both ends are over. */
+  /** Closes both ends. */
   #end(): void {
     if (this.#gone) return;
     this.#leave();

@@ -49,7 +49,7 @@ const config = z.strictObject({
   closeTimeout: duration("2s").describe("How long close() waits to flush the remaining data."),
 });
 
-/** The plugin. */
+/** The QUIC transport plugin. */
 const quicTransport: Plugin<Transport> = definePlugin({
   name: "quic",
   summary: "Links over QUIC, mutually authenticated with node certificates.",

@@ -1,14 +1,14 @@
 /**
- * The transport `relay`: reaches a node through another, at `relay://node@relay`.
+ * The `relay` transport: reaches a node through another, at `relay://node@relay`.
  *
- * Who dials opens a tunnel on its link to the relay; the relay opens a second on its link to the
- * node, and passes bytes from each to the other (the hop and the stop of libp2p's circuit relay).
- * Inside, the two ends shake hands by mutual TLS as over a socket, so a relay can delay or drop, but
- * neither read nor forge. What it says of who dials is a label, and proves nothing.
+ * The dialer opens a tunnel on its link to the relay. The relay opens a second tunnel on its link
+ * to the target, and forwards bytes between them (the hop and stop of libp2p's circuit relay). The
+ * two ends run mutual TLS inside, so a relay can delay or drop data but not read or forge it. The
+ * dialer's id as reported by the relay is unauthenticated.
  *
- * Tunnels are carried by straight links only: there is one hop, and no loop. A relay takes no more
- * from one side than the other has given it credit for and a window, and each peer has its share of
- * the tunnels. It dials members by their id, never an address that somebody names.
+ * Tunnels use only direct links, so there is one hop and no loop. A relay buffers at most one
+ * window beyond the other side's credit, and each peer has a quota of tunnels. It dials members by
+ * id, never an address supplied by a peer.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, type NodeDescription } from "@mycnet/protocols/identity";
@@ -35,7 +35,7 @@ import { orAborted, within } from "../../core/kit/within.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
 import { Tunnel, type TunnelOptions } from "./relay/tunnel.ts";
 
-/** Relays that are tried in one round of dialling. */
+/** Maximum relays tried in one round of dialling. */
 const maxDetours = 3;
 
 const config = z.strictObject({
@@ -55,7 +55,7 @@ const config = z.strictObject({
   ),
 });
 
-/** The plugin. */
+/** The relay transport plugin. */
 const plugin: Plugin<Transport> = definePlugin({
   name: "relay",
   summary: "Reaches a node through a relay node, with end-to-end mutual TLS.",
@@ -86,7 +86,7 @@ interface RelaySetup {
   readonly self: NodeDescription;
   readonly peers: Peers;
   readonly transports: Iterable<Transport>;
-  /** For what others ask of this node, in ms. */
+  /** The timeout for setting up a tunnel that a peer requests. */
   readonly timeoutMs: number;
 }
 
@@ -95,7 +95,7 @@ interface Offer {
   readonly exchange: IncomingExchange;
   readonly tunnel: Tunnel;
   readonly node: string;
-  /** Aborts when the tunnel is over, or the time to set it up. */
+  /** Aborts when the tunnel closes or its setup times out. */
   readonly signal: AbortSignal;
 }
 
@@ -108,7 +108,10 @@ class Relay implements Transport, Disposable {
   readonly #setup: RelaySetup;
   readonly #queue: AcceptQueue;
   readonly #shares: Shares;
-  /** By the node that they lead to, which takes only so many from this relay, whoever has dialled. */
+  /**
+   * Tunnel quotas by target node, since a target limits the tunnels from this relay regardless of
+   * the dialer.
+   */
   readonly #onward = new Map<string, Shares>();
   readonly #tunnels = new Set<Tunnel>();
   readonly #stopping = new AbortController();
@@ -121,7 +124,7 @@ class Relay implements Transport, Disposable {
     this.#shares = new Shares(2 * setup.config.maxTunnels);
   }
 
-  /** Drawn anew each time, so that every relay has its turn; a rhizomorph sooner. */
+  /** Picks relays at random on each call to spread the load, preferring rhizomorphs. */
   detours(id: string): string[] {
     const { host, peers } = this.#setup;
     return peers.links()
@@ -205,7 +208,10 @@ class Relay implements Transport, Disposable {
     exchange.widen(this.#setup.config.windowBytes);
   }
 
-  /** Lets in the tunnels of peers, within their shares; what `serve` throws is the refusal. */
+  /**
+   * Creates a handler that accepts tunnels within each peer's quota. An error from `serve` is sent
+   * as the refusal.
+   */
   #handler(serve: (offer: Offer) => Promise<void>): MessageHandler {
     return {
       request: (exchange, { route: node }, _body, upload) => {
@@ -237,7 +243,7 @@ class Relay implements Transport, Disposable {
     };
   }
 
-  /** Opens a tunnel, and waits until the peer agrees. */
+  /** Opens a tunnel, and waits until the peer accepts it. */
   async #open(
     link: PeerLink,
     type: "relay.dial" | "relay.arrive",
@@ -287,7 +293,10 @@ class Relay implements Transport, Disposable {
     return tunnel;
   }
 
-  /** Each end decides by its own transports, so no relay can talk it out of TLS. */
+  /**
+   * Secures a tunnel. Each end decides by its own transports, so a relay cannot downgrade the
+   * connection.
+   */
   async #secure(
     tunnel: Tunnel,
     link: PeerLink,
@@ -303,7 +312,10 @@ class Relay implements Transport, Disposable {
     throw new Error('no running transport can encrypt a relayed connection: configure "tls"');
   }
 
-  /** Dials by address, since a dial by id takes detours: two relays would wait for each other. */
+  /**
+   * Returns a direct link. It dials by address, because a dial by id may use a relay, and two
+   * relays would deadlock.
+   */
   async #straightTo(id: string, signal: AbortSignal): Promise<PeerLink> {
     const { peers, self } = this.#setup;
     const linked = peers.link(id, "bulk");

@@ -1,9 +1,9 @@
 /**
- * Sockets of the system: UDP and TCP at one port, in the clear.
+ * The `sockets` plugin: unencrypted UDP and TCP on one port number.
  *
- * Gossip is what they are for: it encrypts by itself, to a key that a cluster
- * shares, and expects datagrams and streams at the same number. With port 0 the
- * system chooses for UDP, and if TCP's half of that number is taken, again.
+ * It exists for gossip, which does its own encryption and expects datagrams and streams on the same
+ * port. With port 0 the system picks a UDP port, and the bind is retried if that TCP port is in
+ * use.
  */
 import { z } from "zod";
 import { literalAddress } from "../shared/literal_address.ts";
@@ -26,12 +26,12 @@ import { asListenError } from "../shared/listening.ts";
 import { bindBackend, maxUdpBytes, UdpSocket } from "./sockets/udp.ts";
 import { TcpEndpoint } from "./tcp/endpoint.ts";
 
-/** How often another free port is tried. */
+/** Maximum attempts to find a port that is free for both protocols. */
 const maxTries = 20;
-/** How long a stream may take to send what is left when it is closed, in ms. */
+/** How long a closed stream may take to flush its remaining data. */
 const closeTimeoutMs = 2000;
 
-/** The plugin. */
+/** The sockets plugin. */
 const plugin: Plugin<Sockets> = definePlugin({
   name: "sockets",
   summary: "UDP and TCP sockets on one port, for protocols that do their own encryption.",
@@ -62,7 +62,7 @@ const plugin: Plugin<Sockets> = definePlugin({
 });
 export default plugin;
 
-/** See {@linkcode Port}. */
+/** A {@linkcode Port} on the operating system's sockets. */
 class SystemPort implements Port {
   readonly id: string;
   readonly maxBytes = maxUdpBytes;
@@ -93,7 +93,7 @@ class SystemPort implements Port {
     this.tcp.listen(tcp);
   }
 
-  /** @param closed runs when the port is closed. */
+  /** @param closed Called when the port has closed. */
   static async bind(
     id: string,
     host: Host,
@@ -139,7 +139,7 @@ class SystemPort implements Port {
 
   dial(to: string, options: { signal: AbortSignal; timeoutMs: number }): Promise<Connection> {
     return attempt({ host: this.#host, address: to, ...options }, (attempt) => {
-      // Beyond a cut nobody answers: the time runs out.
+      // Across a simulated partition the dial times out.
       if (!this.#isCut(to)) this.tcp.connect(to, attempt);
     });
   }
@@ -157,7 +157,7 @@ class SystemPort implements Port {
     this.#closed();
   }
 
-  /** Somebody sees to it that nothing passes. */
+  /** Whether an injected network fault blocks this address. */
   #isCut(address: string): boolean {
     for (const fault of this.#faults) if (fault.isCut(address)) return true;
     return false;

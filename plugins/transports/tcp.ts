@@ -1,10 +1,9 @@
 /**
- * The transport `tcp`: bytes in the clear, from anyone.
+ * The `tcp` transport: unencrypted and unauthenticated links.
  *
- * Neither end is authenticated and anybody on the path reads along, so it starts
- * only with `insecure: true`. Use `tls` for everything but trusted machines and
- * measurements. It listens from its set-up on; inbound connections wait, within
- * bounds, for whoever accepts them.
+ * It starts only with `insecure: true`. Use `tls` except on trusted machines and for measurements.
+ * It listens from its setup on, and inbound connections wait in a bounded queue until they are
+ * accepted.
  */
 import { z } from "zod";
 import { healthSources } from "../../core/contracts/telemetry.ts";
@@ -39,7 +38,7 @@ const config = z.strictObject({
   closeTimeout: duration("2s").describe("How long close() waits to flush the remaining data."),
 });
 
-/** The plugin. */
+/** The TCP transport plugin. */
 const tcpTransport: Plugin<Transport> = definePlugin({
   name: "tcp",
   summary: "Unencrypted TCP links between machines that trust each other.",

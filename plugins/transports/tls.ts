@@ -1,21 +1,22 @@
 /**
- * The transport `tls`: mutual TLS 1.3 between the certificates of nodes.
+ * The `tls` transport: mutual TLS 1.3 with node certificates.
  *
- * Both ends present a certificate and check the other's against the cluster's
- * authorities; host names play no part, as the link compares the certificate's
- * SPIFFE id with whom it wanted to reach. A peer that fails the check still gets
- * a connection, marked `rejected` with the reason, on which the link answers with
- * a refusal: TLS alone would hide why. Certificates are those of `identity` unless
- * the configuration names others; new ones are used from the next handshake on,
- * and cut nothing by themselves: a connection can tell whether its peer would still be
- * accepted, and the peers of the node end those where it would not.
+ * Each end verifies the other's certificate against the cluster's CAs. Host names are ignored; the
+ * link compares the certificate's SPIFFE id with the node that it dialled. A peer that fails
+ * verification still gets a connection, marked `rejected`, so that the link can send it the reason,
+ * which TLS would hide.
  *
- * Machines that are to join have no certificate. They speak another protocol at the same port, and
- * their connections go to whoever takes them, never to the links.
+ * Certificates come from `identity` unless the configuration names other files. New ones apply from
+ * the next handshake and close no connection. Each connection can report that its peer is no longer
+ * trusted, and the peers plugin then closes it.
  *
- * Files: front.ts listens, listener.ts shakes hands, dial.ts dials, connection.ts carries, reads.ts
- * reads into buffers that are used again, flow.ts stops the flow, authenticate.ts judges, context.ts
- * holds what both ends are configured with, nested.ts shakes hands inside a relayed connection.
+ * Joining machines have no certificate. They use another ALPN protocol on the same port, and their
+ * connections go to the join acceptor, never to links. The files in tls/:
+ *
+ * - front.ts accepts TCP connections, and listener.ts runs their handshakes.
+ * - dial.ts dials, and nested.ts runs TLS inside a relayed connection.
+ * - connection.ts carries data, with reads.ts for buffer reuse and flow.ts for backpressure.
+ * - authenticate.ts verifies the peer, and context.ts holds the TLS configuration.
  */
 import type { Socket } from "node:net";
 import { resolve } from "node:path";
@@ -88,7 +89,7 @@ const config = z.strictObject({
 });
 type Config = z.output<typeof config>;
 
-/** The plugin. */
+/** The TLS transport plugin. */
 const tlsTransport: Plugin<Transport> = definePlugin({
   name: "tls",
   summary: "Links secured by mutual TLS with node certificates.",
@@ -125,14 +126,14 @@ const tlsTransport: Plugin<Transport> = definePlugin({
 });
 export default tlsTransport;
 
-/** Credentials, and word of new ones. */
+/** The current credentials, and a subscription to changes. */
 interface CredentialSource {
   readonly credentials: Credentials;
   readonly onChange: (changed: (credentials: Credentials) => void) => Disposable;
   readonly resource?: AsyncDisposable;
 }
 
-/** From the files that the configuration names, else from identity. */
+/** Loads credentials from the configured files, or else from the identity plugin. */
 async function credentialsOf(
   config: Config,
   settings: Settings,
@@ -186,8 +187,8 @@ class TlsTransport implements Transport, AsyncDisposable {
   #listener: TlsListener | undefined;
 
   /**
-   * @param advertise what the configuration says of how others reach it, now.
-   * @param join takes the connections of machines that join.
+   * @param advertise Returns the currently configured address to advertise.
+   * @param join Receives the connections of joining machines.
    */
   constructor(
     id: string,
@@ -214,7 +215,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     return [`tls://${announcedAddress({ bound, advertise: this.#advertise() })}`];
   }
 
-  /** Begins to listen. @throws {MycnetError} `address_in_use`, `address_invalid`. */
+  /** Starts listening. @throws {MycnetError} `address_in_use`, `address_invalid`. */
   async listen(bindAddress: string, handshakeTimeoutMs: number): Promise<void> {
     const { host, port } = parseHostPort(bindAddress, "bindAddress");
     this.#listener = new TlsListener({
@@ -230,7 +231,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#bound = { host, port: realPort };
   }
 
-  /** From now on, handshakes use these credentials. */
+  /** Uses these credentials for all further handshakes. */
   renew(credentials: Credentials): void {
     this.#context = makeContext(credentials, this.#policy);
     this.#listener?.renew(this.#context);

@@ -192,7 +192,10 @@ export class Bundle {
     }
   }
 
-  /** @param more how many further links follow once this is up: their handshakes would delay it. */
+  /**
+   * Keeps one link dialled. @param more Further links to start once this one is up; their
+   * handshakes would delay it.
+   */
   async #keepLink(address: string, way: Way, more = 0): Promise<void> {
     const { host, peers, node, config } = this.#setup;
     const { signal } = way.wanted;
@@ -256,7 +259,7 @@ export class Bundle {
     this.end(new MycnetError("no_connections_remaining", message));
   }
 
-  /** Receipts count messages, so a link that does not take one is of no use any more. */
+  /** Receipts count messages, so a link that rejects one message is unusable and is destroyed. */
   #send(link: PrivateLink, name: keyof typeof messageTypes, body: Uint8Array, route?: string) {
     try {
       link.send(messageTypes[name], { route }, body, true);

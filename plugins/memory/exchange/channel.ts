@@ -1,4 +1,4 @@
-/** The sending end of one memory: a `PageSender` whose chunks go by a bundle. */
+/** The sending end of one memory's replication. */
 import {
   type OutgoingChunk,
   pageBytes,
@@ -13,17 +13,17 @@ import type { Bundle } from "./bundle.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd, zstdRate } from "./zstd.ts";
 
-/** The first synchronisation queues no more than this, so that checkpoints do not wait behind it. */
+/** The queue limit of the initial copy, so that checkpoints do not wait behind it. */
 const fillQueueBytes = 256 * 1024;
-/** After so many pages it lets everything else have a turn. */
+/** The initial copy yields to the event loop after this many pages. */
 const turnPages = 256;
 /**
- * After so many ms over zeros it sleeps. Those wait for no receipt, and an event loop that never idles
- * looks at its sockets only at every 61st turn.
+ * The initial copy sleeps after skipping zero pages for this long. They wait for no receipt, and an
+ * event loop that never idles polls its sockets only on every 61st turn.
  */
 const zerosMs = 3;
 
-/** See the contract. */
+/** A {@linkcode PageChannel} that sends a `PageSender`'s chunks through a bundle. */
 export class Channel implements PageChannel {
   readonly #host: Host;
   readonly #config: ExchangeConfig;
@@ -31,7 +31,7 @@ export class Channel implements PageChannel {
   readonly #id: string;
   readonly #sender: PageSender;
   readonly #over = new AbortController();
-  /** Who waits until all chunks below a sequence are applied, the lowest first. */
+  /** Waiters for all chunks below a sequence number to be applied, lowest first. */
   readonly #waiting = new Set<{ readonly sequence: number } & PromiseWithResolvers<void>>();
   #fillPages = 0;
 
@@ -90,7 +90,7 @@ export class Channel implements PageChannel {
     return { lagBytes, filled, ...sent, ways: this.#bundle.ways() };
   }
 
-  /** Fails all that is under way. */
+  /** Ends the channel, and fails everything in flight. */
   end(error: MycnetError): void {
     if (this.signal.aborted) return;
     this.#over.abort(error);
@@ -126,7 +126,7 @@ export class Channel implements PageChannel {
     this.#bundle.flush();
   }
 
-  /** Resolves when all that is queued now is applied. */
+  /** Resolves when everything queued so far has been applied. */
   #applied(): Promise<void> {
     const { sequence, applied } = this.#sender;
     this.signal.throwIfAborted();

@@ -1,8 +1,7 @@
-/** What `plugins.memory-exchange` may say. */
+/** The configuration of the `memory-exchange` plugin. */
 import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
 
-/** The schema. */
 export const exchangeConfig = z.strictObject({
   maxConnectionsPerNode: z.int().min(1).max(4).default(4)
     .describe("Number of links to each address of the backup and through each relay."),
@@ -61,5 +60,5 @@ export const exchangeConfig = z.strictObject({
   message: "must be at least three times healthCheckInterval",
 });
 
-/** The same, parsed; times in ms. */
+/** The parsed configuration. Times are in ms. */
 export type ExchangeConfig = z.output<typeof exchangeConfig>;

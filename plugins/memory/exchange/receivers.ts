@@ -1,8 +1,9 @@
 /**
- * The receiving ends of all channels.
+ * The receiving ends of all page channels.
  *
- * A receipt only counts the messages of its link. So a chunk that is not taken is answered by
- * `memory.end` first, on the same link: its sender has ended the channel before it reads the receipt.
+ * A receipt only counts the messages on its link. A rejected chunk is therefore answered by
+ * `memory.end` first, on the same link, so that the sender ends the channel before it reads the
+ * receipt.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -16,7 +17,7 @@ import { regularly } from "../../../core/kit/time.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd } from "./zstd.ts";
 
-/** Channels of one check that are looked at. */
+/** Maximum channels processed from one check. */
 const maxChannels = 1024;
 const unknown = "the receiver does not accept pages on this channel";
 
@@ -26,22 +27,25 @@ interface Inlet {
   readonly target: PageTarget;
   readonly receiver: PageReceiver;
   readonly timer: Disposable;
-  /** What it has of its node's share. */
+  /** This channel's part of its node's quota. */
   excessBytes: number;
   isHeard: boolean;
   /** Counted in checks, so that a pause of this process is not taken for silence. */
   silentMs: number;
 }
 
-/** The receiving ends of all page channels. */
+/** Applies incoming chunks to their targets, and sends receipts. */
 export class Receivers implements Disposable {
   readonly #host: Host;
   readonly #config: ExchangeConfig;
   /** By node and id. */
   readonly #inlets = new Map<string, Inlet>();
-  /** Links by which something has come, with the messages that have no receipt yet. */
+  /** The links that have delivered messages, with the number not yet acknowledged. */
   readonly #links = new Map<PeerLink, { owed: number; isBroken: boolean }>();
-  /** By node. A bound for each channel alone would grow with their number, however small they are. */
+  /**
+   * The quota of pending bytes, by node. A limit per channel alone would grow with the number of
+   * channels.
+   */
   readonly #excess = new Shares(2 * PageReceiver.maxExcessBytes);
 
   constructor(host: Host, config: ExchangeConfig) {
@@ -98,7 +102,7 @@ export class Receivers implements Disposable {
     for (const id of ids.slice(0, maxChannels)) this.#heard(link, textOf(id));
   }
 
-  /** Takes nothing more of a channel, and tells its target. */
+  /** Closes a channel, and tells its target why. */
   lose(node: string, id: string, reason: string): void {
     this.#close(node, id)?.target.lost(reason);
   }
@@ -123,7 +127,10 @@ export class Receivers implements Disposable {
     return inlet;
   }
 
-  /** One receipt goes out for all that is read in one turn: writing it costs as much as reading a chunk. */
+  /**
+   * Sends one receipt for all messages of an event loop turn, since writing it costs as much as
+   * reading a chunk.
+   */
   #count(link: PeerLink): void {
     const account = this.#links.get(link) ?? this.#meet(link);
     if (account.owed++ > 0) return;
@@ -147,7 +154,10 @@ export class Receivers implements Disposable {
     return account;
   }
 
-  /** After a word that a link did not take, a receipt would mean something else: none follows. */
+  /**
+   * Sends a message. After a failed send nothing more is sent, because a later receipt would be
+   * misread.
+   */
   #say(link: PeerLink, name: keyof typeof messageTypes, value: unknown, route?: string): void {
     const account = this.#links.get(link);
     if (account === undefined || account.isBroken) return;

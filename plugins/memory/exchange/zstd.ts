@@ -1,11 +1,13 @@
-/** zstd at its level 1, for chunks. */
+/** Chunk compression with zstd at level 1. */
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import type { PageCompression } from "@mycnet/protocols/pages";
 
-/** Bytes a second of usual pages that are packed and unpacked again: faster ways are better off without. */
+/**
+ * The throughput of compressing and decompressing typical pages, in bytes per second. Faster paths
+ * do better without.
+ */
 export const zstdRate = 250e6;
 
-/** The compression. */
 export const zstd: PageCompression = {
   compress: (bytes) =>
     zstdCompressSync(bytes, { params: { [constants.ZSTD_c_compressionLevel]: 1 } }),

@@ -1,10 +1,10 @@
 /**
- * One replica on this node, from when it is prepared until it is given up.
+ * The life cycle of one replica on this node.
  *
- * As a backup it follows one channel. When that ends, for whatever reason, the record decides: it takes
- * over if it is named there, and is given up otherwise. As the primary it has a leadership, and when that
- * ends it is given up too, unless it has swapped roles with its backup. What a reload has left of
- * a replica has lost its channel too, and the record decides in the same way.
+ * A backup follows one channel. When that channel ends, for any reason, the record decides: the
+ * backup takes over if the record names it, and is discarded otherwise. A primary has a leadership.
+ * When that ends, the replica is discarded, unless it has swapped roles with its backup. A replica
+ * that survives a reload has also lost its channel, and the record decides in the same way.
  */
 import { takenOver } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
@@ -16,14 +16,14 @@ import { channelId, Leadership, type LeadershipSetup, type Parts } from "./leade
 import type { Prospect } from "./questions.ts";
 import type { MemoryRecord } from "./records.ts";
 
-/** For how long after it has asked a node is taken to wait for the memory, in ms. */
+/** How long after its request a node counts as a standby for the memory. */
 const waitsMs = 5000;
-/** How long the answer to who wants it waits for the handover to fail, in ms. */
+/** How long the response to a `want` request waits in case the handover fails. */
 const answerMs = 1000;
-/** How long a backup that was reloaded leaves its primary to go on first, in ms. */
+/** How long a reloaded backup waits, so that its primary can continue first. */
 const courtesyMs = 1000;
 
-/** What of a holding outlives a reload. */
+/** The state of a replica that survives a reload. */
 export interface Remains {
   readonly id: string;
   readonly bytes: Uint8Array;
@@ -31,14 +31,13 @@ export interface Remains {
   readonly record: MemoryRecord;
 }
 
-/** What a holding is made of. */
 export interface HoldingSetup {
   readonly record: MemoryRecord;
   readonly id: string;
   readonly replica: Replica;
-  /** It is the primary now. */
+  /** Called when the replica has become the primary. */
   leads(): void;
-  /** It was given up, and its replica disposed of. */
+  /** Called when the replica has been discarded and disposed of. */
   gone(): void;
 }
 
@@ -59,7 +58,7 @@ export class Holding {
   #deciding: Promise<void> | undefined;
   #ending: Promise<void> | undefined;
   #moving: Promise<void> | undefined;
-  /** When a node that waits for the memory was last known to be its backup, or was tried as that. */
+  /** When a standby node was last known to be the backup, or was tried as the backup. */
   #standbyMs = -Infinity;
 
   constructor(parts: Parts, setup: HoldingSetup) {
@@ -70,22 +69,22 @@ export class Holding {
     this.#log = parts.host.log.with({ memory: this.spec.name });
   }
 
-  /** While it is the primary. */
+  /** The leadership, while this replica is the primary. */
   get leadership(): Leadership | undefined {
     return this.#isBegun && !this.#leadership?.signal.aborted ? this.#leadership : undefined;
   }
 
-  /** True while it has neither a primary nor a backup. */
+  /** True while this replica has neither a primary nor a backup. */
   get isAlone(): boolean {
     return this.#following === undefined && !this.#leadership?.isBacked;
   }
 
-  /** The latest that it knows of the epoch in which it last led or followed. */
+  /** The latest known record of the epoch in which this replica last led or followed. */
   get record(): MemoryRecord {
     return this.#leadership?.signal.aborted === false ? this.#leadership.record : this.#record;
   }
 
-  /** Undefined once it is given up. */
+  /** The state to carry over a reload. Undefined once the replica is discarded. */
   get remains(): Remains | undefined {
     if (this.#over.signal.aborted) return undefined;
     const { id, record, replica: { bytes } } = this;
@@ -93,7 +92,7 @@ export class Holding {
     return { id, bytes, checkpoint, record };
   }
 
-  /** Goes on after a reload. */
+  /** Continues after a reload. */
   resume({ record, checkpoint }: Remains): void {
     const { node, id } = record.primary;
     const decide = () => void this.decide("this node has reloaded");
@@ -102,13 +101,13 @@ export class Holding {
     if (id === this.id) decide();
   }
 
-  /** Waits while it is the only copy, and there is hope of a second. Never rejects. */
+  /** Waits while this is the only copy and a backup may still be found. Never rejects. */
   async secured(): Promise<void> {
     await this.#deciding;
     await this.leadership?.secured().catch(() => {});
   }
 
-  /** Takes the checkpoints of the record's primary. */
+  /** Starts applying the checkpoints of the record's primary. */
   follow(record: MemoryRecord): void {
     const { primary: { node }, epoch } = this.#record = record;
     const channel = this.#parts.exchange.accept(node, channelId(this.id, epoch), {
@@ -127,7 +126,7 @@ export class Holding {
     this.#following = { node, channel };
   }
 
-  /** Becomes the primary that the record says it is. @throws what its replica does, and is given up. */
+  /** Becomes the primary, as the record says. @throws the replica's error, after discarding it. */
   async lead(
     record: MemoryRecord,
     hints: Pick<LeadershipSetup, "favourite" | "suspect">,
@@ -161,7 +160,7 @@ export class Holding {
     return leadership;
   }
 
-  /** As a backup: acknowledges nothing more, and takes over or is given up. Never rejects. */
+  /** On a backup: stops acknowledging, then takes over or is discarded. Never rejects. */
   async decide(reason: string): Promise<void> {
     const following = this.#following;
     if (following !== undefined) {
@@ -173,8 +172,9 @@ export class Holding {
   }
 
   /**
-   * As a backup: takes over from a primary that may be well. The record comes first, or the primary would
-   * notice and go on alone. What is acknowledged in between is applied, so nothing is lost by that.
+   * On a backup: takes over from a primary that may be healthy. The record is changed first, or the
+   * primary would notice and continue alone. Checkpoints acknowledged in between are applied, so
+   * nothing is lost.
    */
   async seize(reason: string): Promise<void> {
     const { records } = this.#parts;
@@ -182,7 +182,9 @@ export class Holding {
     await this.decide(reason);
   }
 
-  /** Looks whether the record, which has changed, still has a place for it. Never rejects. */
+  /**
+   * Checks a changed record, and discards the replica if it no longer has a role. Never rejects.
+   */
   async verify(): Promise<void> {
     await this.#leadership?.verify();
     if (this.#following !== undefined) {
@@ -199,7 +201,10 @@ export class Holding {
     await this.#ending;
   }
 
-  /** Another node wants the memory. If it `waits`, it had best be the backup meanwhile. */
+  /**
+   * Handles another node's request for the memory. A node that `waits` is made the backup
+   * meanwhile.
+   */
   async wantedBy(node: string, waits: boolean): Promise<Prospect> {
     const { leadership, replica } = this;
     const { host } = this.#parts;
@@ -223,7 +228,7 @@ export class Holding {
     return "busy";
   }
 
-  /** Gives the replica up. Never rejects. */
+  /** Discards the replica. Never rejects. */
   end(reason: MycnetError): Promise<void> {
     return this.#ending ??= this.#end(reason);
   }
@@ -231,9 +236,10 @@ export class Holding {
   async #takeOver(from: string, reason: string): Promise<void> {
     const { epoch } = this.record;
     const record = await this.#parts.records.change(this.record, (it) => {
-      // One that is not named writes the record as it is: a primary that died while naming it is too late then.
+      // A replica that is not named rewrites the record unchanged, which fences a dead primary's
+      // late write naming it.
       if (it.primary.id !== this.id) return takenOver(it, this.id) ?? it;
-      // No epoch is led twice: its backup may lack the last checkpoints.
+      // Never lead an epoch twice: its backup may lack the last checkpoints.
       return it.epoch > epoch ? undefined : { ...it, epoch: epoch + 1, backup: undefined };
     }, this.#over.signal);
     if (record?.primary.id !== this.id) return await this.end(new MycnetError("closed", reason));

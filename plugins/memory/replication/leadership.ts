@@ -1,12 +1,13 @@
 /**
- * A replica as the primary, for one epoch.
+ * A replica's role as the primary, for one epoch.
  *
- * Each checkpoint goes to every *feed*: to the backup, and to a node that is becoming it. It is released
- * when each of them has acknowledged it, or is known not to be the backup of the record. So a feed that
- * fails holds back all output until the record is changed, or shows that this is the primary no more.
+ * Each checkpoint goes to every feed: the backup, and any node that is becoming the backup. It is
+ * released when each feed has acknowledged it or is known not to be the record's backup. A failed
+ * feed therefore blocks all output until the record is changed, or shows that this node is no
+ * longer the primary.
  *
- * A node becomes the backup in four steps: it prepares a replica, is filled, acknowledges one checkpoint
- * that was taken after that, and is written into the record. The backup before it stays until then.
+ * A node becomes the backup in four steps: it prepares a replica, is filled, acknowledges one later
+ * checkpoint, and is written into the record. The previous backup stays until then.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { pageLimits, type ReplicaName, takenOver, withBackup } from "@mycnet/protocols/pages";
@@ -31,12 +32,12 @@ import { CheckpointMeter } from "./meter.ts";
 import type { Ask } from "./questions.ts";
 import type { MemoryRecord, Records } from "./records.ts";
 
-/** Waits between searches for a backup. */
+/** The backoff between searches for a backup. */
 const searches = { initial: 250, cap: 5000, least: 0.5 };
-/** Nodes that are asked at once whether they would be the backup. */
+/** How many candidates are asked concurrently. */
 const askedAtOnce = 8;
 
-/** What replication works with. */
+/** The dependencies shared by the classes of this plugin. */
 export interface Parts {
   readonly host: Host;
   readonly self: NodeDescription;
@@ -49,36 +50,37 @@ export interface Parts {
   needsRemoteBackup?(): boolean;
 }
 
-/** How a leadership begins. */
 export interface LeadershipSetup {
-  /** The record that names it. */
+  /** The record that names this replica as the primary. */
   readonly record: MemoryRecord;
   readonly replica: Replica;
-  /** The number of the last checkpoint before it. */
+  /** The number of the last checkpoint before this epoch. */
   readonly checkpoint: number;
   /** The node that is asked first to be the backup. */
   readonly favourite?: string | undefined;
-  /** The node that is asked last, as it has just failed. */
+  /** The node that is asked last, because it has just failed. */
   readonly suspect?: string | undefined;
-  /** The record names another primary now, or is gone. Told before the backup can notice. */
+  /** Called when the record names another primary or is gone, before the backup can notice. */
   deposed(record: MemoryRecord | undefined): void;
 }
 
 interface Feed extends ReplicaName {
   readonly holder: NodeDescription;
   readonly channel: PageChannel;
-  /** Resolves once the channel has ended and no output has to wait for it; or all is over. */
+  /**
+   * Resolves once the channel has ended and no longer blocks output, or the leadership has ended.
+   */
   readonly dropped: Promise<void>;
-  /** Of the latest checkpoint. */
+  /** The acknowledgement of the latest checkpoint. */
   acknowledged?: Promise<void>;
-  /** True from the first try to write it into the record. */
+  /** True from the first attempt to write this feed into the record. */
   mayBeNamed: boolean;
 }
 
-/** The id of the one channel that a replica is fed by in an epoch. */
+/** The id of the channel that feeds a replica in an epoch. */
 export const channelId = (replica: string, epoch: number) => `${replica}.${epoch}`;
 
-/** A replica's role as the primary for one epoch: sends checkpoints and awaits their acks. */
+/** Sends checkpoints, awaits their acks, and keeps a backup. */
 export class Leadership implements Primary {
   readonly epoch: number;
   readonly #parts: Parts;
@@ -92,7 +94,7 @@ export class Leadership implements Primary {
   #record: MemoryRecord;
   #backup: Feed | undefined;
   #number: number;
-  /** Of the latest checkpoint, and so of all. */
+  /** Resolves when the latest checkpoint, and so every earlier one, is released. */
   #released: Promise<unknown> = Promise.resolve();
   #writing: Promise<unknown> = Promise.resolve();
   #problem: string | undefined;
@@ -124,7 +126,7 @@ export class Leadership implements Primary {
     return this.#feeds.values().some(({ channel }) => channel.full);
   }
 
-  /** As the store last confirmed it. */
+  /** The record as the store last confirmed it. */
   get record(): MemoryRecord {
     return this.#record;
   }
@@ -149,15 +151,15 @@ export class Leadership implements Primary {
     return this.#isRecruiting;
   }
 
-  /** True while it is being handed over. */
+  /** True during a handover. */
   get isLeaving(): boolean {
     return this.#isLeaving;
   }
 
-  /** Has the replica lead, and keeps it backed from then on. */
+  /** Makes the replica the primary, and keeps a backup from then on. */
   async begin(): Promise<void> {
     const { record: { backup }, replica } = this.#setup;
-    // The primary before, which has the same bytes.
+    // The previous primary, which has the same bytes.
     if (backup !== undefined) {
       try {
         this.#backup = await this.#feed(backup, true);
@@ -204,7 +206,7 @@ export class Leadership implements Primary {
     return this.backup;
   }
 
-  /** Waits while there is hope of a second copy. */
+  /** Waits until there is a backup, or the search for one has failed. */
   async secured(): Promise<void> {
     this.#setup.replica.checkpointWanted?.(); // The backup may have gone a moment ago.
     await this.#released;
@@ -227,12 +229,12 @@ export class Leadership implements Primary {
       await this.#write((record) => takenOver(record, heir, swap));
       if (this.signal.aborted) return;
       this.#isLeaving = false;
-      replica.checkpointWanted?.(); // One may have been refused meanwhile.
+      replica.checkpointWanted?.(); // A checkpoint may have been refused meanwhile.
     }
     throw new MycnetError("unavailable", `"${this.#name}" has no backup to hand over to`);
   }
 
-  /** Ends this if the record names another primary, and mends one that was restored. */
+  /** Ends the leadership if the record names another primary, and repairs a restored record. */
   verify(): Promise<void> {
     return this.#write(() => undefined);
   }
@@ -266,7 +268,7 @@ export class Leadership implements Primary {
     };
   }
 
-  /** Releases nothing more. */
+  /** Ends the leadership. No further checkpoint is released. */
   end(reason: MycnetError): void {
     if (this.signal.aborted) return;
     abortFor(this.#over, reason, (error) => {
@@ -282,7 +284,7 @@ export class Leadership implements Primary {
     this.#parts.host.emit(memoryChanged, { type, name: this.#name, epoch, backup });
   }
 
-  /** Resolves if a checkpoint that a feed did not acknowledge may be released all the same. */
+  /** Resolves if a checkpoint may be released although this feed did not acknowledge it. */
   async #without(feed: Feed, error: unknown): Promise<void> {
     await feed.dropped;
     if (!this.signal.aborted) return;
@@ -290,14 +292,17 @@ export class Leadership implements Primary {
     throw new MycnetError(code, `${message} (${textOf(error)})`);
   }
 
-  /** Changes the record, one change after the other. Afterwards that was done, or the signal has aborted. */
+  /**
+   * Changes the record, one change at a time. Resolves when the change is done or the signal has
+   * aborted.
+   */
   #write(change: (record: MemoryRecord) => MemoryRecord | undefined): Promise<void> {
     const isMine = (record?: MemoryRecord) =>
       record?.primary.id === this.#id && record.epoch === this.epoch;
     const { records } = this.#parts;
     const mend = (found: MemoryRecord) => {
       if (!isMine(found)) return undefined;
-      // One from before a recovery is renewed while the backup is there to bear witness.
+      // Renew a record from before a recovery while the backup can still confirm it.
       return change(found) ?? (found.version < records.recovery ? { ...found } : undefined);
     };
     return this.#writing = this.#writing
@@ -311,7 +316,10 @@ export class Leadership implements Primary {
       }, () => {});
   }
 
-  /** Who a node is by its handshake. @throws `permission_denied` unless it may hold this memory. */
+  /**
+   * Returns a node's description from its handshake. @throws `permission_denied` unless it may hold
+   * this memory.
+   */
   async #holder(node: string): Promise<NodeDescription> {
     const { peers, policy } = this.#parts;
     const { peer } = await peers.connect(node, { signal: this.signal });
@@ -377,14 +385,17 @@ export class Leadership implements Primary {
     }
   }
 
-  /** Tries node after node. @returns why each would not do; undefined: one did. */
+  /**
+   * Tries the candidates in order. @returns Each one's reason for refusing, or undefined on
+   * success.
+   */
   async #search(): Promise<string[] | undefined> {
     const { name, kind } = this.#setup.record;
     const refusals: string[] = [];
     for (const nodes = this.#candidates(); nodes.length > 0 && !this.signal.aborted;) {
       const offers = nodes.splice(0, askedAtOnce).map((node) => {
         const offer = this.#parts.ask(node, { do: "offer", name, kind }, this.signal);
-        offer.catch(() => {}); // It may never be its turn.
+        offer.catch(() => {}); // It may never be awaited.
         return { node, offer };
       });
       for (const { node, offer } of offers) {
@@ -402,7 +413,9 @@ export class Leadership implements Primary {
     return refusals;
   }
 
-  /** The best first: near enough to be quick, but not to fail together with this node. */
+  /**
+   * The backup candidates, best first: near enough to be fast, but unlikely to fail with this node.
+   */
   #candidates(): string[] {
     const { host, self, peers } = this.#parts;
     const flaws = (peer: PeerInfo) => [
@@ -420,7 +433,7 @@ export class Leadership implements Primary {
       .map(({ id }) => id);
   }
 
-  /** Makes a node the backup, if that is still wanted when no other is being made it. */
+  /** Makes a node the backup, if that is still wanted after any other recruitment has ended. */
   async #recruit(node: string, isWanted: () => boolean): Promise<void> {
     while (this.#isRecruiting) await this.#state.until(() => !this.#isRecruiting, this.signal);
     if (!isWanted()) return;

@@ -1,4 +1,4 @@
-/** The replicas of one node: how they come to be, and what other nodes may ask about them. */
+/** Creates this node's replicas, and answers other nodes' requests about them. */
 import type { Principal } from "@mycnet/protocols/identity";
 import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -8,12 +8,12 @@ import type { Leadership, Parts } from "./leadership.ts";
 import { type Question, statusSchema } from "./questions.ts";
 import { checkSpec, type MemoryRecord, type StoredRecord } from "./records.ts";
 
-/** Replicas on one node. */
+/** Maximum replicas on one node. */
 const maxReplicas = 256;
-/** How long a node that stops waits for a second copy of what it alone has, in ms. */
+/** How long a stopping node waits for a backup of a memory that only it has. */
 const partingMs = 5000;
 
-/** The record of this memory has changed, or this node has become its primary. */
+/** Emitted with a memory's name when its record changes, or this node becomes its primary. */
 export const rolesChanged = topic<string>("memory.roles");
 
 type Prepare = (spec: MemorySpec) => Replica | Promise<Replica>;
@@ -25,14 +25,14 @@ export class Memories implements AsyncDisposable {
   readonly #closing: AbortSignal;
   readonly #kinds = new Map<string, Prepare>();
   readonly #holdings = new Map<string, Holding>();
-  /** The ids of replicas that are being made, by name. */
+  /** The ids of replicas that are being created, by name. */
   readonly #coming = new Map<string, string>();
   readonly #stop = new AbortController();
   readonly #watching: Promise<void>;
 
   /**
-   * @param remains what a reload hands from one of these to the next.
-   * @param closing aborts if there is to be no next.
+   * @param remains The replicas that one instance passes to the next across a reload.
+   * @param closing Aborts if the node is stopping instead of reloading.
    */
   constructor(parts: Parts, remains: Remains[], closing: AbortSignal) {
     this.#parts = parts;
@@ -58,7 +58,7 @@ export class Memories implements AsyncDisposable {
     );
   }
 
-  /** A memory that would be lost with this node, if there is any. */
+  /** The name of a memory that would be lost with this node, if any. */
   onlyHere(): string | undefined {
     return this.#holdings.values().find((it) => it.isAlone)?.spec.name;
   }
@@ -83,7 +83,10 @@ export class Memories implements AsyncDisposable {
     };
   }
 
-  /** Takes up what a reload has left of the one kind whose replicas are nothing but their bytes. */
+  /**
+   * Resumes the replicas that survived a reload. Only a kind whose state is just its bytes can do
+   * this.
+   */
   resume(kind: string, around: (name: string, bytes: Uint8Array) => Replica): void {
     for (const it of this.#remains.splice(0)) {
       if (it.record.kind !== kind) continue;
@@ -112,7 +115,10 @@ export class Memories implements AsyncDisposable {
     return await this.#hold(record, id, replica).lead(record, { favourite });
   }
 
-  /** True if the nodes of a record, which still stands, both say that they do not have their replicas. */
+  /**
+   * Whether both nodes in a record say that they lack their replicas, and the record is still
+   * current.
+   */
   async isLost({ record, revision }: StoredRecord): Promise<boolean> {
     if (record === undefined) return false;
     const { ask, records } = this.#parts;
@@ -151,7 +157,7 @@ export class Memories implements AsyncDisposable {
     }));
   }
 
-  /** Answers another node. */
+  /** Answers a control message. */
   async answer(asker: Principal, question: Question): Promise<unknown> {
     const { policy, self } = this.#parts;
     const from = asker.id;
@@ -184,7 +190,7 @@ export class Memories implements AsyncDisposable {
     const reason = new MycnetError("closed", "this node is stopping or reloading");
     this.#stop.abort(reason);
     const { host } = this.#parts;
-    // When a whole cluster stops, nobody is left to wait for.
+    // When the whole cluster stops, there is no node left to wait for.
     const last = Promise.withResolvers<void>();
     using _looking = host.every(50, () => {
       if (this.#holdings.keys().every((it) => this.#neighbours(it).length === 0)) last.resolve();
@@ -198,7 +204,7 @@ export class Memories implements AsyncDisposable {
     await this.#watching;
   }
 
-  /** True if a node within reach knows a later record than the store: it will write it again. */
+  /** Whether a reachable node knows a later record than the store. That node will write it back. */
   async #isForgotten(name: string, version: number): Promise<boolean> {
     const { ask, self } = this.#parts;
     const question = { do: "later", name, version, recovery: 0 } as const;
@@ -220,10 +226,10 @@ export class Memories implements AsyncDisposable {
     if (record.primary.node !== from || record.epoch !== epoch) {
       throw new MycnetError("lease_lost", `"${from}" is not the primary of "${name}"`);
     }
-    // A backup that could not take over would be none.
+    // A backup that could not write the record could not take over.
     const { self, records } = this.#parts;
     if (self.type !== "sclerotia") await records.checkWritable(name, this.#stop.signal);
-    // A replica of before may not have noticed yet that it is out.
+    // An earlier replica may not have noticed yet that it was replaced.
     const former = this.#holdings.get(name);
     if (former?.id !== record.backup?.id) {
       await former?.decide("its primary is starting a new backup");
@@ -235,7 +241,7 @@ export class Memories implements AsyncDisposable {
     const spec = checkSpec(record);
     const holding = this.#hold(record, id, await this.#keeper(spec.kind)(spec));
     try {
-      this.#keeper(spec.kind); // It may have stopped meanwhile.
+      this.#keeper(spec.kind); // The kind's plugin may have stopped meanwhile.
       holding.follow(record);
     } catch (error) {
       await holding.end(new MycnetError("closed", "this replica cannot become the backup"));

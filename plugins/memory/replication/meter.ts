@@ -1,4 +1,4 @@
-/** The figures of a primary's checkpoints. It runs no timer. */
+/** Checkpoint statistics. */
 import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 
@@ -7,18 +7,18 @@ const keptPauses = 256;
 /** Collects statistics on a primary's checkpoints, without a timer. */
 export class CheckpointMeter {
   readonly #host: Pick<Host, "now">;
-  /** Checkpoints that are not released, the oldest first. */
+  /** Unreleased checkpoints, oldest first. */
   readonly #waiting = new Set<{ readonly sinceMs: number }>();
   readonly #pauses: number[] = [];
   #paused = 0;
-  /** Checkpoints in this second of the clock, and in the one before. */
+  /** The number of checkpoints in the current second and in the previous one. */
   #counts = { second: 0, now: 0, before: 0 };
 
   constructor(host: Pick<Host, "now">) {
     this.#host = host;
   }
 
-  /** A checkpoint was taken, and waits until this is disposed of. */
+  /** Counts a checkpoint. It is pending until the result is disposed of. */
   taken(): Disposable {
     const checkpoint = { sinceMs: this.#host.now() };
     this.#countsAt(checkpoint.sinceMs).now++;

@@ -1,4 +1,4 @@
-/** What nodes ask each other about memories, as requests of the type `memory.control`. */
+/** The `memory.control` requests that nodes send each other about memories. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -10,17 +10,19 @@ import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 const name = z.string().max(200);
 const id = z.string().max(40);
 const questionSchema = z.discriminatedUnion("do", [
-  /** Does it keep memories of this kind? Asked first, since preparing may take long. */
+  /** Asks whether the node hosts this kind of memory. Sent first, since preparing can be slow. */
   z.object({ do: z.literal("offer"), name, kind: name }),
-  /** It is to prepare a replica with this id, and to accept its channel. */
+  /** Tells the node to prepare a replica with this id, and to accept its channel. */
   z.object({ do: z.literal("prepare"), name, id, epoch: z.int() }),
-  /** Does it have the replica with this id? */
+  /** Asks whether the node has the replica with this id. */
   z.object({ do: z.literal("has"), name, id }),
-  /** Does it know a later record than this, or could it still write one from before this recovery? */
+  /**
+   * Asks whether the node knows a later record, or could still write one from before this recovery.
+   */
   z.object({ do: z.literal("later"), name, version: z.number(), recovery: z.number() }),
-  /** It is to hand the memory over if that is idle; answered by a {@linkcode Prospect}. */
+  /** Asks the node to hand over an idle memory. The response is a {@linkcode Prospect}. */
   z.object({ do: z.literal("want"), name, waits: z.boolean() }),
-  /** It is to take over; answered by whether it has. */
+  /** Tells the backup to take over. The response says whether it did. */
   z.object({ do: z.literal("take"), name }),
   /** Answered by a `PrimaryStatus`, or null. */
   z.object({ do: z.literal("status"), name }),
@@ -28,7 +30,7 @@ const questionSchema = z.discriminatedUnion("do", [
 
 const text = z.string().max(4096);
 const figure = z.number().catch(0);
-/** The answer to `status`, which is shown to operators as it comes. */
+/** The response to `status`. It is validated because it is shown to operators. */
 export const statusSchema = z.object({
   checkpoint: figure,
   checkpointsPerSecond: figure,
@@ -54,14 +56,16 @@ export const statusSchema = z.object({
   }).optional(),
 });
 
-/** One question. */
+/** A control request. */
 export type Question = z.infer<typeof questionSchema>;
-/** Whether who wants a memory gets it; `absent`: the node that was asked is not its primary. */
+/**
+ * Whether the requester will get a memory. `absent` means that the asked node is not its primary.
+ */
 export type Prospect = "coming" | "busy" | "absent";
-/** Asks a node. Rejects as a request does. */
+/** Sends a control request. Rejects like `Messenger.request`. */
 export type Ask = (node: string, question: Question, signal: AbortSignal) => Promise<unknown>;
 
-/** Asks by way of the messenger. */
+/** Creates a function that sends control requests through the messenger. */
 export function asking(messenger: Messenger): Ask {
   return async (node, question, signal) => {
     const timeout = question.do === "prepare" || question.do === "take" ? 30_000 : 2000;
@@ -70,7 +74,10 @@ export function asking(messenger: Messenger): Ask {
   };
 }
 
-/** Answers past the messenger, which a node that drains has paused. */
+/**
+ * Creates the handler of control requests. It bypasses the messenger, which is paused while a node
+ * drains.
+ */
 export function answering(
   answer: (from: Principal, question: Question) => unknown,
 ): MessageHandler {

@@ -1,13 +1,15 @@
 /**
- * The records of memories in the coordination store: one table, a key for each.
+ * The records of memories in the coordination store: one table, with a key per memory.
  *
- * A store that is restored forgets, while the replicas live on. Versions tell that: each change has a
- * higher one, a new memory begins above all that there were, and one more key keeps the highest that was
- * removed. So a replica that knows a later record than the store puts that back, as it is.
+ * A store restored from a backup loses recent records, while the replicas live on. Versions detect
+ * this: each change has a higher version, a new memory starts above all earlier ones, and an extra
+ * key keeps the highest removed version. A replica that knows a later record than the store writes
+ * it back unchanged.
  *
- * What the store has forgotten may be that one replica wrote the other out. So a record from before the
- * last recovery is changed only when its witnesses know no later one (witnesses.ts), and gets a version
- * above that recovery. Each write compares the mark of recoveries, so none goes by an old belief.
+ * The lost change may have been one replica removing the other. So a record from before the last
+ * recovery is changed only when no other node knows a later one (witnesses.ts), and it then gets a
+ * version above that recovery. Each write is conditional on the recovery mark, so none relies on
+ * outdated state.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
@@ -43,7 +45,9 @@ const recordSchema = specSchema.extend({
   backup: replica.optional(),
 });
 
-/** Others can write to the table too: what is no record counts as none. */
+/**
+ * Decodes a record. Other programs can write to the table, so a malformed value counts as missing.
+ */
 function recordOf({ value }: { value: Uint8Array }): MemoryRecord | undefined {
   try {
     return recordSchema.parse(decode(value));
@@ -52,10 +56,10 @@ function recordOf({ value }: { value: Uint8Array }): MemoryRecord | undefined {
   }
 }
 
-/** What the cluster has agreed on about a memory. */
+/** A memory's specification and roles, as committed to the store. */
 export type MemoryRecord = MemorySpec & MemoryRoles & { readonly version: number };
 
-/** The fields of a spec and no others. @throws `invalid_argument`, naming the field. */
+/** Validates a spec and strips other fields. @throws `invalid_argument`, naming the field. */
 export function checkSpec(spec: MemorySpec): MemorySpec {
   const { data, error } = specSchema.safeParse(spec);
   if (error === undefined) return data;
@@ -63,28 +67,31 @@ export function checkSpec(spec: MemorySpec): MemorySpec {
   throw new MycnetError("invalid_argument", `${path.join(".")}: ${message}`);
 }
 
-/** A record as it was read. */
+/** The result of reading a record. */
 export interface StoredRecord {
   readonly record: MemoryRecord | undefined;
-  /** Of its last write; 0 if there is none. */
+  /** The revision of the record's last write, or 0 if there is none. */
   readonly revision: number;
-  /** That of the record; without one, the highest that was removed. A higher one was forgotten. */
+  /**
+   * The record's version, or the highest removed one if it is missing. Any higher version was lost
+   * in a restore.
+   */
   readonly version: number;
   /** The revision of the last recovery; 0 if there was none. */
   readonly recovery: number;
-  /** Of the whole store, so at least as high as every epoch and version that there ever was. */
+  /** The store's revision, which is at least as high as any epoch or version so far. */
   readonly latest: number;
 }
 
 /** Reads and writes the placement records of memories in the coordination store. */
 export class Records {
-  /** Why changes have to wait, by name. */
+  /** Why a change is still pending, by memory name. */
   readonly undecided = new Map<string, string>();
   readonly #host: Host;
   readonly #witnesses: Witnesses;
   readonly #engine: Coordination;
   readonly #log: RareLog;
-  /** As the watch last told, so perhaps out of date. */
+  /** The entries from the watch, which may be stale. */
   readonly #watched = new Map<string, { readonly value: Uint8Array; readonly revision: number }>();
   #recovery = 0;
 
@@ -95,7 +102,7 @@ export class Records {
     this.#log = new RareLog(host);
   }
 
-  /** The latest that was read. What a store from before it decides counts no more here. */
+  /** The latest recovery seen. Responses from a store that predates it are rejected. */
   get recovery(): number {
     return this.#recovery;
   }
@@ -129,8 +136,8 @@ export class Records {
   }
 
   /**
-   * Writes the first record of a memory, however long it takes to know what came of that: a write
-   * that held unnoticed would name a replica that nobody has. False: another was first.
+   * Writes a memory's first record, retrying until the outcome is known: an unnoticed success would
+   * name a replica that does not exist. Returns false if another node was first.
    */
   async create(record: MemoryRecord, found: StoredRecord, signal: AbortSignal): Promise<boolean> {
     const { name, primary } = record;
@@ -146,7 +153,9 @@ export class Records {
     }
   }
 
-  /** Writes a record. False: the store is not as it was found any more. @throws `no_quorum`. */
+  /**
+   * Writes a record. Returns false if the store has changed since it was read. @throws `no_quorum`.
+   */
   async #write(
     { revision, recovery }: Pick<StoredRecord, "revision" | "recovery">,
     record: MemoryRecord,
@@ -165,7 +174,7 @@ export class Records {
     await this.#engine.commit({ then: [], else: [{ table, key, value: undefined }] }, { signal });
   }
 
-  /** Deletes a record. False: something came between. @throws `no_quorum`. */
+  /** Deletes a record. Returns false after a concurrent change. @throws `no_quorum`. */
   async remove(
     { name, version }: MemoryRecord,
     revision: number,
@@ -181,11 +190,11 @@ export class Records {
   }
 
   /**
-   * Changes a record, however long it takes to know what came of that.
-   * @param known the latest that the replica knows.
-   * @param change gives what is to be written, if anything; it may be asked several times.
-   * @returns the record afterwards; undefined: it was removed.
-   * @throws the signal's reason, and nothing else.
+   * Changes a record, retrying until the outcome is known.
+   * @param known The latest record that the replica knows.
+   * @param change Returns the record to write, if any. It may be called several times.
+   * @returns The resulting record, or undefined if it was removed.
+   * @throws Only the signal's reason.
    */
   async change(
     known: MemoryRecord,
@@ -197,7 +206,8 @@ export class Records {
     for (let failures = 0, guess = this.#watched.get(name);; guess = undefined) {
       signal.throwIfAborted();
       try {
-        // A write that holds proves the guess right, and saves a takeover one round.
+        // Try the watched value first. A successful write confirms it, and saves a takeover one
+        // round trip.
         const guessed = guess && recordOf(guess);
         const found = guessed && guessed.version >= known.version
           ? { ...guess!, record: guessed, version: guessed.version, recovery: this.#recovery }
@@ -228,7 +238,10 @@ export class Records {
     }
   }
 
-  /** Tells which records changed until the signal aborts; without names: any may have. */
+  /**
+   * Reports changed records until the signal aborts. No names means that any record may have
+   * changed.
+   */
   async watch(changed: (names?: readonly string[]) => void, signal: AbortSignal): Promise<void> {
     for (let failures = 0; !signal.aborted; failures++) {
       try {

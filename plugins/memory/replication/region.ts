@@ -1,8 +1,8 @@
 /**
- * A region while a program has it open: the bytes that it writes to, beside the image.
+ * An open region: the bytes that a program writes to, next to the image of the last commit.
  *
- * A commit finds the written pages, copies them into the image, and makes a checkpoint of that. The
- * bytes are a shared WebAssembly memory because that, unlike a buffer, begins at a page of the kernel.
+ * A commit copies the dirty pages into the image and checkpoints them. The bytes are a shared
+ * WebAssembly memory because that, unlike a plain buffer, is page-aligned.
  */
 import { pageBytes } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
@@ -21,10 +21,9 @@ import { pauseWriters } from "../../../core/kit/region_gate.ts";
 import { changedPages, WrittenPages } from "../../shared/written_pages.ts";
 
 const wasmPageBytes = 65_536;
-/** What is copied from the image in one turn. */
+/** Bytes copied from the image per event loop turn. */
 const turnBytes = 1024 * 1024;
 
-/** What a region is opened with. */
 export interface RegionSetup {
   readonly host: Host;
   readonly name: string;
@@ -36,7 +35,7 @@ export interface RegionSetup {
   closed(): void;
 }
 
-/** See the contract. */
+/** The {@linkcode Region} that a program has open. */
 export class OpenRegion implements Region {
   static {
     freeMethods(this);
@@ -52,7 +51,7 @@ export class OpenRegion implements Region {
   readonly #over = new AbortController();
   readonly #deposed = () => this.#close(this.#setup.primary.signal.reason);
 
-  /** Opens it with a copy of the image. */
+  /** Opens a region with a copy of the image. */
   static async of(setup: RegionSetup): Promise<OpenRegion> {
     const { host, image, primary } = setup;
     const size = Math.ceil(image.length / wasmPageBytes);
@@ -98,7 +97,7 @@ export class OpenRegion implements Region {
   async commit(): Promise<RegionCommit> {
     const { host, primary, requireBackup } = this.#setup;
     this.signal.throwIfAborted();
-    // Before the pages are taken, which the kernel tells only once.
+    // Checked before taking the dirty pages, which the kernel reports only once.
     if (primary.full) {
       throw new MycnetError(
         "overloaded",

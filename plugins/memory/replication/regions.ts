@@ -1,10 +1,10 @@
 /**
- * Regions as a kind of memory, and what it takes to open one.
+ * Implements regions as a kind of replicated memory.
  *
- * The replica of a region is its *image*: the bytes as of the last commit. It is there whether a program
- * has the region open or not, so a backup takes over, and finds a backup of its own, without one. To open
- * a region is to become its primary: by making it, by being that already, or by asking the primary,
- * which hands over what nobody has open. The program then gets a copy of the image to write to.
+ * A region's replica is its image: the bytes as of the last commit. The image exists whether or not
+ * a program has the region open, so failover needs no program. Opening a region makes this node its
+ * primary: it creates the region, is the primary already, or asks the primary, which hands over a
+ * region that is not open. The program then gets a copy of the image to write to.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type {
@@ -24,16 +24,16 @@ import { checkSpec } from "./records.ts";
 import { OpenRegion } from "./region.ts";
 
 const kind = "region";
-/** Of a WebAssembly memory. */
+/** The size limit of a WebAssembly memory. */
 const maxBytes = 2 ** 32;
-/** How often the primary is asked, in ms; a change of the record is heard at once. */
+/** How often the primary is asked. A change of the record is noticed at once. */
 const askEveryMs = 250;
-/** How long opening waits for a takeover, at least, in ms. */
+/** The minimum time that opening waits for a takeover. */
 const patienceMs = 30_000;
-/** What asking again does not mend. */
+/** Error codes that are not retried. */
 const final = ["invalid_argument", "memory_lost", "overloaded", "permission_denied"];
 
-/** What `plugins.replication` says of regions. */
+/** The region settings of `plugins.replication`. */
 export interface RegionsConfig {
   readonly maxRegionBytes: number;
   readonly tracking: "auto" | "comparison";
@@ -45,7 +45,7 @@ export class Regions {
   readonly #memories: Memories;
   readonly #config: RegionsConfig;
   readonly #stopping: AbortSignal;
-  /** Those that are open here, or being opened. */
+  /** The names of regions that are open or being opened on this node. */
   readonly #claimed = new Set<string>();
   readonly #images = new Set<Replica>();
 
@@ -122,7 +122,7 @@ export class Regions {
     }
   }
 
-  /** Makes the region, or asks for it. @throws why it is not on its way here. */
+  /** Creates the region, or requests it from its primary. @throws if no handover has started. */
   async #ask(spec: MemorySpec, options: RegionOptions, waits: boolean, signal: AbortSignal) {
     const { name } = spec;
     const found = await this.#parts.records.read(name, signal);
@@ -173,7 +173,8 @@ export class Regions {
         return !claimed.has(name);
       },
       lead: (it) => void (primary = it),
-      // An image is always as of a commit. Whoever wants this hears if it fails.
+      // An image is always consistent, so an empty checkpoint will do. The requester learns of a
+      // failure itself.
       checkpointWanted: () => void primary?.checkpoint([]).catch(() => {}),
       [Symbol.asyncDispose]: () => Promise.resolve(void this.#images.delete(image)),
     };

@@ -43,7 +43,7 @@ export function memoryHealth(memories: Memories, { undecided }: Records): Health
   return { status: "degraded", reason: reasons.join("; ") };
 }
 
-/** Of each memory of which this node is the primary. */
+/** The metrics of each memory of which this node is the primary. */
 export function memoryFamilies(memories: Memories): MetricFamily[] {
   const family = (
     name: string,

@@ -1,9 +1,10 @@
 /**
- * What other nodes remember of a record that the store may have forgotten.
+ * Checks that a record in a restored store is the latest one.
  *
- * Only the replicas of a record can have changed it, so their nodes have to answer. One that is silent
- * may be dead, or may have gone on out of reach, and no wait tells which: it takes an operator, who starts
- * it again or removes it. As it may have had an heir by then, all who may hold it are heard too.
+ * Only a record's replicas can have changed it, so their nodes must answer. A silent node may be
+ * dead, or may have continued out of reach, and no timeout can tell which. An operator must restart
+ * or remove it. Since it may have had a successor by then, all nodes that may hold the memory are
+ * asked too.
  */
 import type { MemoryRoles } from "@mycnet/protocols/pages";
 import type { NodeRemoval, Policy } from "../../../core/contracts/identity.ts";
@@ -27,8 +28,9 @@ export class Witnesses {
   }
 
   /**
-   * @param next what is to follow the record. An earlier try to write it may have held unnoticed.
-   * @throws `unavailable` while the record may not be the last from before a recovery.
+   * @param next The roles to be written. An earlier attempt to write them may have succeeded
+   * unnoticed.
+   * @throws `unavailable` while a later record from before the recovery may exist.
    */
   async confirm(
     { name, version, primary, backup }: MemoryRoles & { name: string; version: number },

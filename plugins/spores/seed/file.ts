@@ -1,10 +1,10 @@
 /**
- * The seed file: read by everybody, written by one.
+ * The seed file, which all nodes read and one writes.
  *
- * Its first spore names the history and holds the hash of all that follow, so whoever can write the
- * file but not sign can neither add to it nor leave anything out. One that does not count is passed over
- * for the copies, `.1` to `.n`, which the writer fills in turn, and is then replaced; but never the
- * file of another cluster, or of a history that is worth as much as the writer's.
+ * Its first spore names the history and holds the hash of the rest, so write access without a
+ * signing key can neither add nor omit spores. If the file is invalid, readers use the rotating
+ * copies `.1` to `.n`, and the writer replaces it. The writer never replaces the file of another
+ * cluster, or of another history whose epoch is at least its own.
  */
 import { encode } from "@mycnet/protocols/codec";
 import {
@@ -25,7 +25,6 @@ import { isFormatTooNew } from "../../shared/formats.ts";
 import { isKeyMissing } from "../../shared/record_cipher.ts";
 import type { Shelf } from "./shelf.ts";
 
-/** What a {@linkcode SeedFile} works with. */
 interface Parts {
   readonly host: Host;
   readonly spores: Spores;
@@ -35,7 +34,7 @@ interface Parts {
   readonly maxAgeMs: number;
 }
 
-/** After how long a file is written again though nothing has changed, in ms. */
+/** How often the file is rewritten even if nothing has changed. */
 const refreshMs = 3_600_000;
 
 /** Whether a file failed to read for a reason that forbids replacing it. */
@@ -49,7 +48,7 @@ function contentsOf(spores: readonly SignedSpore[]): string {
 
 /** Reads, verifies and writes the seed file and its copies. */
 export class SeedFile {
-  /** Why the file does not count, as it was last seen. */
+  /** Why the file was rejected at the last read, if it was. */
   flaw: SporeRefusal | undefined;
   readonly #parts: Parts;
   #isForeign = false;
@@ -62,7 +61,7 @@ export class SeedFile {
     this.#parts = parts;
   }
 
-  /** Says so if the file is long overdue: whoever holds the office may not be doing its work. */
+  /** Reports a file that is long overdue, which suggests that the elected writer is not working. */
   get neglect(): string | undefined {
     const ageMs = this.#parts.host.wallTime() - (this.#head?.clock ?? Infinity) / 1000;
     if (ageMs < 3 * refreshMs) return undefined;
@@ -89,9 +88,9 @@ export class SeedFile {
   }
 
   /**
-   * Writes what is known now, unless the file that was just read says so.
-   * @param revision how far coordination has got.
-   * @returns how many spores were written.
+   * Writes the current state, unless the file that was just read already has it.
+   * @param revision The coordination store's revision.
+   * @returns The number of spores written.
    */
   async write({ id, epoch }: History, revision: number, signal: AbortSignal): Promise<number> {
     const { host, spores, shelf, keep, maxAgeMs } = this.#parts;

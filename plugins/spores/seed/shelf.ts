@@ -1,6 +1,8 @@
 /**
- * Where seed files lie: at a path, or at a URL that answers GET and PUT. A file is spores of one signer,
- * as JSON. With a state key that JSON is encrypted, and stored in the field `encrypted` of another.
+ * Storage for seed files: a folder, or a URL that supports GET and PUT.
+ *
+ * A file holds the spores of one signer, as JSON. With a state key that JSON is encrypted and
+ * stored in the field `encrypted` of an outer object.
  */
 import { type SignedSpore, sporeLimits } from "@mycnet/protocols/spore";
 import { dirname } from "node:path";
@@ -15,24 +17,30 @@ import { publicMode, writeWhole } from "../../shared/state_files.ts";
 import { orAborted, within } from "../../../core/kit/within.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 
-/** Files that are named by what follows the location. Both verbs reject when it cannot be reached. */
+/** Files named by a suffix of the location. All methods reject if the storage is unreachable. */
 export interface Shelf {
   readonly location: string;
   /**
-   * Undefined: there is no such file. Empty: it is torn, or something else.
+   * Reads a file. Returns undefined if it is missing, and an empty list if it is torn or not a seed
+   * file.
    * @throws `format_too_new`, `state_key_missing`.
    */
   read(suffix: string, signal: AbortSignal): Promise<SignedSpore[] | undefined>;
-  /** Replaces a file at once. */
+  /** Replaces a file atomically. */
   write(suffix: string, spores: readonly SignedSpore[], signal: AbortSignal): Promise<void>;
   /** Rewrites a readable file that is not in the configured form, or has a former key. */
   reencode(suffix: string, signal: AbortSignal): Promise<void>;
 }
 
 const timeoutMs = 10_000;
-/** How long what is under way is waited for all the same, in ms: a node that has stopped should write no more. */
+/**
+ * How long an aborted operation is still awaited, so that a stopped node does not write afterwards.
+ */
 const graceMs = 2000;
-/** More than fit the largest file, if they are real. Each wrong one costs a hundred times its size to read. */
+/**
+ * More than the largest file can hold of real spores. Each invalid entry costs a hundred times its
+ * size to parse.
+ */
 const maxSpores = 50_000;
 const bytes = z.base64().transform((it) => Uint8Array.fromBase64(it));
 const file = z.object({
@@ -92,13 +100,13 @@ function shelfOf(location: string, cipher: RecordCipher, { get, put }: JsonFiles
   };
 }
 
-/** Files beside each other in a folder, which is made if need be. */
+/** Stores the files in a folder, which is created if needed. */
 export function folderShelf(
   location: string,
   host: Host,
   cipher: RecordCipher = RecordCipher.of(host),
 ): Shelf {
-  // A mount that hangs keeps the thread that asks it, so one at a time does.
+  // A hung mount blocks the calling thread, so only one operation runs at a time.
   const turns = new Turns(32, "reads and writes are already queued for the seed folder");
   const inTime = <T>(signal: AbortSignal, work: () => Promise<T>) =>
     within({ host, ms: timeoutMs, what: dirname(location), signal }, (late) => {
@@ -132,7 +140,7 @@ export function folderShelf(
   });
 }
 
-/** Files on a server. @param token gives the bearer token, if there is one. */
+/** Stores the files on an HTTP server. @param token Returns the bearer token, if any. */
 export function httpShelf(
   location: string,
   client: HttpClient,

@@ -21,7 +21,6 @@ export interface QuicContext extends Party {
   readonly tailLossProbes: boolean;
 }
 
-/** The parts of a connection. */
 export interface QuicConnectionOptions {
   readonly context: QuicContext;
   readonly session: Session;

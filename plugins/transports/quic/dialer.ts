@@ -46,7 +46,7 @@ export class QuicDialer implements AsyncDisposable {
   readonly #current = new Map<string, Outbound>();
   readonly #connecting = new Map<string, Promise<Connection>>();
   readonly #attempts = new Set<Promise<unknown>>();
-  /** The last pin of each target. It saves a connection, and is no reason for trust. */
+  /** The last pin of each target. It saves a connection, but confers no trust. */
   readonly #pins = new Map<string, Uint8Array>();
   readonly #caCerts = [bootstrapCa()];
 

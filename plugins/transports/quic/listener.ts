@@ -2,7 +2,8 @@
  * The listening side of `quic`.
  *
  * A session is unauthenticated until its first stream has proved a member's identity. Until then it
- * has one stream, a deadline, and a place among at most `maxHandshakes`, like a TLS handshake.
+ * is limited to one stream, has a deadline, and counts towards `maxHandshakes`, like a TLS
+ * handshake.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Timer } from "../../../core/kernel/host.ts";
@@ -15,7 +16,7 @@ import { maxStreams, quicOptions, Session } from "./session.ts";
 import type { ListeningSocket } from "./socket.ts";
 import { MalformedHandshake, type QuicStream } from "./stream.ts";
 
-/** How many sessions may be unauthenticated for longer than a moment. */
+/** Maximum unauthenticated sessions, apart from brief bursts. */
 export const maxHandshakes = 256;
 /** How many sessions one node may have here. Above it, its oldest is closed. */
 export const maxSessionsPerPeer = 16;

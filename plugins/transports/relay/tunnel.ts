@@ -1,10 +1,10 @@
 /**
- * A connection made of one exchange of a link.
+ * A connection tunnelled through one exchange of a link.
  *
- * Bytes travel as items of at most 64 KiB. Credit for an item goes back once it is handed over, so
- * a tunnel that is paused holds its window and one item at most, and then the writer waits. Who
- * closes ends its items; the other side resets the exchange when it has handed over the last one.
- * A reset at any other time, or the loss of the link, breaks the tunnel.
+ * Bytes travel as items of at most 64 KiB. Credit is returned when an item is delivered, so a
+ * paused tunnel buffers at most its window plus one item before the writer blocks. The closing side
+ * ends its items, and the other side resets the exchange after delivering the last one. Any other
+ * reset, or the loss of the link, fails the tunnel.
  */
 import type { ResetCode } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
@@ -18,15 +18,14 @@ const closeTimeoutMs = 2000;
 
 type TunnelExchange = Pick<Exchange, "item" | "end" | "grant" | "reset">;
 
-/** What a tunnel is made of. */
 export interface TunnelOptions
   extends Pick<Connection, "transport" | "localAddress" | "remoteAddress" | "via"> {
   readonly host: Pick<Host, "after">;
-  /** Gives the exchange, whose events are to go to these handlers. */
+  /** Returns the exchange, with its events routed to these handlers. */
   readonly exchange: (handlers: IncomingHandlers) => TunnelExchange;
 }
 
-/** A connection tunnelled through one exchange of a link. */
+/** A {@linkcode Connection} over an exchange. */
 export class Tunnel implements Connection {
   readonly transport: string;
   readonly localAddress: string;
@@ -37,10 +36,13 @@ export class Tunnel implements Connection {
   readonly #host: Pick<Host, "after">;
   readonly #exchange: TunnelExchange;
   readonly #over = Promise.withResolvers<Error | undefined>();
-  /** Not handed over yet. In blocks, so that a million items of one byte cost a megabyte. */
+  /**
+   * Undelivered bytes. They are packed into blocks, so that a million one-byte items cost a
+   * megabyte.
+   */
   #held: { readonly bytes: Uint8Array; length: number }[] = [];
   #handlers: ConnectionHandlers | undefined;
-  /** What goes on when there is credit again. */
+  /** Called when there is credit again. */
   #waiting: (() => void) | undefined;
   #closing: Timer | undefined;
   #isWriting = false;
@@ -48,7 +50,7 @@ export class Tunnel implements Connection {
   #hasEnded = false;
   #isOver = false;
 
-  /** What the exchange tells. */
+  /** The handlers of the exchange's events. */
   readonly events: IncomingHandlers = {
     item: (body) => this.#arrived(body),
     end: () => {
@@ -63,7 +65,7 @@ export class Tunnel implements Connection {
     closed: ({ message }) => this.#closing ? this.destroy() : this.fail("cancelled", message),
   };
 
-  /** @throws what `exchange` does. */
+  /** @throws the errors of `options.exchange`. */
   constructor(options: TunnelOptions) {
     this.transport = options.transport;
     this.localAddress = options.localAddress;
@@ -73,7 +75,7 @@ export class Tunnel implements Connection {
     this.#exchange = options.exchange(this.events);
   }
 
-  /** Resolves at its end, with what broke it if something did. */
+  /** Resolves when the tunnel closes, with the error if it failed. */
   get over(): Promise<Error | undefined> {
     return this.#over.promise;
   }
@@ -89,7 +91,7 @@ export class Tunnel implements Connection {
     queueMicrotask(() => this.#flush());
   }
 
-  /** Opens it, and passes what arrives on to another, no faster than that takes it. */
+  /** Opens this tunnel and forwards its data to another, with backpressure. */
   forwardTo(other: Tunnel, counted: (bytes: number) => void): void {
     this.open({
       data: (bytes) => {
@@ -139,7 +141,7 @@ export class Tunnel implements Connection {
     this.#end("cancelled", undefined);
   }
 
-  /** Breaks it; both sides hear why. */
+  /** Fails the tunnel, and reports the reason to both sides. */
   fail(code: ResetCode, message: string): void {
     this.#end(code, new MycnetError("link_lost", message));
   }
@@ -152,7 +154,7 @@ export class Tunnel implements Connection {
     this.#over.resolve(error);
   }
 
-  /** False: nothing more may be sent for now. */
+  /** Sends an item. Returns false if the caller must wait before sending more. */
   #send(item: Uint8Array): boolean {
     try {
       return this.#exchange.item(item);

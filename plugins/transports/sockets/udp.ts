@@ -1,10 +1,9 @@
 /**
  * A UDP socket.
  *
- * Sending never waits: a packet is copied, since the system reads it later, and
- * handed over; when too many are on their way it is dropped, as the network would.
- * Failures of single packets (no route, a refusal that comes back as an ICMP
- * message) are no failure of the socket.
+ * Sending never blocks. Each packet is copied, because the system reads it later, and is dropped if
+ * too many are in flight. The failure of one packet (no route, an ICMP refusal) does not fail the
+ * socket.
  */
 import { createSocket, type Socket } from "node:dgram";
 import { isIP } from "node:net";
@@ -14,11 +13,11 @@ import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
 
 /** The largest payload of a UDP packet over IPv4, in bytes. */
 export const maxUdpBytes = 65_507;
-/** Packets that are handed over to the system and not sent yet. */
+/** Maximum packets passed to the system and not yet sent. */
 const maxSending = 1024;
-/** Bytes of those. */
+/** Maximum total size of those packets. */
 const maxSendingBytes = 4 * 1024 * 1024;
-/** Parsed addresses that are remembered. */
+/** Maximum cached parsed addresses. */
 const maxAddresses = 65_536;
 
 /** A bound UDP socket. */
@@ -32,14 +31,13 @@ export class UdpSocket implements AsyncDisposable {
   #sendingBytes = 0;
   #closed = false;
 
-  /** Takes charge of a bound socket. */
+  /** Takes ownership of a bound socket. */
   constructor(host: Host, backend: UdpBackend) {
     this.#host = host;
     this.#backend = backend;
     this.#receiving = backend.receive((bytes, from) => this.#arrived(bytes, from));
   }
 
-  /** The port that it is bound to. */
   get port(): number {
     return this.#backend.port;
   }
@@ -81,7 +79,7 @@ export class UdpSocket implements AsyncDisposable {
     };
   }
 
-  /** Closes it. What is on its way out still leaves. */
+  /** Closes the socket. Packets in flight are still sent. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -109,37 +107,39 @@ export class UdpSocket implements AsyncDisposable {
   }
 }
 
-// UDP by the runtime's own call, which carries twice as much, or by node:dgram
-// where that is not switched on (`"unstable": ["net"]` in deno.json).
+// UDP backends: `Deno.listenDatagram`, which has twice the throughput, or node:dgram if that is not
+// enabled (`"unstable": ["net"]` in deno.json).
 
-/** Where a packet goes. */
+/** A packet's destination. */
 export interface UdpTarget {
   readonly hostname: string;
   readonly port: number;
 }
 
-/** A bound socket, as bare as the system has it. */
+/** A minimal interface to a bound UDP socket. */
 export interface UdpBackend {
-  /** The port that it is bound to. */
   readonly port: number;
   /** Sends one packet; the bytes are read until the promise settles. Rejects when the system refuses it. */
   send(bytes: Uint8Array, to: UdpTarget): Promise<unknown>;
-  /** Calls `packet` for each that arrives, its bytes valid during the call, until closed; then resolves. */
+  /**
+   * Calls `packet` for each datagram, whose bytes are valid only during the call. Resolves when the
+   * socket closes.
+   */
   receive(packet: (bytes: Uint8Array, from: string) => void): Promise<void>;
   close(): void;
 }
 
-/** How long to wait after receiving failed, in ms. */
+/** The delay after a failed receive. */
 const retryMs = 100;
 
-/** The faster one, if it is switched on. */
+/** Binds with Deno's API if it is enabled, and otherwise with node:dgram. */
 export function bindBackend(host: Host, hostname: string, port: number): Promise<UdpBackend> {
   return typeof Deno.listenDatagram === "function"
     ? bindDeno(host, hostname, port)
     : bindNode(hostname, port);
 }
 
-/** By `Deno.listenDatagram`. @throws what the system says. */
+/** Binds with `Deno.listenDatagram`. @throws the system's error. */
 // deno-lint-ignore require-await -- what the system refuses must reject, as with the other.
 export async function bindDeno(host: Host, hostname: string, port: number): Promise<UdpBackend> {
   const socket = Deno.listenDatagram({ transport: "udp", hostname, port });
@@ -160,7 +160,7 @@ export async function bindDeno(host: Host, hostname: string, port: number): Prom
           const { hostname, port } = from as Deno.NetAddr;
           packet(bytes, formatHostPort(hostname, port));
         } catch {
-          // An ICMP refusal of an earlier packet surfaces here, on some systems again and again.
+          // An ICMP refusal of an earlier packet surfaces here, on some systems repeatedly.
           if (!closed) await host.sleep(retryMs);
         }
       }
@@ -172,7 +172,7 @@ export async function bindDeno(host: Host, hostname: string, port: number): Prom
   };
 }
 
-/** By node:dgram. @throws what the system says, with its code. */
+/** Binds with node:dgram. @throws the system's error, with its code. */
 export async function bindNode(hostname: string, port: number): Promise<UdpBackend> {
   // No buffer sizes: setting one makes every packet cost an allocation of that size.
   const socket: Socket = createSocket({ type: isIP(hostname) === 6 ? "udp6" : "udp4" });
@@ -184,7 +184,7 @@ export async function bindNode(hostname: string, port: number): Promise<UdpBacke
       resolve();
     });
   });
-  socket.on("error", () => {}); // A packet that came back as refused is no failure of the socket.
+  socket.on("error", () => {}); // A refused packet does not fail the socket.
   socket.once("close", () => ended.resolve());
   return {
     port: socket.address().port,
@@ -200,7 +200,7 @@ export async function bindNode(hostname: string, port: number): Promise<UdpBacke
     receive(packet) {
       socket.on(
         "message",
-        // Without what Node adds: `slice` of a Buffer shares memory.
+        // Converted to a plain Uint8Array, because `slice` of a Buffer shares memory.
         ({ buffer, byteOffset, length }: Uint8Array, { address, port }) =>
           packet(new Uint8Array(buffer, byteOffset, length), formatHostPort(address, port)),
       );
@@ -210,7 +210,7 @@ export async function bindNode(hostname: string, port: number): Promise<UdpBacke
   };
 }
 
-/** How a socket for both families, bound to `::`, names an IPv4 address. */
+/** Maps an IPv4 address to IPv6 for a dual-stack socket bound to `::`. */
 function named(bound: string, hostname: string): string {
   return bound === "::" && isIP(hostname) === 4 ? `::ffff:${hostname}` : hostname;
 }

@@ -1,17 +1,15 @@
 /**
  * A TCP connection.
  *
- * One loop reads into one reused buffer, which grows whenever a read fills it and
- * shrinks when reads have long been small: idle links stay cheap, busy ones empty
- * the socket in one read. That matters to other connections too, since the runtime
- * looks at them when this one is empty, and seldom before.
- * A write that the kernel takes in parts is repeated with the rest.
+ * One loop reads into a reused buffer, which grows when a read fills it and shrinks after many
+ * small reads. Idle links stay cheap, and busy ones drain the socket in one read. That also helps
+ * other connections, which the runtime seldom polls before this one is empty. A partial write is
+ * continued with the remainder.
  *
- * Ending politely takes two: `close` finishes the write, shuts this direction
- * and reads (and drops) until the other end has shut its own, because closing a
- * socket with unread bytes resets it and may cost the peer the last bytes that
- * were sent to it. An end of the peer's stream is answered in kind. Both are
- * bounded by a timer.
+ * `close` finishes the write, half-closes the socket, and discards input until the peer has closed
+ * its side. Closing with unread bytes would reset the connection, and the peer could lose the last
+ * bytes sent to it. The end of the peer's stream is answered in the same way. Both are bounded by a
+ * timer.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type {
@@ -24,25 +22,25 @@ import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort } from "../../../core/kit/address.ts";
 import { rest } from "../../shared/input_budget.ts";
 
-/** The sizes that the buffer goes through. */
+/** The sizes of the read buffer. */
 const bufferSizes = [4 * 1024, 64 * 1024, 512 * 1024];
-/** Reads in a row that a smaller buffer would have done for, after which it is taken. */
+/** The buffer shrinks after this many consecutive reads that a smaller one would have held. */
 const smallReads = 64;
-/** What is handed over at a time, so that whoever pauses gets no more than this. */
+/** The largest chunk delivered at once, which bounds what a reader gets after it pauses. */
 const chunkBytes = 64 * 1024;
 /**
- * After so many bytes that never emptied the socket, everything else has its turn: as long as the
- * other end writes fast enough, there always is more.
+ * The loop yields after this many bytes without draining the socket, or a fast writer would starve
+ * everything else.
  */
 const turnBytes = 1024 * 1024;
 
-/** What a socket is read into. */
+/** A read buffer that adapts its size. */
 class ReadBuffer {
   bytes = new Uint8Array(bufferSizes[0]);
   #step = 0;
   #small = 0;
 
-  /** A read brought so many bytes: the next one may get other memory. */
+  /** Records a read of `count` bytes, and may replace the buffer. */
   fit(count: number): void {
     this.#small = this.#step > 0 && count < bufferSizes[this.#step - 1] ? this.#small + 1 : 0;
     if (this.#small >= smallReads) this.#step--;
@@ -53,14 +51,13 @@ class ReadBuffer {
   }
 }
 
-/** What a connection is made of. */
 export interface TcpConnectionOptions {
   readonly host: Host;
   /** The instance id of the transport. */
   readonly transport: string;
   readonly socket: Deno.TcpConn;
   readonly closeTimeoutMs: number;
-  /** Runs once when the socket is closed. */
+  /** Called once when the socket has closed. */
   readonly gone: (connection: TcpConnection) => void;
 }
 
@@ -113,7 +110,7 @@ export class TcpConnection implements Connection {
     try {
       options.socket.setNoDelay(true);
     } catch {
-      // It is closed already; the first read or write tells.
+      // Already closed; the first read or write reports that.
     }
   }
 
@@ -144,7 +141,7 @@ export class TcpConnection implements Connection {
     if (this.#gone || this.#closing !== undefined) return;
     this.#closing = this.#host.after(this.#closeTimeoutMs, () => this.destroy());
     if (this.#unwritten === undefined) this.#shutDown();
-    // Nobody listens any more, but the end of the peer's stream must be seen.
+    // Data is discarded from here on, but the end of the peer's stream must be seen.
     this.#startReading();
     this.resume();
   }
@@ -173,7 +170,7 @@ export class TcpConnection implements Connection {
         const count = await this.#socket.read(bytes);
         if (count === null) break;
         for (let at = 0; at < count; at += chunkBytes) {
-          // Also where nobody paused: the promises that the last chunk settled go on first.
+          // Await even if not paused, so that promises settled by the previous chunk run first.
           if (at > 0) await this.#resumed();
           if (this.#closing !== undefined || this.#gone) break;
           this.#handlers?.data(bytes.subarray(at, Math.min(count, at + chunkBytes)));
@@ -198,13 +195,13 @@ export class TcpConnection implements Connection {
     this.#wake = undefined;
   }
 
-  /** This direction is over; the socket closes once the other is too. */
+  /** Half-closes the socket. It closes fully once the peer's stream has ended too. */
   #shutDown(): void {
     if (this.#shut || this.#gone) return;
     this.#shut = true;
     this.#socket.closeWrite().then(
       () => this.#peerEnded && this.#end(undefined),
-      // The peer is gone already, with everything we sent.
+      // The peer has already closed, after everything was sent.
       () => this.#end(undefined),
     );
   }
@@ -214,7 +211,7 @@ export class TcpConnection implements Connection {
     this.#gone = true;
     this.#unwritten = this.#written = undefined;
     this.#closing?.[Symbol.dispose]();
-    // What breaks after the end was begun on purpose is no failure.
+    // An error after `close` is not a failure.
     if (error !== undefined && this.#closing === undefined) this.#error = this.#lost(error);
     try {
       this.#socket.close();

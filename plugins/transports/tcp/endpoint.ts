@@ -1,4 +1,4 @@
-/** The TCP connections of one plugin, dialled and accepted: what `tcp` and `sockets` share. */
+/** The dialled and accepted TCP connections of one plugin. Used by `tcp` and `sockets`. */
 import type { Connection } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
@@ -10,10 +10,13 @@ import { onAbort } from "../../../core/kit/within.ts";
 /** How long an aborted dial may still succeed and be closed, in ms. */
 const abortGraceMs = 50;
 
-/** Disposing of it closes its listener and destroys its connections. */
+/**
+ * Dials and accepts TCP connections. Disposing of it closes its listener and destroys its
+ * connections.
+ */
 export class TcpEndpoint implements AsyncDisposable {
   readonly reception: Reception;
-  /** Where inbound connections wait. */
+  /** Inbound connections waiting to be accepted. */
   readonly queue: AcceptQueue;
   readonly #id: string;
   readonly #host: Host;
@@ -24,7 +27,7 @@ export class TcpEndpoint implements AsyncDisposable {
   #listener: Deno.TcpListener | undefined;
   #accepting: Promise<void> | undefined;
 
-  /** @param address where it listens, for health and the log. */
+  /** @param address Returns the listen address, for health reports and logs. */
   constructor(id: string, host: Host, closeTimeoutMs: number, address: () => string) {
     this.#id = id;
     this.#host = host;
@@ -33,7 +36,7 @@ export class TcpEndpoint implements AsyncDisposable {
     this.reception = new Reception(host, address);
   }
 
-  /** Takes charge of a listener. */
+  /** Takes ownership of a listener, and starts accepting. */
   listen(listener: Deno.TcpListener): void {
     this.#listener = listener;
     this.#accepting = this.reception.accept(

@@ -1,10 +1,9 @@
 /**
- * Who is at the other end of a TLS connection.
+ * Authenticates the peer of a TLS connection.
  *
- * The TLS layer has the last word: only where it calls the peer authorized does a
- * certificate's name count, for only then is it known that the peer holds the key.
- * Its codes do not tell an expired certificate from a foreign one, though, so the
- * chain is checked here again, for the reason. Both must agree.
+ * A certificate's name counts only if the TLS layer has authorized the peer, since only that proves
+ * possession of the key. Its error codes do not distinguish an expired certificate from a foreign
+ * one, so the chain is checked again here to find the reason. Both checks must pass.
  */
 import type { DetailedPeerCertificate, TLSSocket } from "node:tls";
 import type { X509Certificate } from "node:crypto";
@@ -12,19 +11,19 @@ import type { PeerAuthentication } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkChain, maxChainLength } from "../../shared/certificates/chain.ts";
 
-/** What the peer is measured by. */
+/** The criteria for accepting a peer. */
 export interface AuthenticationRules {
-  /** The cluster's authorities. */
+  /** The cluster's CA certificates. */
   readonly authorities: readonly X509Certificate[];
   /** Wall-clock time, in ms since the epoch. */
   readonly nowMs: number;
-  /** False: a peer without a certificate is known by its hello. */
+  /** If false, a peer without a certificate is accepted unauthenticated. */
   readonly certificateRequired: boolean;
   /** The TLS cipher suites that are allowed; undefined for all. */
   readonly cipherSuites: readonly string[] | undefined;
 }
 
-/** Judges the peer of a socket whose handshake is done. Never throws. */
+/** Authenticates the peer of a socket after its handshake. Never throws. */
 export function authenticate(socket: TLSSocket, rules: AuthenticationRules): PeerAuthentication {
   const rejected = (reason: string): PeerAuthentication => ({ kind: "rejected", reason });
   const suite = socket.getCipher()?.name;
@@ -46,20 +45,23 @@ export function authenticate(socket: TLSSocket, rules: AuthenticationRules): Pee
   return { kind: "verified", principal, expiresAt, path };
 }
 
-/** What becomes of a peer's trust while its connection lasts. */
+/** Tracks whether a peer is still trusted during its connection. */
 export class PeerTrust {
-  /** The judgement at the handshake. */
+  /** The result at the handshake. */
   readonly authentication: PeerAuthentication;
   readonly #socket: TLSSocket;
   readonly #rules: () => AuthenticationRules;
   readonly #host: Pick<Host, "now">;
   readonly #madeMs: number;
-  /** The clock at the handshake: only what has passed since counts. */
+  /**
+   * The wall clock at the handshake. Only elapsed time is added to it, so setting the clock has no
+   * effect.
+   */
   readonly #madeAt: number;
   #authorities: readonly X509Certificate[];
   #expiresAt: number;
 
-  /** @param rules those of now, whenever it is called. */
+  /** @param rules Returns the current rules. */
   constructor(socket: TLSSocket, rules: () => AuthenticationRules, host: Pick<Host, "now">) {
     const first = rules();
     this.authentication = authenticate(socket, first);
@@ -74,7 +76,7 @@ export class PeerTrust {
       : Infinity;
   }
 
-  /** Why the peer would not be accepted any more; undefined: it would. */
+  /** Why the peer would no longer be accepted, or undefined if it still is. */
   distrust(): string | undefined {
     if (this.authentication.kind !== "verified") return undefined;
     const nowMs = this.#madeAt + this.#host.now() - this.#madeMs;

@@ -1,12 +1,10 @@
 /**
- * A TLS connection over node:tls, after its handshake.
+ * Adapts a node:tls socket to the `Connection` contract after its handshake.
  *
- * The socket does the work; this class turns its events into the contract's: one
- * `closed`, no bytes after `close`, and a limit on how long a polite end may take.
- * A write's callback comes when the kernel has the bytes, so one outstanding write
- * is all the buffering there is. Reads allocate nothing (reads.ts). Before `open`,
- * and while paused, nothing is read from the TCP socket beneath (flow.ts), and so the
- * peer feels it.
+ * It guarantees one `closed` call, no data after `close`, and a timeout on a graceful close. A
+ * write's callback runs when the kernel has the bytes, so only one write is ever buffered. Reads
+ * allocate nothing (reads.ts). Before `open` and while paused, the underlying TCP socket is not
+ * read (flow.ts), so the peer gets backpressure.
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
@@ -22,15 +20,15 @@ import type { PeerTrust } from "./authenticate.ts";
 import { Flow } from "./flow.ts";
 import { receive } from "./reads.ts";
 
-/** What carries the encrypted bytes. */
+/** The underlying connection that carries the encrypted bytes. */
 export interface Beneath
   extends Pick<Connection, "transport" | "localAddress" | "remoteAddress" | "via"> {
   readonly flow: Pick<Flow, "start" | "stop">;
-  /** Hands over what the socket above it decrypts. */
+  /** Delivers the data that the TLS socket decrypts. */
   receive(socket: TLSSocket, data: (bytes: Uint8Array) => void): void;
 }
 
-/** A connected TCP socket. @param transport the instance id of the transport. */
+/** Wraps a connected TCP socket. @param transport The instance id of the transport. */
 export function overTcp(transport: string, raw: Socket): Beneath {
   return {
     transport,
@@ -41,14 +39,13 @@ export function overTcp(transport: string, raw: Socket): Beneath {
   };
 }
 
-/** What a connection is made of. */
 export interface TlsConnectionOptions {
   readonly host: Host;
   readonly socket: TLSSocket;
   readonly beneath: Beneath;
   readonly trust: PeerTrust;
   readonly closeTimeoutMs: number;
-  /** Runs once when the socket is closed. */
+  /** Called once when the socket has closed. */
   readonly gone: (connection: TlsConnection) => void;
 }
 
@@ -139,7 +136,7 @@ export class TlsConnection implements Connection {
     this.#closing = this.#host.after(this.#closeTimeoutMs, () => this.#socket.destroy());
     this.#over = true;
     this.#socket.end();
-    // Nobody listens any more, but the end of the peer's stream must be seen.
+    // Data is discarded from here on, but the end of the peer's stream must be seen.
     this.#socket.resume();
     this.#beneath.flow.start();
   }
@@ -154,7 +151,7 @@ export class TlsConnection implements Connection {
     queueMicrotask(() => handlers.closed(this.#failure()));
   }
 
-  /** What broke, unless it broke after the end was begun on purpose. */
+  /** The socket's error, unless it occurred after `close`. */
   #failure(): Error | undefined {
     const cause = this.#error;
     if (cause === undefined || this.#closing !== undefined) return undefined;

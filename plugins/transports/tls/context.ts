@@ -1,4 +1,4 @@
-/** What both ends of a TLS connection are configured with. */
+/** The TLS configuration shared by dialling and listening. */
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { X509Certificate } from "node:crypto";
 import { joinProtocol } from "@mycnet/protocols/joining";
@@ -9,19 +9,19 @@ import { parsePem } from "../../shared/certificates/credentials.ts";
 
 /** The name of our protocol in TLS (ALPN, RFC 7301). */
 export const protocolName = "mycnet";
-/** What a listener speaks: links, and with machines that join. */
+/** The ALPN protocols of a listener: links and joins. */
 export const protocolNames: readonly string[] = [protocolName, joinProtocol];
 
-/** Which TLS is spoken. */
+/** The allowed TLS versions and cipher suites. */
 export interface TlsPolicy {
   readonly minProtocolVersion: "TLSv1.2" | "TLSv1.3";
   /** OpenSSL's names; undefined for any. */
   readonly cipherSuites?: readonly string[] | undefined;
 }
 
-/** Credentials as TLS takes them. */
+/** Credentials prepared for node:tls. */
 export interface TlsContext {
-  /** The options of node:tls that both ends and a reload take. */
+  /** The node:tls options for dialling, listening and `setSecureContext`. */
   readonly options: {
     readonly cert: string;
     readonly key: string;
@@ -34,7 +34,7 @@ export interface TlsContext {
   readonly authorities: readonly X509Certificate[];
 }
 
-/** Prepares credentials. @throws {MycnetError} `config_invalid` if TLS does not take them. */
+/** Prepares credentials. @throws {MycnetError} `config_invalid` if TLS rejects them. */
 export function makeContext(credentials: Credentials, policy: TlsPolicy): TlsContext {
   const options = {
     cert: credentials.certificate,

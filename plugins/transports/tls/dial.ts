@@ -12,7 +12,7 @@ import { PeerTrust } from "./authenticate.ts";
 import { overTcp, TlsConnection } from "./connection.ts";
 import type { TlsPolicy } from "./context.ts";
 
-/** What a dial needs. */
+/** Options of {@linkcode dialTls}. */
 export interface DialOptions<C> {
   readonly host: Host;
   /** `host:port`. */
@@ -21,22 +21,22 @@ export interface DialOptions<C> {
   readonly timeoutMs: number;
   readonly secure: SecureContext;
   readonly minVersion: TlsPolicy["minProtocolVersion"];
-  /** What is to be spoken (ALPN). */
+  /** The ALPN protocol. */
   readonly protocol: string;
   /** Ends the dial, and the socket if it was made, when the transport stops. */
   readonly stopping: AbortSignal;
-  /** Makes of the socket and the TCP socket beneath it what the dial gives. */
+  /** Builds the dial's result from the TLS socket and the underlying TCP socket. */
   readonly wrap: (socket: TLSSocket, raw: Socket) => C;
 }
 
-/** Connects, up to the end of the handshake. @throws as `Transport.dial`. */
+/** Connects and completes the handshake. @throws Like `Transport.dial`. */
 export function dialTls<C>(options: DialOptions<C>): Promise<C> {
   const { host, address, signal, timeoutMs, stopping } = options;
   const name = `tls://${address}`;
   return attempt({ host, address: name, signal, timeoutMs }, (attempt) => {
     const { host, port } = parseHostPort(address);
     if (stopping.aborted) throw new Error("the transport has stopped");
-    // The socket beneath is ours, so that nothing of a failed handshake stays behind.
+    // Created here, so that a failed handshake leaks no socket.
     const raw = connectTcp({ host: host === "" ? "127.0.0.1" : host, port, noDelay: true });
     const stop = (): void => attempt.fail(new Error("the transport has stopped"));
     attempt.signal.addEventListener("abort", () => raw.destroy(), { once: true });
@@ -48,7 +48,7 @@ export function dialTls<C>(options: DialOptions<C>): Promise<C> {
       secureContext: options.secure,
       minVersion: options.minVersion,
       ALPNProtocols: [options.protocol],
-      // Judged by authenticate(): the name that counts is the SPIFFE id, and the reason must be told.
+      // Verified by authenticate(), which checks the SPIFFE id and reports the reason.
       rejectUnauthorized: false,
       checkServerIdentity: () => undefined,
     });
@@ -69,14 +69,14 @@ export function dialTls<C>(options: DialOptions<C>): Promise<C> {
   });
 }
 
-/** See {@linkcode dialToJoin}. */
+/** Options of {@linkcode dialToJoin}. */
 export interface JoinDialOptions
   extends Pick<DialOptions<Connection>, "host" | "address" | "signal" | "timeoutMs"> {
-  /** The authorities that the other end is to be proved by, PEM. Default: none, and it is `rejected`. */
+  /** The CAs that verify the server, in PEM. Without them the server is `rejected`. */
   readonly authorities?: string;
 }
 
-/** Connects to a node as a machine that is to join it. @throws as `Transport.dial`. */
+/** Connects to a node with the join protocol. @throws Like `Transport.dial`. */
 export function dialToJoin({ authorities, ...options }: JoinDialOptions): Promise<Connection> {
   const { host } = options;
   const minVersion = "TLSv1.3";

@@ -1,12 +1,10 @@
 /**
- * Stops and starts what flows into a TLS socket, at the TCP socket beneath it.
+ * Backpressure for a TLS socket, applied at the underlying TCP socket.
  *
- * A TLS socket of Deno's node:tls that is paused goes on reading: it decrypts and
- * keeps whatever the peer sends, without bound, so a peer could fill our memory.
- * Neither its own `pause` nor that of the TCP socket is heeded. The TCP socket's
- * handle does heed `readStop` and `readStart`, which is what `pause` comes down to
- * on a plain socket. They are not documented, so the conformance suite's test of a
- * paused reader is what holds us to them.
+ * A paused TLS socket of Deno's node:tls keeps reading, and buffers without bound, so a peer could
+ * exhaust memory. It ignores its own `pause` and the TCP socket's. The TCP socket's handle does
+ * honour `readStop` and `readStart`, which implement `pause` on a plain socket. They are
+ * undocumented, so the conformance suite tests a paused reader.
  */
 import type { Socket } from "node:net";
 
@@ -15,7 +13,7 @@ interface ReadingHandle {
   readStop?(): number;
 }
 
-/** The inbound flow of one socket. It flows at first. */
+/** Pauses and resumes reading from one socket, which is reading initially. */
 export class Flow {
   readonly #socket: Socket;
   #flows = true;
@@ -24,14 +22,13 @@ export class Flow {
     this.#socket = socket;
   }
 
-  /** Reads on. */
   start(): void {
     if (this.#flows) return;
     this.#flows = true;
     this.#handle?.readStart?.();
   }
 
-  /** Reads no more; what was read already still comes up. */
+  /** Stops reading. Data that was already read is still delivered. */
   stop(): void {
     if (!this.#flows) return;
     this.#flows = false;

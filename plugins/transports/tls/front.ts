@@ -1,13 +1,14 @@
 /**
- * The TCP server in front of `tls`, which goes on listening whatever happens.
+ * The TCP server in front of `tls`, which recovers from accept errors.
  *
- * Sockets have to come from node:net, since only node:tls can ask a client for its certificate. But
- * in Deno 2.9 the accept loop of node:net ends with the first error, one moment without a file
- * descriptor for instance, and tells nobody: the system goes on taking connections, and none of
- * them arrives here. So the server listens to itself. In a second in which nobody has come it
- * connects to its own port, and if that connection stands and has not arrived for another second,
- * it listens again. What has arrived before is not touched. While no client connects and no listener
- * of the process lacks file descriptors, the time between these checks doubles, up to `maxQuietMs`.
+ * Sockets must come from node:net, since only node:tls can ask a client for its certificate. But in
+ * Deno 2.9 the accept loop of node:net ends silently at its first error, such as a brief lack of
+ * file descriptors. The system then still completes connections, and none arrives here.
+ *
+ * So the server checks itself. After a second without clients it connects to its own port. If that
+ * connection is established and has not arrived a second later, it listens again. Existing
+ * connections are unaffected. While no client connects and no listener in the process lacks file
+ * descriptors, the interval between checks doubles, up to `maxQuietMs`.
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { type Host, slackFor } from "../../../core/kernel/host.ts";
@@ -15,39 +16,39 @@ import { type HostPort, isWildcard, listenAt } from "../../../core/kit/address.t
 import { LazyTimer } from "../../../core/kit/time.ts";
 import { isShort, type Reception, shortage } from "../../shared/listening.ts";
 
-/** Between two looks at whether it still hears, in ms. */
+/** The shortest time between two checks. */
 const beatMs = 1000;
 /** The longest time between two checks of a port that nobody connects to, in ms. */
 const maxQuietMs = 8000;
 
-/** What a front needs. */
 export interface FrontOptions {
   readonly host: Host;
   readonly reception: Reception;
-  /** Takes a connection. */
+  /** Receives each accepted socket. */
   readonly connected: (socket: Socket) => void;
 }
 
-/** The TCP server in front of `tls`, which keeps listening after accept errors. */
+/** A TCP server that detects a dead accept loop and listens again. */
 export class Front implements AsyncDisposable {
   readonly #options: FrontOptions;
-  /** Servers that listen, or whose connections are not all closed. */
+  /** Closed servers that still have open connections. */
   readonly #closing = new Set<Promise<void>>();
   #bound: HostPort = { host: "", port: 0 };
   #server: Server | undefined;
   readonly #beat: LazyTimer;
   #shortage: Disposable | undefined;
   #quietMs = beatMs;
-  /** The connection to itself that has not arrived yet. */
+  /** The check's own connection, until it has arrived. */
   #call: Socket | undefined;
   #callStands = false;
-  /** Local connections that arrived while `#call` was connecting. One of them may be that call. */
+  /**
+   * Local connections that arrived while the check was connecting. One of them may be the check's.
+   */
   readonly #pending: Socket[] = [];
   #heard = false;
   #opening = false;
   #stopped = false;
 
-  /** Listens not yet. */
   constructor(options: FrontOptions) {
     this.#options = options;
     this.#beat = new LazyTimer(options.host, () => {
@@ -56,7 +57,7 @@ export class Front implements AsyncDisposable {
     });
   }
 
-  /** Begins to listen and gives the real port. Rejects with the system's error. */
+  /** Starts listening and returns the bound port. Rejects with the system's error. */
   async listen({ host, port }: HostPort): Promise<number> {
     this.#server = await listenAt(host, (hostname) => {
       this.#bound = { host: hostname, port };
@@ -68,7 +69,7 @@ export class Front implements AsyncDisposable {
     return this.#bound.port;
   }
 
-  /** Listens no more; resolves when every connection that it took is closed. */
+  /** Stops listening. Resolves when all accepted connections have closed. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopped = true;
     this.#beat[Symbol.dispose]();
@@ -84,7 +85,7 @@ export class Front implements AsyncDisposable {
       server.once("error", reject);
       server.listen(this.#bound, () => {
         server.off("error", reject);
-        // A runtime that does tell of them.
+        // For runtimes that do report accept errors.
         server.on("error", (error) => void this.#options.reception.failed(error));
         resolve(server);
       });
@@ -151,7 +152,8 @@ export class Front implements AsyncDisposable {
     else if (heard) this.#passed();
     else if (this.#call === undefined) this.#callItself();
     else if (this.#callStands) {
-      // One descriptor was free for the call. Strangers may hold all others, and have to give way.
+      // Only one descriptor was free. Unauthenticated connections may hold the rest, and must be
+      // evicted.
       this.#options.reception.failed(
         new Error("no connection was accepted for a second; file descriptors may be exhausted"),
       );
@@ -167,7 +169,7 @@ export class Front implements AsyncDisposable {
     call.on("error", (error) => {
       if (this.#call !== call) return;
       this.#hangUp();
-      // Whoever cannot call cannot take a call either, for want of the same descriptor.
+      // Without a descriptor for connecting, there is none for accepting either.
       if (isShort(error)) this.#options.reception.failed(error);
     });
   }

@@ -1,11 +1,11 @@
 /**
  * The listening side of `tls`.
  *
- * A plain TCP server (front.ts) stands in front and hands each socket to the TLS server,
- * because only so are unfinished handshakes ours to count and to end: each has
- * `handshakeTimeoutMs`, and of more than `maxHandshakes` those leave that get on least. A
- * failed handshake costs its own socket and a debug line. New credentials replace the
- * server's context; connections that exist keep theirs.
+ * A plain TCP server (front.ts) passes each socket to the TLS server, because only then can
+ * unfinished handshakes be counted and ended. Each has `handshakeTimeoutMs`, and above
+ * `maxHandshakes` those with the least progress are evicted. A failed handshake only closes its
+ * socket and logs a debug line. New credentials replace the server's context; existing connections
+ * keep theirs.
  */
 import type { Socket } from "node:net";
 import {
@@ -19,16 +19,15 @@ import { type Newcomer, Newcomers, type Reception, shortage } from "../../shared
 import { protocolNames, type TlsContext } from "./context.ts";
 import { Front } from "./front.ts";
 
-/** How many handshakes may be under way for longer than a moment. */
+/** Maximum handshakes in flight, apart from brief bursts. */
 export const maxHandshakes = 256;
 
-/** What a listener needs. */
 export interface TlsListenerOptions {
   readonly host: Host;
   readonly context: TlsContext;
   readonly handshakeTimeoutMs: number;
   readonly reception: Reception;
-  /** Takes a connection whose handshake is done, and the TCP socket beneath it. */
+  /** Receives a connection after its handshake, with the underlying TCP socket. */
   readonly accept: (socket: TLSSocket, raw: Socket) => void;
 }
 
@@ -43,7 +42,7 @@ export class TlsListener implements AsyncDisposable {
   readonly #options: TlsListenerOptions;
   readonly #front: Front;
   readonly #tls: TlsServer;
-  /** By both ends. */
+  /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
   readonly #newcomers: Newcomers;
   readonly #shortage: Disposable;
@@ -53,10 +52,10 @@ export class TlsListener implements AsyncDisposable {
     this.#tls = createTlsServer({
       ...options.context.options,
       requestCert: true,
-      // The reason for a refusal is told in our own protocol; see authenticate.ts.
+      // The link protocol reports the reason for a refusal; see authenticate.ts.
       rejectUnauthorized: false,
       ALPNProtocols: [...protocolNames],
-      // Ours, below, ends the socket too.
+      // Longer than this class's own timeout, which also closes the socket.
       handshakeTimeout: options.handshakeTimeoutMs + 1000,
     });
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
@@ -69,7 +68,7 @@ export class TlsListener implements AsyncDisposable {
     this.#shortage = host.on(shortage, () => this.#newcomers.thin(this.#newcomers.size >> 1));
   }
 
-  /** Begins to listen and gives the real port. Rejects with the system's error. */
+  /** Starts listening and returns the bound port. Rejects with the system's error. */
   listen(bind: HostPort): Promise<number> {
     return this.#front.listen(bind);
   }
@@ -87,7 +86,7 @@ export class TlsListener implements AsyncDisposable {
   }
 
   #connected(socket: Socket): void {
-    socket.on("error", () => {}); // The TLS side hears of it too.
+    socket.on("error", () => {}); // The TLS socket reports the error too.
     const key = endsOf(socket);
     const end = () => void socket.destroy();
     const handshake: Handshake = {
@@ -106,7 +105,7 @@ export class TlsListener implements AsyncDisposable {
   #secured(socket: TLSSocket): void {
     const key = endsOf(socket);
     const handshake = this.#handshakes.get(key);
-    // Its time was over, or the listener is closing.
+    // The handshake timed out, or the listener is closing.
     if (handshake === undefined) return void socket.destroy();
     this.#done(key, handshake);
     if (!protocolNames.includes(String(socket.alpnProtocol))) return void socket.destroy();
@@ -121,7 +120,7 @@ export class TlsListener implements AsyncDisposable {
   }
 }
 
-/** Both ends of a socket: what tells it apart from all others of this listener. */
+/** A key made of a socket's addresses, unique within this listener. */
 function endsOf(socket: Socket | TLSSocket): string {
   return `${socket.remoteAddress}#${socket.remotePort}>${socket.localAddress}`;
 }

@@ -1,4 +1,4 @@
-/** TLS inside another connection, so that whoever carries that one can neither read nor forge. */
+/** Runs TLS inside another connection, so that a relay can neither read nor forge its data. */
 import { Duplex } from "node:stream";
 import { connect, createServer, type TLSSocket } from "node:tls";
 import type { Connection } from "../../../core/contracts/transport.ts";
@@ -7,11 +7,10 @@ import type { Beneath } from "./connection.ts";
 import { protocolName, type TlsContext } from "./context.ts";
 import { plain } from "./reads.ts";
 
-/** What a handshake needs. */
 interface NestedOptions extends Omit<AttemptOptions, "address"> {
   readonly role: "dialer" | "acceptor";
   readonly context: TlsContext;
-  /** Makes the connection once the handshake is done. */
+  /** Creates the connection after the handshake. */
   readonly wrap: (socket: TLSSocket, beneath: Beneath) => Connection;
 }
 
@@ -27,11 +26,11 @@ export async function shakeHandsIn(
     remoteAddress,
     via,
     flow: { start: () => carrier.resume(), stop: () => carrier.pause() },
-    // Not into the buffer that sockets share: the carrier's own bytes are still being read from it.
+    // Cannot use the shared read buffer, which still holds the carrier's own bytes.
     receive: (socket, data) => void socket.on("data", (bytes) => data(plain(bytes))),
   };
   const { context, timeoutMs: handshakeTimeout } = options;
-  // Certificates are judged by authenticate(), as over TCP.
+  // Certificates are verified by authenticate(), as over TCP.
   const both = { ALPNProtocols: [protocolName], rejectUnauthorized: false };
   const stream = streamOf(carrier);
   try {
@@ -63,7 +62,10 @@ export async function shakeHandsIn(
   }
 }
 
-/** A connection as node:tls takes it. That reads without bound, so the flow is stopped at the carrier. */
+/**
+ * Wraps a connection as a stream for node:tls. That reads without bound, so backpressure is applied
+ * at the carrier.
+ */
 function streamOf(carrier: Connection): Duplex {
   const stream = new Duplex({
     allowHalfOpen: false,

@@ -1,44 +1,51 @@
 /**
- * Reads into the same buffers again and again: what the TCP socket beneath a TLS socket brings, and
- * what comes out of that decrypted.
+ * Reuses the read buffers of TLS sockets and their underlying TCP sockets.
  *
- * By itself node:tls allocates for either, at each read. At some hundred megabytes a second that
- * is a collection every few hundredths of a second, each of which walks the whole heap: two thirds
- * of the time of a node that receives. Node has the option `onread` against that, but not for a
- * TLS socket that is made over a socket which exists already, as a server's is. So what the option
- * does is done here, to both sockets, by what is not documented: of a socket its `_handle`, of the TCP
- * socket's handle `onread`, `useUserBuffer` and `getBytesRead`, of the TLS socket's `receive` and
- * `useUserBuffer`, and on a TLS socket two places for a buffer and its callback, at symbols that are
- * described as `kBuffer` and `kBufferCb`. Where any of it is missing, reads of that socket come as
- * events, as ever; reads_test.ts takes them away one by one. A mistake would not go unnoticed:
- * encrypted bytes that are not those that arrived end the connection, and the conformance suite of
- * transports holds us to the rest.
+ * By default node:tls allocates for both at each read. At a few hundred MB/s that causes a full
+ * garbage collection every few hundredths of a second, which takes two thirds of a receiving node's
+ * time. Node's `onread` option avoids this, but not for a TLS socket over an existing socket, as on
+ * a server. So this file does the same with undocumented members:
+ *
+ * - each socket's `_handle`;
+ * - `onread`, `useUserBuffer` and `getBytesRead` of the TCP handle;
+ * - `receive` and `useUserBuffer` of the TLS handle;
+ * - the TLS socket's symbols `kBuffer` and `kBufferCb`.
+ *
+ * If any is missing, that socket falls back to `data` events; reads_test.ts removes them one by
+ * one. Mistakes are detected: corrupted ciphertext ends the connection, and the transport
+ * conformance suite checks the rest.
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 
-/** As much as the sockets read at a time. */
+/** The size of one socket read. */
 const bufferBytes = 64 * 1024;
 
-/** What TCP sockets read into: one for all, since each read is copied out of it before the next. */
+/**
+ * The read buffer of all TCP sockets. It can be shared because each read is copied out before the
+ * next.
+ */
 let encrypted: Uint8Array<ArrayBuffer> | undefined;
-/** What TLS sockets decrypt into: one for all too, since what it holds is handed over at once. */
+/**
+ * The plaintext buffer of all TLS sockets. It can be shared because its data is delivered at once.
+ */
 let decrypted: Uint8Array<ArrayBuffer> | undefined;
 
-/** What handles of streams can do, undocumented. */
+/** The undocumented methods of stream handles. */
 interface StreamHandle {
   onread?(bytes: unknown): void;
   useUserBuffer?(buffer: Uint8Array): void;
-  /** How much it has read, ever. */
+  /** Total bytes read. */
   getBytesRead?(): number;
-  /** Of a TLS handle: takes what arrived for it. */
+  /** On a TLS handle: passes it received ciphertext. */
   receive?(bytes: Uint8Array): void;
 }
 
 /**
- * Hands over what arrives, as views that are valid during the call. What the socket holds already
- * comes first, within this call. The flow of the TCP socket must stand still, and may start after it.
- * @param raw the TCP socket beneath.
+ * Delivers incoming data as views that are valid only during the callback. Data that is already
+ * buffered is delivered within this call. The TCP socket must be paused, and may be resumed
+ * afterwards.
+ * @param raw The underlying TCP socket.
  */
 export function receive(
   socket: TLSSocket,
@@ -49,11 +56,11 @@ export function receive(
   if (held !== null) data(plain(held));
   reuseBeneath(handleOf(socket), handleOf(raw));
   if (!reuse(socket, data)) socket.on("data", (bytes: Uint8Array) => data(plain(bytes)));
-  // Flows, or its end would not be seen.
+  // The socket must be flowing, or its end would not be seen.
   socket.resume();
 }
 
-/** The TCP socket reads into a buffer, of which the TLS socket takes a copy. */
+/** Makes the TCP socket read into the shared buffer, which the TLS socket copies from. */
 function reuseBeneath(tls: StreamHandle | undefined, raw: StreamHandle | undefined): void {
   const read = raw?.onread;
   const known = [tls?.receive, read, raw?.useUserBuffer, raw?.getBytesRead];
@@ -64,34 +71,34 @@ function reuseBeneath(tls: StreamHandle | undefined, raw: StreamHandle | undefin
     const after = raw!.getBytesRead!();
     const count = after - before;
     before = after;
-    // Ends and errors, and bytes in a buffer of their own, are for whom they were before.
+    // Ends, errors and reads with their own buffer go to the original handler.
     if (bytes !== undefined || count <= 0 || count > bufferBytes) read!.call(raw, bytes);
     else tls!.receive!(new Uint8Array(buffer, 0, count));
   };
   raw!.useUserBuffer!(encrypted);
 }
 
-/** The TLS socket decrypts into a buffer, and tells how much. */
+/**
+ * Makes the TLS socket decrypt into the shared buffer. Returns false if the runtime does not allow
+ * it.
+ */
 function reuse(socket: TLSSocket, data: (bytes: Uint8Array) => void): boolean {
   const handle = handleOf(socket);
   const place = placeOf(socket, "kBuffer");
   const callback = placeOf(socket, "kBufferCb");
   if (typeof handle?.useUserBuffer !== "function" || !place || !callback) return false;
   const buffer = decrypted ??= new Uint8Array(bufferBytes);
-  // What the option `onread` sets up, and what the socket looks at when its handle has read.
+  // The properties that the `onread` option sets, and that the socket uses after each read.
   Reflect.set(socket, place, buffer);
   Reflect.set(socket, callback, (count: number): true => {
     data(new Uint8Array(buffer.buffer, 0, count));
-    return true; // Reads on: who wants to pause stops the flow beneath.
+    return true; // Keep reading: pausing is done at the TCP socket.
   });
   handle.useUserBuffer(buffer);
   return true;
 }
 
-/**
- * The handle, which the types of node:net leave out: undefined where there is none, as once the socket
- * is closed, and of methods that may be missing.
- */
+/** A socket's handle, which the types of node:net omit. Undefined once the socket is closed. */
 function handleOf(socket: Socket): StreamHandle | undefined {
   const handle: StreamHandle | null | undefined = Reflect.get(socket, "_handle");
   return handle ?? undefined;
@@ -101,7 +108,10 @@ function placeOf(socket: TLSSocket, name: string): symbol | undefined {
   return Object.getOwnPropertySymbols(socket).find(({ description }) => description === name);
 }
 
-/** Without what Node adds: `slice` of a Buffer shares memory, where whoever gets bytes expects a copy. */
+/**
+ * Converts a Buffer to a plain Uint8Array. `slice` of a Buffer shares memory, but receivers expect
+ * a copy.
+ */
 export function plain({ buffer, byteOffset, length }: Uint8Array): Uint8Array {
   return new Uint8Array(buffer, byteOffset, length);
 }
