@@ -89,8 +89,8 @@ export const identity:
   & Capability<Identity>
   & Minimum<WithOptional<Identity, "surpass" | "removals">> = capability("identity");
 
-// Policy: what other nodes may send to this one, and what they may serve. Whoever takes something
-// from another node on its word asks here first.
+// Policy: the messages that other nodes may send to this one, and the services that they may serve.
+// Code that acts on another node's request checks the policy first.
 
 /** The authorization policy of one node. */
 export interface Policy {
@@ -120,7 +120,7 @@ export const policy: Capability<Policy> = capability("policy");
 /** Emitted when the policy changes. */
 export const policyChanged: Topic<Policy> = topic("policy.changed");
 
-// Authenticators: ways of one's own to tell who may link to this node, beside certificates.
+// Authenticators: custom admission checks for links, in addition to certificates.
 
 /** A node that is requesting a link. */
 export interface Applicant {
@@ -158,8 +158,7 @@ export interface Authenticator {
 /** The capability token of {@linkcode Authenticator}. A node may have several providers. */
 export const authenticator: Capability<Authenticator> = capability("authenticator");
 
-// The issuer: how a running full node certifies others, by the intermediate authority that it holds
-// below the cluster's root.
+// The issuer: a full node signs certificates with its intermediate CA, below the cluster's root.
 
 /** A request for a node certificate. */
 export interface CertificateRequest {
@@ -231,7 +230,7 @@ export interface Issuer {
 /** The capability token of {@linkcode Issuer}. Every node has one, but only full nodes can sign. */
 export const issuer: Capability<Issuer> = capability("issuer");
 
-// Removal: how a node ceases to be one.
+// Removal of nodes from the cluster.
 
 /** The effects that removing a node would have. */
 export interface RemovalPlan {
@@ -282,7 +281,7 @@ export interface NodeRemoval {
 /** The capability token of {@linkcode NodeRemoval}. */
 export const nodeRemoval: Capability<NodeRemoval> = capability("removal");
 
-// Invitations: how a machine becomes a node of the cluster with nothing but a token.
+// Invitations: a machine joins the cluster with only a token.
 
 /** Options of a join token. */
 export interface InvitationOptions {

@@ -176,13 +176,11 @@ export const messenger:
   & Capability<Messenger>
   & Minimum<WithOptional<Messenger, "pause" | "resume">> = capability("messenger");
 
-// Delivery: messages that are acknowledged. It numbers what one node sends to
-// another, sends it again, and hands up each message once and in order; names and
-// handlers are the messenger's.
+// Delivery: acknowledged messages. This layer numbers and retransmits messages, and passes each up
+// once and in order. The messenger provides names and handlers.
 //
-// The order promised is that of the messages of one priority and one level from one
-// node to another. A message that a handler keeps failing on holds back those behind
-// it, until it is set aside, if it is `guaranteed`, and nothing if it is `high`.
+// Order is kept for each sender, receiver, priority and level. A `guaranteed` message whose handler
+// keeps failing blocks those behind it until it is dead-lettered. A `high` message blocks none.
 
 /** The delivery guarantees that use acknowledgements. */
 export type AcknowledgedLevel = "high" | "guaranteed";

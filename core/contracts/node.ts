@@ -144,7 +144,7 @@ export const nodeControl:
     WithOptional<NodeControl, "draining" | "reloading" | "supervised" | "drain" | "restart">
   > = capability("node");
 
-// Upkeep: nodes are drained and restarted one after the other, also by way of another node.
+// Maintenance: draining and restarting nodes, locally or through another node.
 
 /** A node's report of its own status. */
 export interface NodeReport {
@@ -269,8 +269,11 @@ export const upkeep: Capability<Upkeep> = capability("upkeep");
 
 /** Implements `node.cluster.rollingRestart`. */
 export interface RollingRestarts {
-  /** @param node the full node through which the restart works. */
-  /** Restarts the nodes one at a time, and resolves when the last one is back. */
+  /**
+   * Restarts the nodes one at a time, and resolves when the last one is back.
+   *
+   * @param node the full node through which the restart works.
+   */
   run(
     node: { readonly id: string; get<T>(capability: Capability<T>): T },
     options: RollingRestartOptions,

@@ -638,7 +638,7 @@ export const callRetried: Topic<{
   readonly code: string;
 }> = topic("services.call_retried");
 
-// Balancers: which of several able nodes does the work.
+// Balancers choose among the nodes that can serve a call.
 
 /** A node that could serve a call, with the inputs of its cost (`@mycnet/protocols/balancing`). */
 export interface Candidate {

@@ -131,7 +131,9 @@ export type SessionTimer<M extends SessionMethods> = {
     readonly input?: SchemaInput<M[K]["input"]>;
     /** When to call it: a delay (`"5m"` or milliseconds), or a date. */
     readonly after: number | string | Date;
-    /** Stops the timer after this many failed runs in a row. Default: it is retried for ever. */
+    /**
+     * Stops the timer after this many failed runs in a row. Default: it is retried indefinitely.
+     */
     readonly attempts?: number | undefined;
   };
 }[keyof M];

@@ -19,8 +19,9 @@ export type StoreOptions =
   /** The default: a majority agrees on each write before it counts. */
   | { readonly tier?: "primary" }
   /**
-   * Each node reads and writes its own copy, also when it is cut off, and gossip makes them equal: of
-   * two writes to a key the later wins. Revisions, `expect` and `update` go by this node's copy alone.
+   * Each node reads and writes its own copy, even during a partition, and gossip reconciles the
+   * copies: the last write to a key wins. Revisions, `expect` and `update` use only this node's
+   * copy.
    */
   | {
     readonly tier: "latent";

@@ -83,8 +83,8 @@ export interface Store {
 export const store: Capability<Store> & Minimum<WithOptional<Store, "locate" | "reserve">> =
   capability("store");
 
-// Databases: SQLite files of this node alone. Everything in them is synchronous; a commit waits for
-// the disk.
+// Databases: SQLite files local to this node. All operations are synchronous, and a commit waits
+// for the disk.
 
 /** A value that SQLite can store. */
 export type SqlValue = null | number | bigint | string | Uint8Array;

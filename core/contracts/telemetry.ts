@@ -3,7 +3,7 @@ import type { TraceContext } from "@mycnet/protocols/frame";
 import type { HealthStatus } from "@mycnet/protocols/health";
 import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
 
-// Health: what plugins report and how reports add up.
+// Health reports.
 
 export type { HealthStatus };
 
@@ -31,7 +31,7 @@ export interface NodeHealth {
   readonly reports: Readonly<Record<string, HealthReport>>;
 }
 
-// Metrics: counters and gauges as categories of names, and families of values with labels.
+// Metrics: counters and gauges by category, and labelled metric families.
 
 /** One plugin's metrics in a category, collected on demand. */
 export interface MetricsSource {
@@ -81,9 +81,8 @@ export interface MetricFamily {
 /** The slot to which plugins contribute labelled metrics. */
 export const metricFamilies: Slot<MetricFamily> = slot("metrics.families");
 
-// Tracing: spans around calls and messages between nodes. Whoever makes and serves calls needs a
-// tracer if there is one; without one the context that came with a call still travels on with the
-// calls that are made for it (plugins/shared/tracing.ts).
+// Tracing: spans around calls and messages between nodes. The tracer is optional. Without one, a
+// call's trace context still propagates to its nested calls (plugins/shared/tracing.ts).
 
 /** The operation that a span describes. */
 export interface TracedWork {

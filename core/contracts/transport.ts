@@ -131,9 +131,8 @@ export const transport: Capability<Transport> = capability("transport");
  */
 export const joinAcceptors: Slot<(connection: Connection) => void> = slot("transport.joins");
 
-// Datagrams: small packets, sent and forgotten. They may be lost, doubled and
-// reordered, and the sender's address may be forged: whoever receives one
-// trusts nothing that it does not prove.
+// Datagrams may be lost, duplicated or reordered, and the sender's address may be forged. The
+// receiver must authenticate them.
 
 /** A bound datagram socket. It is bound when the plugin's setup resolves. */
 export interface Datagrams {
@@ -162,9 +161,8 @@ export interface Datagrams {
 /** The capability token of {@linkcode Datagrams}. */
 export const datagrams: Capability<Datagrams> = capability("datagrams");
 
-// Sockets: a port of one's own, for protocols that bring their own protection. It carries datagrams
-// and byte streams from and to anybody, at one number, as gossip wants it. Whoever binds one trusts
-// nothing that arrives at it.
+// Sockets: raw ports for protocols with their own encryption, such as gossip. A port carries
+// datagrams and byte streams on one port number, and authenticates neither.
 
 /** Options for binding a port. */
 export interface PortOptions {
@@ -204,7 +202,7 @@ export interface Sockets {
 /** The capability token of {@linkcode Sockets}. */
 export const sockets: Capability<Sockets> = capability("sockets");
 
-// Faults: what is done to the network on purpose, to see how a cluster takes it.
+// Fault injection, for testing how a cluster handles network failures.
 
 /** Injects network faults between this node and its peers. */
 export interface NetworkFault {

@@ -132,7 +132,7 @@ export interface ClusterEvent {
   readonly id: string;
   /** The node that observed the event. */
   readonly seenBy: string;
-  /** The time of the snapshot. */
+  /** The time of the event. */
   readonly at: number;
   /** The event type. `lagged` means that `dropped` events are missing at this point. */
   readonly type: string;
@@ -146,7 +146,7 @@ export interface ClusterEvent {
 export interface LogLine {
   /** The node that logged the line. */
   readonly node: string;
-  /** The time of the snapshot. */
+  /** When the line was logged. */
   readonly at: number;
   /** The log level. */
   readonly level: LogLevel;

@@ -1,17 +1,16 @@
 /**
- * Calling functions that others wrote.
+ * Helpers for calling users' callbacks safely.
  *
- * A callback that is declared to return nothing may be an async function all the
- * same, and a promise may be any object with a `then`. What becomes of it in the end
- * must reach somebody: a rejection that nobody hears ends the process.
+ * A callback that is typed to return nothing may still be async, and any object with a `then` may
+ * act as a promise. Every rejection must be handled, because an unhandled one ends the process.
  */
 
 export function eventual<T>(value: T | PromiseLike<T>): Promise<T> | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   try {
-    // A proxy may throw at this question already.
+    // `instanceof` can throw for a proxy.
     if (value instanceof Promise) return value;
-    // As `await` does: the promise asks `then` once, and settles once, whatever that does.
+    // Like `await`: `then` is called once, and the promise settles once even if `then` misbehaves.
     return typeof (value as PromiseLike<T>).then === "function"
       ? Promise.resolve(value)
       : undefined;
@@ -21,8 +20,8 @@ export function eventual<T>(value: T | PromiseLike<T>): Promise<T> | undefined {
 }
 
 /**
- * Runs a callback that nobody waits for. Never throws.
- * @param failed gets what it throws, now or later; must not throw itself.
+ * Runs a callback without waiting for it. Never throws.
+ * @param failed receives the callback's error or rejection. It must not throw.
  */
 export function runCallback(callback: () => unknown, failed: (error: unknown) => void): void {
   try {
@@ -33,9 +32,9 @@ export function runCallback(callback: () => unknown, failed: (error: unknown) =>
 }
 
 /**
- * Aborts a signal that others listen to. Never throws.
- * @param failed gets what listeners throw, which the platform would end the process for; must not
- * throw itself.
+ * Aborts a signal that users' code listens to. Never throws.
+ * @param failed receives listeners' errors, which would otherwise end the process. It must not
+ * throw.
  */
 export function abortFor(
   controller: AbortController,
@@ -47,7 +46,7 @@ export function abortFor(
     event.preventDefault();
     failed(event.error);
   };
-  // Listeners run during abort(), and so does this one: it hears of nobody else's errors.
+  // Abort listeners run synchronously, so this handler sees only their errors.
   globalThis.addEventListener("error", heard);
   try {
     controller.abort(reason);
@@ -56,10 +55,12 @@ export function abortFor(
   }
 }
 
-/** Undoes something. */
+/** Releases a resource. */
 export type Disposer = () => void | PromiseLike<void>;
 
-/** How to dispose of a value: asynchronously if it can, else synchronously; undefined if it is no resource. */
+/**
+ * Returns a value's dispose function, preferring the async one. Undefined if it is not disposable.
+ */
 export function disposerOf(value: unknown): Disposer | undefined {
   if ((typeof value !== "object" && typeof value !== "function") || value === null) return;
   const resource = value as Partial<AsyncDisposable & Disposable>;

@@ -1,7 +1,6 @@
 /**
- * Configurations of plugins: durations as people write them (`"5s"`, `"100ms"`, `"2m"`, `"1h"`,
- * `"1d"`, or a number of milliseconds), copies that can be compared, and a configuration that changes
- * in place.
+ * Helpers for plugin configurations: durations (`"5s"`, `"100ms"`, `"2m"`, `"1h"`, `"1d"`, or
+ * milliseconds), copying and comparing, and updating in place.
  */
 import { z } from "zod";
 import { MycnetError } from "./errors.ts";
@@ -15,7 +14,7 @@ const unitsMs: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** What a written duration looks like, as a regular expression. */
+/** Matches a duration string. */
 export const durationPattern: RegExp = /^\d+(?:\.\d+)?(?:ms|s|m|h|d)$/;
 
 /** Converts a duration to ms. Returns undefined if `value` is not a valid duration. */
@@ -49,7 +48,7 @@ export function parseDuration(value: number | string, name = "duration"): number
   );
 }
 
-/** A duration as people write it, in the largest unit that says it exactly: `"90s"`. */
+/** Formats a duration in the largest unit that is exact, e.g. `"90s"`. */
 function durationText(ms: number): string {
   const [unit, size] = Object.entries(unitsMs).findLast(([, size]) => ms % size === 0) ?? ["ms", 1];
   return `${ms / size}${unit}`;
@@ -63,18 +62,18 @@ export interface DurationBounds {
   readonly maxMs?: number;
 }
 
-// Every branch says the same, since zod reports whichever came nearest.
+// Every branch has the same message, because zod reports only the closest one.
 const error = 'write a duration as "5s", "100ms", "2m", "1h" or a number of milliseconds';
-/** Part of every such field, made once. */
+/** Built once and shared by all duration fields. */
 const writtenDuration = z.union([
   z.number({ error }).nonnegative({ error }),
   z.string({ error }).regex(durationPattern, { error }),
 ], { error });
 
 /**
- * A field for a duration: `"5s"`, `"100ms"`, `"2m"`, `"1h"`, or a number of
- * milliseconds. It reads as milliseconds.
- * @param initial What it is when nobody says.
+ * A schema for a duration: `"5s"`, `"100ms"`, `"2m"`, `"1h"`, or a number of milliseconds. The
+ * parsed value is in milliseconds.
+ * @param initial the default value.
  */
 export function duration(initial: number | string, bounds: DurationBounds = {}) {
   return requiredDuration(bounds).prefault(initial);
@@ -94,14 +93,16 @@ export function requiredDuration(
   });
 }
 
-// Configurations as written, before a schema made classes or functions of them: copied when they
-// are declared, so that a later edit of the caller's object is seen as the change it is, and
-// compared by content.
+// Raw (unparsed) configurations are copied when they are applied and compared by content, so that a
+// later edit of the caller's object counts as a change.
 
-/** Deeper than this is a mistake, or a value that contains itself. */
+/** The maximum nesting depth. It also catches circular references. */
 const deepest = 64;
 
-/** Copies plain objects and arrays; everything else (functions, class instances) is kept by reference. @throws RangeError if too deep */
+/**
+ * Deep-copies plain objects and arrays. Functions and class instances are kept by reference.
+ * @throws RangeError if the value is nested too deeply.
+ */
 export function copyRaw(value: unknown, depth = 0): unknown {
   if (depth > deepest) {
     throw new RangeError(
@@ -115,7 +116,7 @@ export function copyRaw(value: unknown, depth = 0): unknown {
   );
 }
 
-/** True if two copied configurations say the same. The order of keys does not matter; an undefined field is an absent one. */
+/** Compares raw configurations deeply. Key order is ignored, and undefined equals absent. */
 export function sameRaw(a: unknown, b: unknown): boolean {
   if (Object.is(a, b)) return true;
   if (Array.isArray(a)) {
@@ -130,7 +131,7 @@ function own(object: Record<string, unknown>, key: string): unknown {
   return Object.hasOwn(object, key) ? object[key] : undefined;
 }
 
-/** True for an object that is a record of values and nothing else. */
+/** True for a plain object: not an array or a class instance. */
 export function isPlain(value: unknown): value is Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return false;
   const prototype = Object.getPrototypeOf(value);
@@ -138,9 +139,8 @@ export function isPlain(value: unknown): value is Record<string, unknown> {
 }
 
 /**
- * The configuration of a plugin that never restarts for the sake of its own: one object that always
- * reads as the present one, parts of it too. Whoever holds it reads it at each use, and keeps no
- * copies of what it says.
+ * Returns a configuration object that is updated in place, nested objects included, so that the
+ * plugin never restarts for a change of its own settings. Read it at each use; do not cache values.
  */
 export function liveConfig<C extends object>(
   { config, onReconfigure }: Pick<Scope<C, Needs>, "config" | "onReconfigure">,

@@ -1,15 +1,15 @@
 /**
- * Turns `mycnet.plugins` as written into entries for the kernel:
+ * Resolves the `mycnet.plugins` configuration into entries for the kernel, and builds its JSON
+ * Schema.
  *
- *   "tls": { ... }                              a built-in; the value is its configuration
- *   "tls": true                                 the same, all defaults
- *   "lan": { "use": "tcp", "config": { ... } }  another instance, or a plugin of one's own
- *   "quic": false                               switched off, where a default declares it
+ * - `"tls": { ... }`: a built-in plugin with its configuration.
+ * - `"tls": true`: the same, with defaults.
+ * - `"lan": { "use": "tcp", "config": { ... } }`: a further instance, or a user's plugin.
+ * - `"quic": false`: disables a default plugin.
  *
- * `use` is the name of a built-in, a path relative to the configuration file,
- * an npm:, jsr: or file: specifier, or, in code, the plugin itself. Loading a
- * module is a function passed in, so that this file does no I/O. All that is
- * wrong with a declaration is said at once.
+ * `use` is the name of a built-in, a path relative to the configuration file, an npm:, jsr: or
+ * file: specifier, or (in code) the plugin itself. The module loader is passed in, so this file
+ * does no I/O. All errors of a configuration are reported together.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Entry } from "./plan.ts";
@@ -46,9 +46,9 @@ export interface DeclarationOptions {
   readonly path?: readonly string[];
 }
 
-/** What an instance id may look like: it is a key, a file name and a metric label. */
+/** Instance ids are restricted because they are used as keys, file names and metric labels. */
 const idPattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
-/** The most instances in one declaration. */
+/** The maximum number of plugin instances. */
 const mostInstances = 256;
 
 /** Merges plugin configurations by instance id. A later layer replaces the whole instance. */
@@ -162,7 +162,7 @@ async function loadPlugin(
   throw new MycnetError("plugin_invalid", `${at}: the default export of "${use}" is not a plugin`);
 }
 
-/** A folder as a URL that ends in a slash, so that names are resolved inside it. */
+/** Converts a folder to a URL with a trailing slash, so that relative paths resolve inside it. */
 function folderUrl(folder: string | URL): URL {
   const text = folder instanceof URL ? folder.href : folder;
   return new URL(text.startsWith("file:") ? `${text.replace(/\/*$/, "")}/` : pathToUrl(text));
@@ -174,7 +174,7 @@ function pathToUrl(path: string): string {
   return `file://${encoded.replace(/\/*$/, "")}/`;
 }
 
-/** One error of several: the first one's code, everybody's message. */
+/** Combines errors into one, with the first error's code and all messages. */
 function combined(errors: readonly unknown[]): unknown {
   if (errors.length === 1) return errors[0];
   const messages = errors.map(textOf);
@@ -182,16 +182,16 @@ function combined(errors: readonly unknown[]): unknown {
   return new MycnetError(code, messages.join("\n"), { cause: new AggregateError(errors) });
 }
 
-/** True for an object that is no list. */
+/** True for an object that is not an array. */
 export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-// The JSON Schema of the same, for editors and for `mycnet schema`.
+// The JSON Schema of the configuration, for editors and `mycnet schema`.
 //
-// Each part's schema is placed under `$defs`, its own `$defs` beside it under longer names, and the
-// references inside it are re-rooted, since `#/...` means the whole document. Definitions stay one
-// level deep because many readers follow references no deeper.
+// Each part's schema goes under `$defs`, with its own `$defs` beside it under prefixed names. Its
+// references are rewritten, because `#/...` refers to the whole document. Definitions stay one
+// level deep, because many tools follow references no deeper.
 
 /** The input of {@linkcode composeSchema}. */
 export interface SchemaParts {
@@ -262,7 +262,7 @@ interface NamedSchema {
   readonly config: JsonSchema;
 }
 
-/** @param instances those that are more than a built-in by its name, by their ids. */
+/** @param instances the schemas of instances that are configured with `use`, by id. */
 function pluginsSchema(named: readonly NamedSchema[], instances: JsonSchema): JsonSchema {
   const used = {
     description: "A plugin instance: `use` names the plugin, and `config` configures it.",
@@ -301,14 +301,14 @@ function useSchema(use: JsonSchema, config: JsonSchema): JsonSchema {
   };
 }
 
-/** Where a reference inside the part `name` leads in the whole document. */
+/** Converts a reference within the part `name` to a reference within the whole document. */
 function rerooted(reference: string, name: string): string {
   const inner = /^#\/\$defs\/([^/]+)(.*)$/.exec(reference);
   if (inner !== null) return `${pointer(name)}.${inner[1]}${inner[2]}`;
   return pointer(name) + reference.slice(1);
 }
 
-/** Changes every reference into the schema itself, and drops `$schema`. */
+/** Rewrites every local reference, and drops `$schema`. */
 function reroot(node: unknown, change: (reference: string) => string): unknown {
   if (Array.isArray(node)) return node.map((item) => reroot(item, change));
   if (typeof node !== "object" || node === null) return node;
@@ -319,7 +319,7 @@ function reroot(node: unknown, change: (reference: string) => string): unknown {
         return [key, change(value)];
       }
       if (key === "properties" || key === "patternProperties") {
-        return [key, rerootEach(value, change)]; // Keys here are names: one may be "default".
+        return [key, rerootEach(value, change)]; // These keys are property names, not keywords.
       }
       return [key, reroot(value, change)];
     }),

@@ -7,7 +7,7 @@
 
 /** All error codes, each with its default remedy: a suggestion for fixing the error. */
 export const errorCodes = {
-  // Declaration and kernel
+  // Configuration and kernel
   config_invalid: "Correct the named field. `mycnet schema` prints the valid settings.",
   config_unreadable:
     "Check that the file exists, is readable, and is valid JSON (comments are allowed).",

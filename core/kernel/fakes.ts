@@ -1,4 +1,4 @@
-/** What the kernel's tests share: a host whose time a test moves by hand, and plugins that note what happens to them. */
+/** Test helpers: a host with a manual clock, and plugins that record their starts and stops. */
 import { z } from "zod";
 import { seeded } from "../../protocols/testing.ts";
 import { regularly } from "../kit/time.ts";
@@ -21,17 +21,16 @@ import {
 } from "./plugin.ts";
 import { createHost } from "./real_host.ts";
 
-/** A line that was logged. */
 export interface LoggedLine {
   readonly level: LogLevel;
   readonly message: string;
   readonly fields: LogFields;
 }
 
-/** Only its barrier is used: virtual time stands still until everything under way has settled. */
+/** Used only for its barrier, so that pending work settles before virtual time advances. */
 const real = createHost();
 
-/** Topics of their own, whose subscribers fail the test when they throw. */
+/** Creates isolated topics. An error in a subscriber fails the test. */
 export function fakeTopics(): Pick<Host, "emit" | "on"> {
   const hub = new EventHub((_topic, error) => {
     throw error;
@@ -39,10 +38,10 @@ export function fakeTopics(): Pick<Host, "emit" | "on"> {
   return { emit: hub.emit.bind(hub), on: hub.on.bind(hub) };
 }
 
-/** A host whose clock moves only when told to. `{ ...host }` is a host as well. */
+/** A host with a manual clock. Its members are own properties, so `{ ...host }` works too. */
 export class FakeHost implements Host {
   readonly lines: LoggedLine[] = [];
-  /** Every host timer that was ever set; to prove that hot paths set none. */
+  /** The number of timers ever set, to check that hot paths set none. */
   timersSet = 0;
   readonly #timers = new Set<{ readonly at: number; readonly run: () => void }>();
   readonly #topics = fakeTopics();
@@ -72,19 +71,22 @@ export class FakeHost implements Host {
     return { [Symbol.dispose]: () => void this.#timers.delete(timer) };
   };
 
-  /** Another host on the same clock and timers, with topics, lines and random numbers of its own. */
+  /**
+   * Returns a host that shares the clock and timers, but has its own topics, log and random
+   * numbers.
+   */
   view(): FakeHost {
     const view = new FakeHost(Math.floor(this.random() * 2 ** 32), this.#clock);
     view.after = (delayMs, run) => this.after(delayMs, run);
     return view;
   }
 
-  /** Something synchronous takes its time: the clock moves, no timer fires. */
+  /** Moves the clock without firing timers, as slow synchronous work would. */
   spend(ms: number): void {
     this.#clock.now += ms;
   }
 
-  /** Moves the clock by `ms`, firing what falls due in order. */
+  /** Moves the clock by `ms`, firing due timers in order. */
   async advance(ms: number): Promise<void> {
     const until = this.#clock.now + ms;
     await this.barrier();
@@ -114,23 +116,22 @@ export class FakeHost implements Host {
     }
   }
 
-  /** Timers that are set now. */
   get pendingTimers(): number {
     return this.#timers.size;
   }
 }
 
-/** One that begins at 0 and leaves nothing to chance. */
+/** Creates a host whose clock starts at 0 and whose `random` always returns 0.5. */
 export function fakeHost(): FakeHost {
   return Object.assign(new FakeHost(1, { now: 0 }), { random: () => 0.5 });
 }
 
-/** What a test plugin provides. */
+/** The value that a test plugin provides. */
 export interface Thing {
   readonly id: string;
 }
 
-/** A capability whose value only has a name. */
+/** Creates a capability token for tests. */
 export const thing = (id: string): Capability<Thing> => capability<Thing>(id);
 
 /** A test plugin's configuration. */
@@ -139,11 +140,11 @@ export type ThingConfig = { readonly note?: string | undefined };
 /** Options of {@linkcode tracing}. */
 export interface TracingOptions<N extends Needs> {
   readonly needs?: N;
-  /** Runs in `setup`, after the start was noted. */
+  /** Runs in `setup`, after the start has been recorded. */
   readonly setup?: (scope: Scope<ThingConfig, N>) => void | Promise<void>;
 }
 
-/** Plugins that note "+id" when they start and "-id" when their resources are undone. */
+/** Returns a factory of plugins that record "+id" when they start and "-id" when they stop. */
 export function tracing(trace: string[]) {
   return <N extends Needs = Record<string, never>>(
     provides: Capability<Thing>,

@@ -1,12 +1,8 @@
 /**
- * Everything impure, behind one interface.
+ * The `Host` interface, through which plugins reach time, timers, randomness, logging and events.
  *
- * A plugin never reads a clock, a random number or a timer of its own: it asks
- * its `Host`. That is what lets the same plugins run on sockets and, unchanged,
- * inside the simulator, where the host is virtual time and one seed.
- *
- * Below the interface stands what every host is made of: sleeping and time limits
- * over its timers, subscriptions, and loggers.
+ * A plugin never uses these directly, so it runs unchanged in the simulator, on virtual time and a
+ * seed. The helpers below the interface are shared by all hosts.
  */
 import { stackOf, textOf } from "@mycnet/protocols/text";
 import { runCallback } from "./callback.ts";
@@ -109,7 +105,7 @@ export function slackFor(periodMs: number): number {
   return periodMs >= 5 * backgroundSlackMs ? backgroundSlackMs : 0;
 }
 
-/** Resolves after `ms` of the host's time; rejects with the signal's reason as soon as it aborts, and then leaves no timer. */
+/** Sleeps on the host's clock. An abort cancels the timer and rejects with the signal's reason. */
 export function sleepOn(
   host: Pick<Host, "after">,
   ms: number,
@@ -130,8 +126,7 @@ export function sleepOn(
 }
 
 /**
- * What `work` gives, or what `late` gives if that takes longer than `limitMs`.
- * The work goes on by itself then; what becomes of it is the caller's business.
+ * Returns the result of `work`, or of `late()` after `limitMs`. A timeout does not cancel `work`.
  */
 export async function atMost<T>(
   host: Host,
@@ -204,7 +199,7 @@ export type LogSink = (level: LogLevel, message: string, fields: LogFields) => v
 /** Creates a logger that writes to a sink and adds `fields` to each line. */
 export function createLogger(sink: LogSink, fields: LogFields = {}): Logger {
   const write = (level: LogLevel, message: string, more?: LogFields): void => {
-    // A broken sink must not break what wanted to log.
+    // A broken sink must not break the code that logs.
     runCallback(
       () => sink(level, message, more === undefined ? fields : { ...fields, ...more }),
       () => {},

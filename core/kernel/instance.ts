@@ -1,19 +1,15 @@
 /**
- * One running plugin: starting it under a time limit, offering it a changed
- * configuration, and stopping it under a time limit. A set-up that fails, hangs
- * or is interrupted leaves nothing behind: what it owned until then is undone
- * at once, and what it tries to own later is disposed of by its ended scope.
+ * One running plugin instance: its start, reconfiguration and stop, with timeouts.
  *
- * The scope, all that a plugin may touch, goes through four phases:
+ * Its scope goes through four phases:
  *
- *   starting     `setup` runs; contributions are noted but nobody sees them yet
- *   running      what it provides and contributes stands on the lists
- *   withdrawing  its values leave the lists, and consumers are waited for
- *   ended        `signal` aborts, then what it owns is undone in reverse order
+ * - starting: `setup` runs. Contributions are recorded, but not yet visible.
+ * - running: its provided value and contributions are in the live lists.
+ * - withdrawing: they are removed from the lists, and the kernel waits for their consumers.
+ * - ended: `signal` aborts, then owned resources are disposed of in reverse order.
  *
- * A `setup` that fails or is abandoned goes from starting straight to ended.
- * In `ended`, `own` and `contribute` dispose of what they are given and throw,
- * so a late `setup` cannot leak: that is what makes abandoning one safe.
+ * A `setup` that fails, hangs or is interrupted goes straight to ended. From then on, `own` and
+ * `contribute` dispose of their argument and throw, so an abandoned `setup` cannot leak resources.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { abortFor, type Disposer, disposerOf } from "./callback.ts";
@@ -24,30 +20,30 @@ import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 
-/** What instances share: their kernel. */
+/** The parts of the kernel that all instances share. */
 export interface InstanceContext {
   readonly host: Host;
   /** See `KernelOptions.adapter`. */
   readonly adapter: ContractAdapter | undefined;
   /** How long a `setup` may take, in ms. */
   readonly setupTimeoutMs: number;
-  /** How long each half of a stop (consumers letting go, undoing) may take, in ms. */
+  /** The timeout in ms for each half of a stop: withdrawing, and disposing. */
   readonly stopTimeoutMs: number;
-  /** Aborts when the kernel stops: set-ups are then abandoned. Its reason is the error to throw. */
+  /** Aborts when the kernel stops. Running setups are then abandoned, and throw its reason. */
   readonly closing: AbortSignal;
   /** The list of a capability or slot. */
   readonly list: (id: string) => ContributionList;
-  /** What outlives the instances of a plugin that are called `id`. */
+  /** Returns the state that survives restarts of the instance `id`. */
   readonly lasting: (plugin: Plugin<unknown>, id: string) => Map<string, unknown>;
 }
 
-/** A plugin that runs. */
+/** A running plugin. */
 export class Instance {
-  /** What `setup` returned. */
+  /** The value that `setup` returned. */
   readonly value: unknown;
   /** How long `setup` took, in ms. */
   readonly startMs: number;
-  /** The instances that its `one` and `maybe` needs were resolved to. It restarts when one of them does. */
+  /** The providers of its `one` and `maybe` needs. It restarts when one of them does. */
   readonly providers: readonly Instance[];
   readonly #scope: PluginScope;
   readonly #context: InstanceContext;
@@ -104,29 +100,30 @@ export class Instance {
     }
   }
 
-  /** The instance id. */
   get id(): string {
     return this.#entry.id;
   }
 
-  /** What it is an instance of. */
   get plugin(): Plugin<unknown> {
     return this.#entry.plugin;
   }
 
-  /** True if it already runs as an entry asks. */
+  /** True if the instance already has the entry's configuration. */
   runs(entry: PreparedEntry): boolean {
     return sameRaw(this.#entry.raw, entry.raw);
   }
 
-  /** Offers it a changed configuration; true if it carries on with that one. */
+  /** Offers a changed configuration. Returns true if the plugin accepts it without a restart. */
   reconfigure(entry: PreparedEntry): boolean {
     if (!this.#scope.offer(entry.config)) return false;
     this.#entry = entry;
     return true;
   }
 
-  /** Stops it: consumers let go, the signal aborts, what it owns is undone. Gives what failed; never throws. */
+  /**
+   * Withdraws the plugin's values, then disposes of its resources. Returns the errors; never
+   * throws.
+   */
   async stop(): Promise<unknown[]> {
     return [
       ...await limited(
@@ -140,7 +137,7 @@ export class Instance {
   }
 }
 
-/** Runs `setup` until it is done, its time is over, or the kernel stops. */
+/** Runs `setup` until it finishes, times out, or the kernel stops. */
 async function runSetup(
   { id, plugin }: PreparedEntry,
   scope: PluginScope,
@@ -192,7 +189,7 @@ function logAbandoned(id: string, setup: Promise<unknown>, host: Host): void {
   );
 }
 
-/** Says which plugin failed and why; what helps is what the cause says helps. */
+/** Wraps a setup error with the plugin's id, keeping the cause's remedy. */
 function setupError(id: string, cause: unknown): MycnetError {
   const why = textOf(cause);
   const { remedy } = partsOf(cause, "remedy");
@@ -202,7 +199,7 @@ function setupError(id: string, cause: unknown): MycnetError {
   });
 }
 
-/** What failed in one half of a stop; running out of time is a failure like another. */
+/** Awaits one half of a stop and returns its errors. A timeout counts as an error. */
 async function limited(
   id: string,
   what: string,
@@ -224,9 +221,7 @@ async function limited(
   });
 }
 
-/** What a scope is made from. */
 interface ScopeOptions {
-  /** The instance id. */
   readonly id: string;
   /** The parsed configuration. */
   readonly config: unknown;
@@ -236,19 +231,18 @@ interface ScopeOptions {
   readonly closing: AbortSignal;
   /** The list of a capability or slot. */
   readonly list: (id: string) => ContributionList;
-  /** Adapts contributions. */
   readonly adapter: ContractAdapter | undefined;
-  /** What outlives the plugin, by name. */
+  /** State that survives restarts of the plugin, by name. */
   readonly lasting: Map<string, unknown>;
   /** The value of a `one` or `maybe` need. */
   readonly resolve: (need: Need<unknown>) => unknown;
 }
 
-/** A value on its way to a list, on it, or gone. */
+/** A value that the plugin adds to a live list. */
 interface Contribution {
   readonly list: ContributionList;
   readonly value: unknown;
-  /** Set once it stands on the list. */
+  /** Set once the value is in the list. */
   remove?: () => Promise<void>;
 }
 
@@ -256,7 +250,7 @@ type Phase = "starting" | "running" | "withdrawing" | "ended";
 
 /** One plugin instance's scope, with the operations that the kernel uses to start and stop it. */
 class PluginScope {
-  /** What the plugin sees. Its methods may be taken off it: they do not use `this`. */
+  /** The scope passed to the plugin. Its methods do not use `this`, so they can be destructured. */
   readonly scope: Scope<unknown, Needs>;
   readonly #id: string;
   readonly #host: Host;
@@ -297,14 +291,14 @@ class PluginScope {
     };
   }
 
-  /** `setup` has returned: puts what it provides, and what it contributed, on the lists. */
+  /** Adds the provided value and the contributions to their lists, after `setup` has returned. */
   publish(provides: string, value: unknown): void {
     this.#phase = "running";
     this.#contributions.add({ list: this.#list(provides), value });
     for (const contribution of this.#contributions) this.#put(contribution);
   }
 
-  /** Offers a changed configuration. True if the plugin carries on with it. */
+  /** Offers a changed configuration. Returns true if the plugin accepts it without a restart. */
   offer(next: unknown): boolean {
     if (this.#acceptors.length === 0) return false;
     try {
@@ -319,7 +313,10 @@ class PluginScope {
     return true;
   }
 
-  /** Takes its values off the lists, the latest first, and waits for their consumers. Gives what failed. */
+  /**
+   * Removes the plugin's values from the lists, newest first, and waits for their consumers.
+   * Returns the errors.
+   */
   async withdraw(): Promise<unknown[]> {
     this.#phase = "withdrawing";
     const errors: unknown[] = [];
@@ -330,7 +327,7 @@ class PluginScope {
     return errors;
   }
 
-  /** Aborts the signal and undoes what it owns, the latest first. Gives what failed. */
+  /** Aborts the signal and disposes of owned resources, newest first. Returns the errors. */
   async undo(): Promise<unknown[]> {
     this.#phase = "ended";
     this.#contributions.clear();
@@ -371,7 +368,7 @@ class PluginScope {
     if (this.#phase === "running") this.#put(contribution);
     return {
       [Symbol.asyncDispose]: async () => {
-        // It stays noted until it is gone, so that a stop in between waits for it.
+        // Keep it registered until it is removed, so that a concurrent stop waits for it.
         try {
           await contribution.remove?.();
         } finally {
@@ -385,7 +382,9 @@ class PluginScope {
     contribution.remove ??= contribution.list.add(this.#id, contribution.value);
   }
 
-  /** Subscriptions to live lists are owned without being told, so that a stopped plugin hears nothing. */
+  /**
+   * Returns a live list whose subscriptions the scope owns, so that they end when the plugin stops.
+   */
   #view(id: string): LiveList<unknown> {
     return this.#list(id).view(this.#id, (subscription) => {
       if (this.#phase === "ended") throw this.#ended();
@@ -416,7 +415,7 @@ class PluginScope {
   }
 }
 
-/** The host as a plugin sees it: the same, with a logger that names the plugin. */
+/** Wraps the host with a logger that adds the plugin's id. */
 function hostFor(id: string, host: Host): Host {
   return {
     now: () => host.now(),

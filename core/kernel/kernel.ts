@@ -1,18 +1,19 @@
 /**
- * The kernel makes what runs match what is declared. Boot, reload and shutdown
- * are one verb, `apply`:
+ * The kernel, which starts and stops plugins to match a configuration.
  *
- *   1. parse every configuration and order the graph; an error changes nothing
- *   2. keep what did not change and rests on nothing that does; offer a plugin
- *      whose configuration alone changed the new one first
- *   3. stop the rest, consumers before providers
- *   4. start what is missing, providers before consumers
- *   5. if a start fails, go back to the previous declaration the same way
+ * Boot, reload and shutdown all use `apply`:
  *
- * So `apply` resolves when the wanted declaration runs, and rejects when the
- * previous one does. A stop that fails does not change that: the plugin is gone
- * all the same, the failure is logged and stands in the report. Applies run one
- * at a time, in the order in which they were asked for.
+ * 1. Parse every configuration and sort the dependency graph. An error changes nothing.
+ *
+ * 2. Keep the plugins that are unchanged and whose providers are kept. A plugin whose configuration
+ *    alone changed may accept it without a restart.
+ *
+ * 3. Stop the others, consumers first. Then start the missing ones, providers first.
+ *
+ * 4. If a start fails, roll back to the previous configuration in the same way.
+ *
+ * A failed stop is logged and reported, but does not fail `apply`. Calls of `apply` run one at a
+ * time, in order.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { completeHost, errorFields, type Host, type MinimalHost } from "./host.ts";
@@ -78,14 +79,14 @@ export class Kernel implements AsyncDisposable {
   readonly #host: Host;
   readonly #context: InstanceContext;
   readonly #lists = new Map<string, ContributionList>();
-  /** What plugins want to find again after a restart, by instance id. */
+  /** State that survives plugin restarts, by plugin and instance id. */
   readonly #lasting = new Map<Plugin<unknown>, Map<string, Map<string, unknown>>>();
   readonly #closing = new AbortController();
   /** Providers before consumers. */
   #running: Instance[] = [];
-  /** What `get` has found among those: a store asks for its engine at each write. */
+  /** Caches the results of `get`, because a store looks up its engine for each write. */
   readonly #found = new Map<string, unknown>();
-  /** What the last successful apply asked for. */
+  /** The configuration of the last successful `apply`. */
   #declared: readonly PreparedEntry[] = [];
   readonly #turns = new Turns(16, "configuration changes are already queued");
   #stopped: Promise<void> | undefined;
@@ -116,7 +117,7 @@ export class Kernel implements AsyncDisposable {
    */
   async apply(wanted: readonly Entry[]): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
-    const plan = prepare(wanted); // Now: what the caller does to its objects later is another declaration.
+    const plan = prepare(wanted); // Copy it now, because the caller may change it later.
     return await this.#turns.take(() => this.#apply(plan));
   }
 
@@ -165,16 +166,18 @@ export class Kernel implements AsyncDisposable {
         throw error;
       });
     } catch (error) {
-      if (this.#closing.signal.aborted) throw error; // stop() takes it from here.
+      if (this.#closing.signal.aborted) throw error; // stop() cleans up.
       throw await this.#restore(error);
     }
     this.#declared = plan;
     return transition.report();
   }
 
-  /** Goes back to the previous declaration, as far as that goes, and gives the error to throw. */
+  /**
+   * Rolls back to the previous configuration as far as possible, and returns the error to throw.
+   */
   async #restore(error: unknown): Promise<unknown> {
-    // Whoever boots learns it from the rejection; only what ran before needs to be told of.
+    // At boot there is nothing to roll back to, and the caller gets the error.
     if (this.#declared.length > 0) {
       this.#host.log.warn("Failed to apply the configuration; rolling back", {
         ...errorFields(error),
@@ -218,13 +221,15 @@ export class Kernel implements AsyncDisposable {
         startFailed(error);
       }
     }
-    // What was kept stands before what was started, yet may read it through a live need:
-    // back in the plan's order, consumers stop before providers again.
+    // A kept plugin may use a newly started one through a live need. Restore the plan's order, so
+    // that consumers stop before providers.
     const rank = new Map(plan.map(({ id }, at) => [id, at]));
     this.#running.sort((a, b) => rank.get(a.id)! - rank.get(b.id)!);
   }
 
-  /** What keeps running under a plan. Changed configurations are offered here. */
+  /**
+   * Returns the instances that keep running under a plan, and offers them changed configurations.
+   */
   #survivors(plan: readonly PreparedEntry[], transition: Transition): Map<string, Instance> {
     const kept = new Map<string, Instance>();
     for (const entry of plan) {
@@ -244,12 +249,12 @@ export class Kernel implements AsyncDisposable {
     return kept;
   }
 
-  /** The running instances that an entry rests on. */
+  /** Returns the running instances that an entry depends on. */
   #providers(entry: PreparedEntry, plan: readonly PreparedEntry[]): Instance[] {
     return hardProviders(entry, plan).map((id) => {
       const provider = this.#running.find((instance) => instance.id === id);
       if (provider !== undefined) return provider;
-      // Only while going back: a provider that ran before does not start again.
+      // This happens only in a rollback, when a provider fails to start again.
       throw new MycnetError("plugin_missing", `"${entry.id}" needs "${id}", which did not start`);
     });
   }
@@ -280,7 +285,7 @@ export class Kernel implements AsyncDisposable {
   }
 }
 
-/** Notes what one transition does. */
+/** Records the starts and stops of one `apply`. */
 class Transition {
   readonly started: RunningPlugin[] = [];
   readonly stopped: StoppedPlugin[] = [];
@@ -295,7 +300,7 @@ class Transition {
     this.#began = host.now();
   }
 
-  /** Stops an instance; failures are noted and logged. */
+  /** Stops an instance, and records and logs its errors. */
   async stop(instance: Instance): Promise<void> {
     const began = this.#host.now();
     for (const cause of await instance.stop()) {

@@ -1,27 +1,23 @@
 /**
- * The lists that the kernel keeps: what plugins provide and contribute, by the
- * id of the capability or slot.
+ * Live lists: the values that plugins provide and contribute, by capability or slot.
  *
- * A value arrives when its plugin has started. Each subscription then runs its
- * `attach`, and keeps the undo that this returned. When the value leaves, it is
- * first gone from the list and then undone at every subscription, and
- * `remove` resolves only when all of that has finished: so a provider stops
- * after its consumers have let go. Disposing a subscription undoes all that it
- * attached and waits for undos already under way.
+ * When a value is added, each subscription runs its `attach` and keeps the disposable that it
+ * returns. When a value is removed, it first leaves the list, and `remove` resolves once every
+ * subscription has detached it. A provider therefore stops only after its consumers have released
+ * it. Disposing of a subscription detaches all its values and waits for detaches in progress.
  *
- * An `attach` that throws is the consumer's fault, not the contributor's: it is
- * logged with both names and the value counts as not attached.
+ * An error in `attach` is the consumer's fault. It is logged, and the value counts as not attached.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { LiveEntry, LiveList } from "./plugin.ts";
 import { type Disposer, disposerOf } from "./callback.ts";
 
-/** Learns of an `attach` that threw. Must not throw. */
+/** Called when an `attach` throws. Must not throw. */
 export type AttachFailed = (error: unknown, consumer: string, contributor: string) => void;
 
 type Attach = (value: unknown, plugin: string) => Disposable | AsyncDisposable | void;
 
-/** One named list. */
+/** The values of one capability or slot. */
 export class ContributionList {
   #entries: readonly LiveEntry<unknown>[] = [];
   #subscriptions: readonly Subscription[] = [];
@@ -31,19 +27,25 @@ export class ContributionList {
     this.#attachFailed = attachFailed;
   }
 
-  /** Adds a value and attaches it everywhere. The returned function takes it out again; it rejects with what undoing threw. */
+  /**
+   * Adds a value and attaches it to every subscription. The returned function removes it, and
+   * rejects if detaching fails.
+   */
   add(plugin: string, value: unknown): () => Promise<void> {
     const entry: LiveEntry<unknown> = { plugin, value };
     this.#entries = [...this.#entries, entry];
     for (const subscription of this.#subscriptions) {
-      // An earlier attach may have taken it out again.
+      // An earlier `attach` may have removed the value.
       if (this.#entries.includes(entry)) subscription.attach(entry);
     }
     let removal: Promise<void> | undefined;
     return () => removal ??= this.#remove(entry);
   }
 
-  /** The list as a consumer sees it. `opened` is told of each subscription and gives what to call when that one has ended. */
+  /**
+   * Returns a consumer's view of the list.
+   * @param opened is called for each new subscription, and returns a callback for its end.
+   */
   view(consumer: string, opened: (subscription: AsyncDisposable) => () => void): LiveList<unknown> {
     const entries = () => this.#entries;
     return {
@@ -59,7 +61,7 @@ export class ContributionList {
           this.#subscriptions = this.#subscriptions.filter((other) => other !== subscription);
           closed();
         });
-        const closed = opened(subscription); // Throws where the consumer has ended.
+        const closed = opened(subscription); // Throws if the consumer has stopped.
         this.#subscriptions = [...this.#subscriptions, subscription];
         for (const entry of this.#entries) {
           if (this.#entries.includes(entry)) subscription.attach(entry);
@@ -75,7 +77,7 @@ export class ContributionList {
   }
 }
 
-/** One `each`. */
+/** The subscription that one call of `each` creates. */
 class Subscription implements AsyncDisposable {
   readonly #attach: Attach;
   readonly #consumer: string;
@@ -94,10 +96,10 @@ class Subscription implements AsyncDisposable {
 
   attach(entry: LiveEntry<unknown>): void {
     if (this.#disposal !== undefined || this.#attached.has(entry)) return;
-    this.#attached.set(entry, undefined); // Before the call, which may re-enter.
+    this.#attached.set(entry, undefined); // Set first, because `attach` may re-enter.
     try {
       const undo = disposerOf(this.#attach(entry.value, entry.plugin));
-      // The attach itself may have disposed of the subscription or taken the value out.
+      // `attach` may have disposed of the subscription or removed the value.
       if (this.#attached.has(entry)) this.#attached.set(entry, undo);
       else if (undo !== undefined) this.#track(undo).catch((error) => this.#report(error, entry));
     } catch (error) {
@@ -124,15 +126,15 @@ class Subscription implements AsyncDisposable {
   }
 
   async #dispose(): Promise<void> {
-    await Promise.resolve(); // So that #disposal stands before anything is undone.
-    const undoing = [...this.#undoing]; // Their failures belong to whoever began them.
+    await Promise.resolve(); // Let `#disposal` be assigned first.
+    const undoing = [...this.#undoing]; // Their errors go to the callers that started them.
     const results = [...this.#attached.keys()].reverse().map((entry) => this.detach(entry));
     await Promise.allSettled(undoing);
     this.#ended();
     await settleAll(results);
   }
 
-  /** Runs an undo and remembers it while it runs. */
+  /** Runs a disposer, and tracks it until it finishes. */
   #track(undo: Disposer): Promise<void> {
     const running = (async () => await undo())();
     this.#undoing.add(running);
@@ -146,7 +148,7 @@ class Subscription implements AsyncDisposable {
   }
 }
 
-/** Awaits all and throws what failed: the one error, or an AggregateError of several. */
+/** Awaits all promises, then throws the only error or an AggregateError of several. */
 async function settleAll(work: readonly Promise<void>[]): Promise<void> {
   const results = await Promise.allSettled(work);
   const errors = results.filter((it) => it.status === "rejected").map((it) => it.reason);

@@ -1,9 +1,9 @@
-/** Did-you-mean: the known name that a mistyped one most likely meant. */
+/** "Did you mean" suggestions for mistyped names. */
 
-/** Names longer than this are compared by their beginning, so that a hostile key costs nothing. */
+/** Longer names are truncated, which bounds the cost of a comparison. */
 const longestName = 64;
 
-/** An abbreviation of at least this many letters counts as one slip. */
+/** An abbreviation of at least this many letters counts as one edit. */
 const shortestPrefix = 3;
 
 /**

@@ -1,15 +1,10 @@
 /**
- * A declaration as the kernel takes it: instances of plugins, each with its
- * configuration, checked and in the order in which they start. All of it is
- * computed before anything stops or starts, and all that is wrong is said at once.
+ * Validates a plugin configuration and sorts it into start order, before anything stops or starts.
  *
- * What depends on what is a graph of plugin instances. A need of arity `one` or
- * `maybe` is a hard edge to its provider, which starts first and whose restart
- * restarts the consumer. A `live` need is a soft edge to every provider: they
- * start first too, unless that would close a cycle, and then the edge is
- * dropped, since the list changes in place anyway. Where the edges leave a choice,
- * the order of declaration decides, so the same declaration always boots in the
- * same order.
+ * A `one` or `maybe` need is a hard edge: its provider starts first, and its restart restarts the
+ * consumer. A `live` need is a soft edge to every provider: they start first too, but an edge that
+ * would close a cycle is dropped, because live lists update in place. Ties keep the order of the
+ * configuration, so the start order is deterministic.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { copyRaw } from "./config.ts";
@@ -33,16 +28,16 @@ export interface Entry {
 export interface PreparedEntry {
   readonly id: string;
   readonly plugin: Plugin<unknown>;
-  /** A copy of the configuration as written: what a later declaration is compared with. */
+  /** A copy of the unparsed configuration, to compare later ones with. */
   readonly raw: unknown;
-  /** The configuration as the plugin reads it. */
+  /** The parsed configuration. */
   readonly config: unknown;
 }
 
 /**
- * Checks a whole declaration and puts it into start order.
- * @throws `plugin_invalid`, `config_invalid` (all issues of all plugins),
- * `plugin_missing`, `plugin_ambiguous` or `plugin_cycle`.
+ * Validates all entries and returns them in start order.
+ * @throws `plugin_invalid`, `config_invalid` (all issues of all plugins), `plugin_missing`,
+ * `plugin_ambiguous` or `plugin_cycle`.
  */
 export function prepare(wanted: readonly Entry[]): PreparedEntry[] {
   const problems: string[] = [];
@@ -67,7 +62,7 @@ export function prepare(wanted: readonly Entry[]): PreparedEntry[] {
   return startOrder(prepared);
 }
 
-/** What the graph needs to know of a plugin instance. */
+/** A plugin instance in the dependency graph. */
 export interface GraphNode {
   readonly id: string;
   readonly plugin: {
@@ -86,11 +81,13 @@ type Edges = ReadonlyMap<string, readonly string[]>;
 export function startOrder<N extends GraphNode>(nodes: readonly N[]): N[] {
   const hard = hardEdges(nodes);
   const byId = new Map(nodes.map((node) => [node.id, node]));
-  sortTopologically(nodes, hard, byId); // Throws on a cycle of hard edges, soft ones or not.
+  sortTopologically(nodes, hard, byId); // Throws if the hard edges form a cycle.
   return sortTopologically(nodes, withSoftEdges(nodes, hard), byId);
 }
 
-/** The one instance that provides a capability; undefined if none does. @throws `plugin_ambiguous` */
+/**
+ * Returns a capability's only provider, or undefined if it has none. @throws `plugin_ambiguous`.
+ */
 export function soleProvider<N extends GraphNode>(
   nodes: readonly N[],
   capability: string,
@@ -104,7 +101,7 @@ export function soleProvider<N extends GraphNode>(
   );
 }
 
-/** The ids of the instances on which a plugin's `one` and `maybe` needs rest. */
+/** Returns the ids of the providers of a plugin's `one` and `maybe` needs. */
 export function hardProviders(node: GraphNode, nodes: readonly GraphNode[]): string[] {
   const ids = new Set<string>();
   for (const need of Object.values(node.plugin.needs)) {
@@ -125,7 +122,7 @@ function hardEdges(nodes: readonly GraphNode[]): Edges {
   return new Map(nodes.map((node) => [node.id, hardProviders(node, nodes)]));
 }
 
-/** The hard edges, and every soft edge that closes no cycle with those already there. */
+/** Adds each soft edge that does not close a cycle. */
 function withSoftEdges(nodes: readonly GraphNode[], hard: Edges): Edges {
   const edges = new Map([...hard].map(([id, providers]) => [id, [...providers]]));
   for (const node of nodes) {
@@ -185,7 +182,7 @@ function list(ids: readonly string[]): string {
   return `${quoted.slice(0, -1).join(", ")} and ${quoted.at(-1)}`;
 }
 
-// What a declaration must be granted: the union of what its plugins say they touch.
+// The Deno permissions of a configuration: the union of those that its plugins need.
 
 const kinds = ["net", "read", "write", "env", "sys", "run", "ffi"] as const;
 

@@ -1,6 +1,6 @@
 /**
- * What a plugin is: a name, the capability it provides, the capabilities it
- * needs, a configuration, and a `setup` that returns what it provides.
+ * The plugin API. A plugin has a name, a capability that it provides, capabilities that it needs, a
+ * configuration schema, and a `setup` function.
  */
 import type { Host } from "./host.ts";
 import {

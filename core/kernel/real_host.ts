@@ -1,12 +1,9 @@
 /**
- * The real world as a `Host`: the one file of the project that reads a clock,
- * starts a timer, draws a random number or writes to the console. Everything
- * else is handed a `Host` and so runs unchanged in the simulator.
+ * The real `Host`: the only file that reads clocks, sets timers, draws random numbers or writes the
+ * log to the console. Everything else gets a `Host`, and so runs unchanged in the simulator.
  *
- * Two promises of `Host` need work over the platform's timers. A delay beyond
- * 2^31-1 ms (24.8 days) would fire at once, so long delays are slept in
- * stretches; and a timer may fire a fraction of a millisecond early, so one
- * that does is armed again for the rest.
+ * Platform timers need two corrections. A delay above 2^31-1 ms (24.8 days) would fire at once, so
+ * long delays are split. A timer may fire a fraction of a millisecond early, and is then set again.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { runCallback } from "./callback.ts";
@@ -25,7 +22,7 @@ import {
 
 /** The longest delay that the platform's timers take, in ms. */
 const longestDelayMs = 2 ** 31 - 1;
-/** The most bytes that the platform's generator gives at once. */
+/** The limit of one `crypto.getRandomValues` call, in bytes. */
 const randomChunkBytes = 65_536;
 
 /** Options of {@linkcode createHost}. */
@@ -243,11 +240,9 @@ function nothing(): void {}
 /** The monotonic clock, for signal handlers that may run while a simulation replaces the global one. */
 export const untrappedNow: () => number = performance.now.bind(performance);
 
-// The one computed `import()` of the project. A specifier from a configuration
-// cannot be known when the program is built, which is what the warning
-// `unanalyzable-dynamic-import` of `deno publish` says of this line; the gate
-// exempts it by that name. Everything else is a literal import, so that
-// `deno compile` and `deno bundle` carry it.
+// The project's only computed `import()`. A specifier from a configuration is unknown at build
+// time, so `deno publish` warns (`unanalyzable-dynamic-import`), and the CI check allows that
+// warning. All other imports are literal, so that `deno compile` and `deno bundle` include them.
 
 /** Loads a module by an absolute specifier: `file:`, `npm:` or `jsr:`. */
 export function importModule(specifier: string): Promise<unknown> {

@@ -1,7 +1,8 @@
 /**
- * Schemas as public signatures see them: the Standard Schema interface
- * (https://standardschema.dev), which zod, valibot and arktype implement. No
- * public type of the project names a library's own schema type.
+ * The Standard Schema interface (https://standardschema.dev), and readable validation errors.
+ *
+ * zod, valibot and arktype implement the interface. No public type names a library's own schema
+ * type.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { didYouMean } from "./nearest.ts";
@@ -70,7 +71,7 @@ export function parseWith(
   try {
     const result = validateOnce(schema, value);
     if (result instanceof Promise) {
-      result.catch(() => {}); // Nobody waits for it.
+      result.catch(() => {}); // Avoid an unhandled rejection.
       const message = "the schema is asynchronous; a configuration schema must be synchronous";
       return { ok: false, issues: [{ path: [], message }] };
     }
@@ -82,7 +83,7 @@ export function parseWith(
   }
 }
 
-/** zod's own way to validate, with the option that the common interface lacks. */
+/** zod's `safeParse`, which has an option that the standard interface lacks. */
 interface ZodSchema<Out> extends Schema<unknown, Out> {
   safeParse(
     value: unknown,
@@ -92,7 +93,7 @@ interface ZodSchema<Out> extends Schema<unknown, Out> {
   };
 }
 
-/** Validates without what pays off for a schema that is used often: zod compiles code for it at the first use. */
+/** Validates with zod's code generation off, because that pays off only for repeated use. */
 function validateOnce<Out>(
   schema: Schema<unknown, Out>,
   value: unknown,
@@ -102,7 +103,7 @@ function validateOnce<Out>(
   return result.error === undefined ? { value: result.data } : { issues: result.error.issues };
 }
 
-/** The JSON Schema of what one writes, without `$schema`; empty (anything) if the library cannot tell. */
+/** Returns the input's JSON Schema without `$schema`, or `{}` if the library provides none. */
 export function jsonSchemaOf(schema: Schema<unknown, unknown>): Readonly<Record<string, unknown>> {
   const render = schema["~standard"].jsonSchema;
   if (render === undefined) return {};
@@ -127,7 +128,7 @@ export function formatPath(path: Path): string {
   }, "");
 }
 
-/** The sentence about a key that nobody knows. */
+/** Formats the message for an unknown key, with a suggestion or the list of valid keys. */
 export function unknownKey(key: string, known: Iterable<string>): string {
   const names = [...known];
   const hint = didYouMean(key, names);
@@ -136,12 +137,10 @@ export function unknownKey(key: string, known: Iterable<string>): string {
   return `unknown key "${key}"; valid keys are ${names.map((name) => `"${name}"`).join(", ")}`;
 }
 
-// What a schema complains of becomes sentences for whoever wrote the configuration: the field, what
-// is wrong, and the nearest known name.
+// Error messages for configurations: the field, the problem, and the closest known name.
 //
-// The complaints come in the Standard Schema shape. zod's own details (codes, unknown keys, the
-// branches of a union) are read where they are present, so another schema library works as well,
-// only with plainer messages. The names that were allowed come from the schema's JSON Schema.
+// zod's extra details (codes, unknown keys, union branches) are used if present. Other libraries
+// work too, with less specific messages. The valid key names come from the JSON Schema.
 
 /** The details that zod adds to an issue. */
 interface DetailedIssue extends SchemaIssue {
@@ -154,15 +153,15 @@ interface DescribedIssue extends ConfigIssue {
   readonly isUnknownKey?: boolean;
 }
 
-/** At most this many issues are reported of one configuration. */
+/** The maximum number of issues reported for one configuration. */
 const mostIssues = 50;
-/** What zod says of a union when the schema's author said nothing better. */
+/** zod's default message for a union. */
 const unionMessage = "Invalid input";
 
 /**
- * Puts issues into sentences.
- * @param input What was validated, to tell a missing field from a wrong one.
- * @param schema The JSON Schema of the input, asked only when an unknown key needs it.
+ * Converts schema issues to readable messages.
+ * @param input the validated value, to tell a missing field from a wrong one.
+ * @param schema returns the input's JSON Schema. It is called only for unknown keys.
  */
 function describeIssues(
   issues: readonly SchemaIssue[],
@@ -204,7 +203,9 @@ function describe(
   return [{ path, message: lowerFirst(issue.message) }];
 }
 
-/** Joins the complaints of a union's branches. Those whose type matched the value take precedence. */
+/**
+ * Joins the errors of a union's branches. Branches whose type matched the value take precedence.
+ */
 function alternatives(messages: readonly string[]): string {
   const typeIssue = /^invalid input: expected (.+?)(?:, received \w+)?$/;
   const specific = messages.filter((message) => !typeIssue.test(message));
@@ -213,8 +214,7 @@ function alternatives(messages: readonly string[]): string {
 }
 
 /**
- * How deep a union's branch got before it complained. The deepest is the one
- * that the writer most likely meant.
+ * Returns the depth of a union branch's errors. The deepest branch is most likely the intended one.
  */
 function depth(branch: readonly DetailedIssue[]): number {
   return Math.max(
@@ -244,7 +244,7 @@ function child(node: JsonSchema, key: string | number): unknown {
   return Object.hasOwn(properties, key) ? properties[key] : node.additionalProperties;
 }
 
-/** A node with the branches of its unions and the target of its reference. `depth` stops a reference to itself. */
+/** Returns a schema with its union branches and reference targets. `depth` bounds recursion. */
 function expand(node: unknown, root: JsonSchema, depth = 0): JsonSchema[] {
   if (depth > 8 || typeof node !== "object" || node === null) return [];
   const schema = node as JsonSchema;
@@ -278,7 +278,7 @@ function asArray(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }
 
-/** zod's messages are sentences; here they follow a colon. */
+/** Lower-cases zod's messages, because they follow a colon here. */
 function lowerFirst(message: string): string {
   return message.charAt(0).toLowerCase() + message.slice(1);
 }

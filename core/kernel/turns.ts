@@ -1,25 +1,25 @@
-/** Work done one piece after the other, with a bound on how much may wait. */
+/** A bounded queue that runs async tasks one at a time. */
 import { MycnetError } from "./errors.ts";
 
-/** A bounded queue that runs async tasks one at a time, in call order. */
+/** Runs tasks in call order. */
 export class Turns {
   readonly #most: number;
   readonly #full: string;
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  /** @param full what to say when `most` pieces wait already, behind their number. */
+  /** @param full the error message when `most` tasks are waiting. That number is put before it. */
   constructor(most: number, full: string) {
     this.#most = most;
     this.#full = full;
   }
 
-  /** Resolves when all that was taken until now is done. */
+  /** Resolves when all tasks queued so far have finished. */
   get idle(): Promise<unknown> {
     return this.#last;
   }
 
-  /** Runs `work` when all that came before is done. Rejects with `overloaded` beyond the bound. */
+  /** Runs `work` after all earlier tasks. Rejects with `overloaded` if the queue is full. */
   async take<T>(work: () => Promise<T>): Promise<T> {
     if (this.#waiting >= this.#most) {
       throw new MycnetError("overloaded", `${this.#most} ${this.#full}`);

@@ -1,6 +1,7 @@
 /**
- * Addresses: `scheme://host:port`, or `host:port` for whichever transport is the most
- * secure; and `host:port` as transports bind, dial and announce it.
+ * Parses and formats network addresses.
+ *
+ * An address is `scheme://host:port`, or `host:port` for the most secure transport available.
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -10,18 +11,18 @@ import type { Settings } from "../contracts/node.ts";
 import type { Connection, Transport } from "../contracts/transport.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
 
-/** Where to listen or connect. */
+/** A host and port to listen on or connect to. */
 export interface HostPort {
   /** A name or an IP address, without brackets. Empty: every interface. */
   readonly host: string;
-  /** 0 when listening: any free one. */
+  /** When listening, 0 means any free port. */
   readonly port: number;
 }
 
 /**
- * Reads `host:port`, `[v6]:port`, or `:port` for every interface.
- * @param field what to call it in the error, e.g. `"bindAddress"`.
- * @throws {MycnetError} `address_invalid`, naming the field and what would be right.
+ * Parses `host:port`, `[v6]:port`, or `:port` for every interface.
+ * @param field the field name for the error message, e.g. `"bindAddress"`.
+ * @throws {MycnetError} `address_invalid`.
  */
 export function parseHostPort(text: string, field: string = "address"): HostPort {
   const match = /^(?:\[([0-9a-fA-F:.]+(?:%[\w.-]+)?)\]|([^:\s/[\]]*)):(\d{1,5})$/.exec(text);
@@ -36,7 +37,10 @@ export function parseHostPort(text: string, field: string = "address"): HostPort
   return { host: match[1] ?? match[2] ?? "", port };
 }
 
-/** Writes `host:port`, with brackets around an IPv6 host. An IPv4 address as a socket for both families shows it, `::ffff:a.b.c.d`, is written as IPv4. */
+/**
+ * Formats `host:port`, with brackets around an IPv6 host. IPv4-mapped addresses (`::ffff:a.b.c.d`)
+ * are written as IPv4.
+ */
 export function formatHostPort(host: string, port: number): string {
   if (host.startsWith("::ffff:") && host.includes(".")) return `${host.slice(7)}:${port}`;
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
@@ -47,15 +51,18 @@ export function isWildcard(host: string): boolean {
   return host === "" || host === "0.0.0.0" || (isIP(host) === 6 && /^[0:]+$/.test(host));
 }
 
-/** What decides how a listener is announced. */
+/** The inputs of a listener's advertised address. */
 export interface Announcement {
-  /** Where it listens; the port is the real one. */
+  /** The bound host and the actual port. */
   readonly bound: HostPort;
-  /** The transport's own `advertiseAddress`, then that of the node; port 0 stands for the real one. */
+  /** The transport's `advertiseAddress`, or else the node's. Port 0 means the bound port. */
   readonly advertise: string | undefined;
 }
 
-/** `host:port` as `Transport.addresses` has it. @throws {MycnetError} `address_invalid` for a malformed advertiseAddress. */
+/**
+ * Returns the `host:port` for `Transport.addresses`.
+ * @throws {MycnetError} `address_invalid` for a malformed advertiseAddress.
+ */
 export function announcedAddress({ bound, advertise }: Announcement): string {
   if (advertise !== undefined) {
     const { host, port } = parseHostPort(advertise, "advertiseAddress");
@@ -64,10 +71,7 @@ export function announcedAddress({ bound, advertise }: Announcement): string {
   return formatHostPort(isWildcard(bound.host) ? "0.0.0.0" : bound.host, bound.port);
 }
 
-/**
- * Listens at a host. A wildcard means every interface, in both families: one socket for both, or
- * for IPv4 alone where the machine has nothing else.
- */
+/** Listens on a host. A wildcard gets a dual-stack socket, or an IPv4 one if there is no IPv6. */
 export async function listenAt<T>(
   host: string,
   listen: (hostname: string) => T | Promise<T>,
@@ -87,17 +91,16 @@ export interface BindingConfig {
   readonly advertiseAddress?: string | undefined;
 }
 
-/** Where to listen and how that is announced. */
+/** A bind address and its advertised address. */
 export interface Binding {
   readonly bind: string;
-  /** Undefined: as it listens. */
+  /** Undefined means the bind address. */
   readonly advertise: string | undefined;
 }
 
 /**
- * Where a transport listens; undefined for nowhere. The node's `advertiseAddress`
- * belongs to the node's `bindAddress`: a transport with a `bindAddress` of its own
- * has another port, so there only its host counts.
+ * Returns a transport's binding, or undefined if it does not listen. A transport with its own
+ * `bindAddress` has another port, so it uses only the host of the node's `advertiseAddress`.
  */
 export function bindingOf(
   config: BindingConfig,
@@ -112,24 +115,21 @@ export function bindingOf(
   return { bind, advertise };
 }
 
-/** An address taken apart. */
+/** A parsed address. */
 export interface Address {
   /** Undefined: any transport will do. */
   readonly scheme: string | undefined;
-  /** What the transport dials. */
+  /** The address without its scheme. */
   readonly target: string;
 }
 
-/** Which transport an address without a scheme goes over, the most secure first. */
+/** The order of transports for an address without a scheme, most secure first. */
 export const schemeOrder: readonly string[] = ["tls", "quic", "tcp", "memory"];
 
-/** The longest address that is taken, in characters. */
+/** The maximum length of an address, in characters. */
 const maxLength = 300;
 
-/**
- * Takes an address apart.
- * @throws {MycnetError} `address_invalid`, naming it and what would be right.
- */
+/** Parses an address. @throws {MycnetError} `address_invalid`. */
 export function parseAddress(text: string): Address {
   const match = /^(?:([a-z][a-z0-9+.-]*):\/\/)?([^\s/]+)$/.exec(text);
   if (match === null || text.length > maxLength) {
@@ -141,7 +141,7 @@ export function parseAddress(text: string): Address {
   return { scheme, target };
 }
 
-/** The address of a node by way of another, which relays. */
+/** Returns the address of a node through a relay. */
 export function relayAddress(node: string, via: string): string {
   return `relay://${node}@${via}`;
 }
@@ -153,7 +153,7 @@ export function parseRelayed(target: string): { readonly node: string; readonly 
   throw invalid(`relay://${target}`, "write relay://node@relay, using both node ids");
 }
 
-/** True for an address that names its transport, as nodes tell theirs to others. */
+/** True for a valid address with a scheme, the form in which nodes advertise addresses. */
 export function isFullAddress(text: string): boolean {
   try {
     return parseAddress(text).scheme !== undefined;
@@ -162,7 +162,7 @@ export function isFullAddress(text: string): boolean {
   }
 }
 
-/** True for what can only be an address: node ids have no colon. */
+/** Tells an address from a node id, which has no colon. */
 export function isAddress(target: string): boolean {
   return target.includes(":");
 }
@@ -175,19 +175,19 @@ export function transportsFor(address: Address, transports: Iterable<Transport>)
   return usable.sort((a, b) => rank(a.scheme) - rank(b.scheme));
 }
 
-/** Where a scheme stands in {@linkcode schemeOrder}; unknown ones last. */
+/** Returns a scheme's index in {@linkcode schemeOrder}. Unknown schemes come last. */
 export function rank(scheme: string | undefined): number {
   const index = schemeOrder.indexOf(scheme ?? "");
   return index === -1 ? schemeOrder.length : index;
 }
 
-/** The host of an address, for counting and logging by origin: ports of inbound connections mean nothing. */
+/** Returns an address without its port, to count and log inbound connections by origin. */
 export function hostOf(address: string): string {
   const colon = address.lastIndexOf(":");
   return colon === -1 ? address : address.slice(0, colon);
 }
 
-/** True where the host of `host:port` is a literal IP address, which means the same place for everybody in a network. */
+/** True if the host of `host:port` is an IP address, which needs no name resolution. */
 export function hasIp(target: string): boolean {
   return isIP(hostOf(target).replace(/^\[|\]$|%.*$/g, "")) !== 0;
 }
@@ -206,17 +206,20 @@ function invalid(text: string, remedy: string): MycnetError {
   );
 }
 
-/** The node that the certificate of a connection names, else the network that it comes from. */
+/** Returns a connection's quota key: the node in its certificate, or else its source network. */
 export function holderOf({ authentication, remoteAddress }: Connection): string {
   if (authentication.kind === "verified") return authentication.principal.id;
   try {
     return networkOf(parseHostPort(remoteAddress).host);
   } catch {
-    return remoteAddress; // The transport does not name hosts.
+    return remoteAddress; // This transport's addresses have no host.
   }
 }
 
-/** An IPv4 address as it is; of IPv6 the first half, since whoever has one address has all of those. */
+/**
+ * Returns an IPv4 address unchanged, and the /64 prefix of an IPv6 one, since one host controls all
+ * of it.
+ */
 export function networkOf(host: string): string {
   const plain = host.replace(/^::ffff:(?=[\d.]+$)/i, "");
   if (!isIPv6(plain)) return plain;
@@ -234,9 +237,11 @@ export function networkOf(host: string): string {
   return `${words.slice(0, 4).map((it) => it.toString(16)).join(":")}::/64`;
 }
 
-// Fields for addresses in configurations.
+// Configuration schemas for addresses.
 
-/** A text that a parser takes. What the parser throws is what is wrong with it, unless `message` says it. */
+/**
+ * A schema for strings that `parse` accepts. The error is `message`, or else what `parse` throws.
+ */
 const parsable = (parse: (text: string) => unknown, message?: string): z.ZodString =>
   z.string().check(({ value, issues }) => {
     try {
@@ -246,21 +251,21 @@ const parsable = (parse: (text: string) => unknown, message?: string): z.ZodStri
     }
   });
 
-/** A field for where to listen: `host:port`, with brackets around an IPv6 host; without a host, every interface. */
+/** A schema for a bind address: `host:port`, or `:port` for every interface. */
 export const bindField = (): z.ZodString =>
   parsable(
     (text) => parseHostPort(text),
     "must be host:port, with brackets around an IPv6 host and a port of at most 65535",
   );
 
-/** A field for how others reach what listens: `host:port`, port 0 for the real one. */
+/** A schema for an advertised address: `host:port`, where port 0 means the bound port. */
 export const advertiseField = (): z.ZodString =>
   parsable((text) => {
     if (!isWildcard(parseHostPort(text).host)) return;
     throw new Error("must be an address that other nodes can reach, not a wildcard");
   });
 
-/** A field for what can be dialled: `host:port` or `scheme://host:port`. */
+/** A schema for a dial address: `host:port` or `scheme://host:port`. */
 export const addressField = (): z.ZodString => parsable(parseAddress);
 
 /** True for `localhost` and the loopback addresses. */

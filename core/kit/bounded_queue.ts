@@ -1,11 +1,8 @@
 /**
- * A queue between somebody who cannot wait and somebody who may be slow.
+ * A bounded queue between a producer that cannot wait and a reader that may be slow.
  *
- * It holds at most `capacity` values. Beyond that the oldest are dropped, and
- * the reader is told how many before the next value, so that a slow reader
- * never holds memory or anybody else up, and never believes to have seen all.
- *
- * What must not be dropped can be kept beside them, by somebody who minds the bound.
+ * When it is full, the oldest values are dropped, and the reader gets their count before the next
+ * value. Values added with `keep` are never dropped, so their producer must bound them.
  */
 import { MycnetError } from "../kernel/errors.ts";
 
@@ -30,9 +27,9 @@ export class BoundedQueue<T> {
   #ended = false;
 
   /**
-   * Open until the signal aborts or {@linkcode end}.
-   * @param lagged makes the value that says how many were dropped.
-   * @param closed called once, when nothing can come any more.
+   * Creates a queue that is open until the signal aborts or {@linkcode end} is called.
+   * @param lagged creates the value that reports how many were dropped.
+   * @param closed is called once, when the queue ends.
    * @throws `invalid_argument` unless the capacity is a whole number of at least 1.
    */
   constructor(
@@ -54,12 +51,11 @@ export class BoundedQueue<T> {
     else signal?.addEventListener("abort", this.end, { once: true });
   }
 
-  /** True once nothing can come any more. */
   get ended(): boolean {
     return this.#ended;
   }
 
-  /** Puts a value at the end; nothing happens once the queue has ended. */
+  /** Appends a value, unless the queue has ended. */
   push(value: T): void {
     if (this.#ended) return;
     const reader = this.#readers.shift();
@@ -71,7 +67,7 @@ export class BoundedQueue<T> {
     this.#values.push(value);
   }
 
-  /** Puts a value where none is dropped; these are read first. False once the queue has ended. */
+  /** Adds a value that is never dropped and is read first. Returns false if the queue has ended. */
   keep(value: T): boolean {
     if (this.#ended) return false;
     const reader = this.#readers.shift();
@@ -80,7 +76,7 @@ export class BoundedQueue<T> {
     return true;
   }
 
-  /** Takes no more; what waits is still read. */
+  /** Stops accepting values. Buffered ones can still be read. */
   readonly end = (): void => {
     if (this.#ended) return;
     this.#ended = true;
@@ -89,7 +85,7 @@ export class BoundedQueue<T> {
     this.#closed();
   };
 
-  /** The one way to read. Breaking out of the loop ends the queue. */
+  /** Returns the reader. Breaking out of the loop ends the queue. */
   read(): AsyncIterableIterator<T> {
     return {
       next: () => this.#next(),

@@ -1,69 +1,61 @@
 /**
- * What a handler knows of the call it serves, and how that travels on.
+ * Tracks the call that the current code is serving, so that nested calls can inherit from it.
  *
- * While a handler runs, its call is *ambient*: calls that it makes itself find
- * it and inherit metadata, priority, what is left of the deadline and of the
- * retry budget, and are cancelled with it. Once the handler has finished, its
- * call is ambient no more: work that it left behind in the background, or a
- * connection that it happened to open, does not go on carrying somebody's
- * metadata.
+ * Nested calls inherit metadata, priority, the remaining deadline and the retry budget, and are
+ * cancelled with their parent. Once a handler has finished, its call is no longer a parent, so
+ * background work and connections that it started do not keep its metadata.
  *
- * AsyncLocalStorage finds a call behind every `await`, and costs a served call
- * 0.9 µs with the garbage it makes (Deno 2.9), a third of the whole. So it is
- * entered only where something may look for the call later: the handler is an
- * async function, or has once returned a promise, and for all handlers as soon
- * as this process makes calls at all. Otherwise a variable, set while the
- * handler is on the stack, does: a handler that has returned its answer is
- * over, and nothing that it left behind may find its call.
+ * AsyncLocalStorage costs a served call 0.9 µs with its garbage (Deno 2.9), a third of the total.
+ * It is therefore used only if the handler is async or has ever returned a promise, or once this
+ * process makes any calls. Otherwise a variable holds the call while its handler is on the stack.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Priority } from "@mycnet/protocols/frame";
 
-/** A nested call under way, to be cancelled with the call that made it. */
+/** An in-flight nested call, which is cancelled with its parent. */
 export interface NestedCall {
-  /** Gives up, since nobody waits for the answer any more. */
   cancel(): void;
 }
 
-/** The served call that calls are being made for. */
+/** A call being served, as its nested calls see it. */
 export interface Ambient {
-  /** True once the handler has finished; it then has no influence any more. */
+  /** True once the handler has finished. Later calls inherit nothing from it. */
   readonly finished: boolean;
   readonly metadata: Readonly<Record<string, string>>;
   readonly priority: Priority;
-  /** How deep it is nested itself; 0 for a call that no handler made. */
+  /** The nesting depth; 0 for a call that was not made by a handler. */
   readonly depth: number;
-  /** The sessions whose handlers wait for the calls made for it, as `type/key`, outermost first. */
+  /** The sessions whose handlers wait for its nested calls, as `type/key`, outermost first. */
   sessions?: readonly string[] | undefined;
-  /** Retries that calls made for it may spend, all together. */
+  /** The retry budget that its nested calls share. */
   retriesLeft: number;
-  /** Milliseconds left to answer in; `Infinity` without a deadline, 0 when it has passed. */
+  /** Returns the ms left until the deadline: `Infinity` without one, 0 once it has passed. */
   deadline(): number;
-  /** Has `nested` cancelled with it, until {@linkcode Ambient.release}. */
+  /** Cancels `nested` together with this call, until `release`. */
   adopt(nested: NestedCall): void;
-  /** The nested call is over. */
+  /** Forgets a nested call that has ended. */
   release(nested: NestedCall): void;
 }
 
 const storage = new AsyncLocalStorage<Ambient | undefined>();
-/** The call whose handler is on the stack, where no storage was entered for it. */
+/** The call whose handler is on the stack, if it runs outside AsyncLocalStorage. */
 let onStack: Ambient | undefined;
 let callsAreMade = false;
 
-/** This process makes calls: from now on every handler may make nested ones. */
+/** Records that this process makes calls, so every handler may make nested ones. */
 export function makingCalls(): void {
   callsAreMade = true;
 }
 
-/** The call that is being served here, if any. */
+/** Returns the call being served, if any. */
 export function ambientCall(): Ambient | undefined {
   const ambient = onStack ?? storage.getStore();
   return ambient === undefined || ambient.finished ? undefined : ambient;
 }
 
 /**
- * Runs `serve(call)` with `call` ambient to everything it starts.
- * @param lasting false: it is over when it returns, as far as is known.
+ * Runs `serve(call)` with `call` as the parent of the calls that it makes.
+ * @param lasting false if the handler is expected to finish synchronously.
  */
 export function serveWithin<T extends Ambient>(
   call: T,
@@ -82,7 +74,7 @@ export function serveWithin<T extends Ambient>(
   }
 }
 
-/** Runs `work` with no call ambient: for what outlives the call that caused it, such as a new link. */
+/** Runs `work` without a parent call. Use it for work that outlives a call, such as a new link. */
 export function outsideCalls<T>(work: () => T): T {
   return storage.getStore() === undefined && onStack === undefined
     ? work()
@@ -108,7 +100,7 @@ export function detached<T>(work: () => T): T {
   return call === undefined ? work() : runIn(backgroundCall(call), work);
 }
 
-/** Returns an ambient call without a deadline, which inherits from `parent` as `detached` does. */
+/** Returns a parent call without a deadline, which inherits from `parent` as `detached` does. */
 export function backgroundCall(parent?: Ambient): Ambient {
   return {
     finished: false,
@@ -122,7 +114,7 @@ export function backgroundCall(parent?: Ambient): Ambient {
   };
 }
 
-/** Runs `work` with `call` ambient, whichever call was ambient before. */
+/** Runs `work` with `call` as its parent call, replacing the current one. */
 export function runIn<T>(call: Ambient | undefined, work: () => T): T {
   const outer = onStack;
   onStack = undefined;

@@ -1,13 +1,9 @@
 /**
- * Service definitions: the contract between those who serve and those who call.
+ * Service definitions: the contract between servers and clients.
  *
- * A definition is data: a name, a version, and per method the schemas of what
- * goes in and what comes out. Both sides import the same definition; everything
- * else (the client's functions, the handlers' parameters, the JSON Schemas in
- * the directory, the route on the wire) follows from it. A schema has two
- * types: what one writes to satisfy it, and what one reads once it has parsed.
- * A caller writes the input's first and reads the output's second; a handler
- * reads the input's second and writes the output's first.
+ * A definition is data: a name, a version and each method's schemas. The client's functions, the
+ * handlers' types and the directory's JSON Schemas derive from it. A schema has an input type
+ * (before parsing) and an output type (after). A sender uses the first, and a receiver the second.
  */
 import type {
   AnySchema,
@@ -104,21 +100,17 @@ export function defineService<
   return Object.freeze({ name, version, methods, errors, ...(httpStatuses && { httpStatuses }) });
 }
 
-/** What a service is called, here and in the directory. */
+/** Matches a valid service name. */
 export const serviceName = /^[A-Za-z][A-Za-z0-9._-]{0,62}$/;
 const methodName = /^[A-Za-z][A-Za-z0-9_]{0,62}$/;
 
-/**
- * Names that a plain object already has, or that the language calls by itself:
- * an object with `then` is taken for a promise by `await`.
- */
+/** Names that plain objects have or JavaScript calls itself: `await` treats `then` as a promise. */
 const reserved: ReadonlySet<string> = new Set([
   "then",
   "toJSON",
   ...Object.getOwnPropertyNames(Object.prototype),
 ]);
 
-/** Which of the four kinds a method is. */
 export function kindOf(method: MethodDefinition): MethodDescription["kind"] {
   if (method.stream === undefined) return method.upload === undefined ? "unary" : "upload";
   return method.upload === undefined ? "stream" : "duplex";
@@ -165,7 +157,7 @@ function invalid(message: string): MycnetError {
   return new MycnetError("invalid_argument", message);
 }
 
-/** The caller's input, or one of its items, is not what the schema wants. */
+/** Creates the error for an input or uploaded item that does not match its schema. */
 export function inputError(issues: readonly SchemaIssue[], what = "the input"): CallError {
   return new CallError("invalid_argument", `${what} is invalid: ${sentenceOf(issues)}`, {
     details: problemsOf(issues),
@@ -173,7 +165,7 @@ export function inputError(issues: readonly SchemaIssue[], what = "the input"): 
   });
 }
 
-/** A service as the directory shows it, with the JSON Schemas that its schemas can render. */
+/** Describes a service for the directory, with JSON Schemas where they are available. */
 export function describeService(definition: ServiceDefinition): ServiceDescription {
   return {
     name: definition.name,
@@ -191,7 +183,7 @@ export function isSessionType(definition: ServiceDefinition): boolean {
   return (definition as { session?: unknown } | undefined)?.session !== undefined;
 }
 
-/** A method as the directory shows it. */
+/** Describes a method for the directory. */
 export function describeMethod(
   name: string,
   method: MethodDefinition & { readonly readOnly?: boolean },
@@ -242,7 +234,7 @@ function approximateSchema(
   return jsonSchema(schema, side, { libraryOptions: { unrepresentable } });
 }
 
-/** The JSON Schema of what one writes or reads; undefined where the library has none for it (a transform, a Date). */
+/** Returns a side's JSON Schema, or undefined if it has none, as for a transform or a Date. */
 export function jsonSchema(
   schema: AnySchema | undefined,
   side: "input" | "output",

@@ -6,7 +6,7 @@
 /** Major and minor version. */
 const oldest = { major: 2, minor: 9 };
 
-/** Says in one line why this version of Deno cannot run mycnet; undefined if it can. */
+/** Returns a one-line error if this version of Deno is too old, or else undefined. */
 export function unsupportedDeno(version: string = Deno.version.deno): string | undefined {
   const [major, minor] = version.split(".").map((it) => parseInt(it));
   if (major > oldest.major || (major === oldest.major && minor >= oldest.minor)) return undefined;
@@ -14,7 +14,7 @@ export function unsupportedDeno(version: string = Deno.version.deno): string | u
     "run `deno upgrade`.";
 }
 
-/** Ends the process with that line if this Deno is too old. */
+/** Exits with an error if this version of Deno is too old. */
 export function exitOnOldDeno(): void {
   const problem = unsupportedDeno();
   if (problem === undefined) return;

@@ -1,12 +1,9 @@
 /**
- * How calls fail: one class with a stable code, a service's own errors with data
- * that the service's schema types, and failures on their way between nodes.
+ * Call errors, services' declared errors, and their encoding between nodes.
  *
- * Two questions decide what a caller may do next, and every failure answers
- * both: what went wrong (`code`), and whether the handler may have run all the
- * same (`mayHaveRun`). False is a promise: no handler saw the call, so making
- * it again is safe whatever it does. True means only that nobody can tell.
- * Failures are told apart by their fields and never by `instanceof`.
+ * Every failure has a `code` and `mayHaveRun`. False guarantees that no handler saw the call, so a
+ * retry is always safe. True means that the outcome is unknown. Tell failures apart by their
+ * fields, never by `instanceof`.
  */
 import type { ResetCode } from "@mycnet/protocols/frame";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -119,48 +116,47 @@ export function isServiceError<M extends Methods, E extends ErrorSchemas>(
   return name !== undefined && Object.hasOwn(definition.errors, name);
 }
 
-/** The name of a declared error of that service, whoever made the object. */
+/** Returns the error's name if it is a declared error of that service. */
 export function ownErrorName(service: string, error: unknown): string | undefined {
   if (codeOf(error) !== "application") return undefined;
   const { service: of, errorName } = partsOf(error, "service", "errorName");
   return of === service && typeof errorName === "string" ? errorName : undefined;
 }
 
-// Failures between nodes: how one travels, and what an exchange that ended without an answer means
-// to whoever waits for it.
+// Failures between nodes.
 //
 // A failure's body is a MessagePack map {code, message} and, for calls, {mayHaveRun, details,
-// errorName, data, remedy}. It came over a network: reading checks each part and throws nothing.
+// errorName, data, remedy}. It is untrusted, so decoding checks each field and never throws.
 
-/** The largest body that is sent, in bytes: what fits a frame of the default size beside its fields. */
+/** The maximum body size in bytes: the default frame size, less room for the header fields. */
 export const maxBodyBytes: number = 16 * 1024 * 1024 - 16 * 1024;
-/** The longest message that travels, in characters. */
+/** The maximum length of a message that is sent, in characters. */
 const longestMessage = 4096;
 
-/** A failure as one node tells it to another. */
+/** A failure as it is sent between nodes. */
 export interface Failure {
   readonly code: ErrorCode;
   readonly message: string;
-  /** False: certainly no handler ran. */
+  /** False guarantees that no handler ran. */
   readonly mayHaveRun: boolean;
   readonly details?: unknown;
   readonly errorName?: string;
   readonly data?: unknown;
-  /** What helps, where that is not what helps against the code. */
+  /** The suggested fix, if it differs from the code's default. */
   readonly remedy?: string;
 }
 
-/** A failure to be sent: where `mayHaveRun` is not said, it may have. */
+/** A failure to send. `mayHaveRun` defaults to true. */
 export type OutgoingFailure = Omit<Failure, "mayHaveRun"> & Partial<Pick<Failure, "mayHaveRun">>;
 
-/** True for a code of the table: a newer peer may have some that this build lacks. */
+/** True for a known error code. A newer peer may send others. */
 function isKnown(code: unknown): code is ErrorCode {
   return typeof code === "string" && Object.hasOwn(errorCodes, code);
 }
 
 /**
- * What another node is told of something that was thrown.
- * @param hidden said in place of what an unforeseen error says, which may be nobody else's business.
+ * Converts a thrown value to a failure for another node.
+ * @param hidden replaces the message of an unexpected error, which may be confidential.
  */
 export function failureOf(error: unknown, hidden: string): OutgoingFailure {
   const code = codeOf(error);
@@ -169,7 +165,7 @@ export function failureOf(error: unknown, hidden: string): OutgoingFailure {
   return { code, message: textOf(error), ...reason && { details: { reason } } };
 }
 
-/** A failure as a body. Details or data that cannot be sent are left out. */
+/** Encodes a failure. Details or data that cannot be sent are left out. */
 export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer> {
   const message = failure.message.slice(0, longestMessage);
   try {
@@ -177,13 +173,13 @@ export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer>
     const body = encode(Object.fromEntries(given));
     if (body.length <= maxBodyBytes) return body;
   } catch {
-    // Said without them.
+    // Fall back to the minimal form below.
   }
   const { code, mayHaveRun = true } = failure;
   return encode({ code, message, mayHaveRun });
 }
 
-/** What a failure's body says. */
+/** Decodes a failure. Never throws. */
 export function decodeFailure(body: Uint8Array): Failure {
   try {
     const { code, message, mayHaveRun, details, errorName, data, remedy } = decode(
@@ -213,13 +209,13 @@ export interface ExchangeLoss {
   readonly message: string;
 }
 
-/** The error code that a reset means to whoever waits for an answer. */
+/** Converts a reset code to the caller's error code. */
 export function codeOfReset(code: ExchangeLoss["code"]): ErrorCode {
   if (code === "shutting_down") return "unavailable";
   return isKnown(code) ? code : "internal";
 }
 
-/** The error of whoever waited for an answer. @param what names it, e.g. `"vote" to node "b"`. */
+/** Creates the caller's error for a lost exchange. @param what e.g. `"vote" to node "b"`. */
 export function lossError({ code, message }: ExchangeLoss, what: string): MycnetError {
   return new MycnetError(codeOfReset(code), `${what} failed: ${message === "" ? code : message}`);
 }

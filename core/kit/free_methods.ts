@@ -1,17 +1,14 @@
 /**
- * Methods that may be taken from their objects.
+ * Binds a class's methods, so that programs can destructure them: `const { serve } = node`.
  *
- * What programs are given (a node, a handler's context) they take apart:
- * `({ deadline }) => ...`, `const { serve, client } = node`. A method that is read
- * from an object of such a class comes bound to it. It is bound when it is read, so
- * that objects that are made for each message cost nothing more. Those that last and are
- * called for each message keep it: binding costs 50 ns each time, keeping 1 µs once
- * (Deno 2.9).
+ * A method is bound when it is read, so objects that are created for each message cost nothing
+ * extra. Long-lived objects cache the bound method: binding costs 50 ns each time, and caching 1 µs
+ * once (Deno 2.9).
  */
 
 /**
- * Binds the methods of a class as they are read. For its static block.
- * @param names which. Default: all that the class declares itself.
+ * Binds the methods of a class whenever they are read. Call it in the class's static block.
+ * @param names the methods. Default: all that the class itself declares.
  */
 export function freeMethods<T extends object>(
   type: { readonly prototype: T },
@@ -21,8 +18,8 @@ export function freeMethods<T extends object>(
 }
 
 /**
- * The same for a class whose objects last as long as a node. None of its methods may be called by
- * `super`: the object would keep that one in place of its own.
+ * Binds and caches the methods of a class whose objects are long-lived. None of them may be called
+ * through `super`, because the object would cache the parent's method in place of its own.
  */
 export function lastingMethods(type: { readonly prototype: object }): void {
   free(type, [], true);
@@ -40,11 +37,11 @@ function free<T extends object>(
       configurable: true,
       get(this: T) {
         const value = method.bind(this);
-        // Not possible where a program has frozen the object, which is no error.
+        // This fails silently if a program has frozen the object.
         if (keep) Reflect.defineProperty(this, name, { value, writable: true, configurable: true });
         return value;
       },
-      // Whoever puts a function of their own in its place, as tests do, gets what they expect.
+      // Allows a method to be replaced, as tests do.
       set(this: T, value: unknown) {
         Object.defineProperty(this, name, { value, writable: true, configurable: true });
       },

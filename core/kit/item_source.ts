@@ -11,15 +11,15 @@ import { freeMethods } from "./free_methods.ts";
 type Items<T> = AsyncIterable<T> | Iterable<T>;
 export type Result<T> = IteratorResult<T, undefined>;
 
-/** Items and the way to be rid of them. */
+/** A closable source of items. */
 export interface Source<T> {
   /** Returns the next item. A pending call may be abandoned once the source is closed. */
   next(): Promise<{ readonly done?: boolean; readonly value?: T }>;
-  /** Tells the source at once that nobody wants more. Resolves when it is done with that; what it throws is its own affair. */
+  /** Closes the source at once. Resolves when it has closed, and never rejects. */
   close(): Promise<void>;
 }
 
-/** Begins to read. @throws {TypeError} for what has no items. */
+/** Starts reading an iterable or stream. @throws {TypeError} if it is not iterable. */
 export function sourceOf<T>(items: Items<T>): Source<T> {
   if (items instanceof Passage) return items;
   const { getReader, destroy } = items as Partial<ReadableStream<T> & { destroy(): void }>;
@@ -34,7 +34,7 @@ export function sourceOf<T>(items: Items<T>): Source<T> {
     close: () =>
       quietly(() => {
         const closed = iterator.return?.();
-        // A stream of Node's ends with its iterator, and that is a generator.
+        // A Node stream's iterator is a generator, so destroy the stream too.
         if (typeof destroy === "function") destroy.call(items);
         return closed;
       }),
@@ -51,8 +51,8 @@ export function sourceOnDemand<T>(open: () => Promise<AsyncIterable<T>>): Source
 }
 
 /**
- * A stream on its way to the next reader, who may leave while it waits: `return` settles at once,
- * and so does every `next` that is pending.
+ * An async iterator that can be closed while it waits: `return` and every pending `next` settle at
+ * once.
  */
 export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
   static {
@@ -64,7 +64,7 @@ export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
   readonly #waiting = new Set<(result: Result<T>) => void>();
   #closed: Promise<void> | undefined;
 
-  /** @param inner what the source is made from, to be closed with it. */
+  /** @param inner the iterator that the source reads from, which is closed with it. */
   constructor(source: Source<T>, inner?: Passage<unknown>) {
     this.#source = source;
     this.#inner = inner;
@@ -93,7 +93,7 @@ export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
 
   close(): Promise<void> {
     if (this.#closed !== undefined) return this.#closed;
-    // What is within first: a generator around it that waits for an item sees the end, and can close.
+    // Close the inner iterator first, so that a generator waiting on it wakes up and can close.
     const inner = this.#inner?.close();
     this.#closed = Promise.all([inner, this.#source.close()]).then(() => {});
     for (const resolve of this.#waiting) resolve(ended);
@@ -115,7 +115,7 @@ export function sourceFromHere<T>(items: Items<T>): Source<T> {
 
 const ended: Result<never> = Object.freeze({ done: true, value: undefined });
 
-/** An iterator whose values may be promises, as `for await` has it. */
+/** Wraps a sync iterator, awaiting its values as `for await` does. */
 function awaiting<T>(iterator: Iterator<T>): AsyncIterator<T> {
   return {
     async next() {
@@ -133,6 +133,6 @@ async function quietly(work: () => unknown): Promise<void> {
   try {
     await work();
   } catch {
-    // Nobody waits for these items: there is nothing that its failure could change.
+    // The reader has left, so an error cannot be reported to it.
   }
 }

@@ -1,11 +1,10 @@
 /**
- * Parsing JSON, parsing with schemas, and what is told of a value that one refuses.
+ * Parses values with schemas and formats their issues, with helpers for lenient JSON parsing.
  *
- * Most schemas answer at once; then nothing here allocates a promise. One that answers later is
- * awaited. A schema that throws is treated as one that complained: the value goes no further either way.
+ * A synchronous schema allocates no promise. A schema that throws counts as a failed validation.
  *
- * zod can compile a schema into one function, which takes a fraction of the time. That function
- * only accepts: what it refuses is parsed again by the schema, which says why.
+ * zod can compile a schema into a much faster function. That function gives no errors, so a value
+ * that it rejects is parsed again by the schema.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
@@ -20,10 +19,10 @@ interface Problem {
   readonly message: string;
 }
 
-/** At most this many problems are told. */
+/** The maximum number of problems reported. */
 const mostProblems = 20;
 
-/** Gives the parsed value, or `INVALID` where the schema itself has to be asked. */
+/** A compiled schema. Returns the parsed value, or `INVALID` if the full schema must decide. */
 type Shortcut = (value: unknown) => unknown;
 
 const { INVALID } = z.core;
@@ -31,15 +30,15 @@ const noShortcut: Shortcut = () => INVALID;
 const shortcuts = new WeakMap<AnySchema, Shortcut>();
 
 function compile(schema: AnySchema): Shortcut {
-  // Another copy of zod may mean something else by the same definition.
+  // Another copy of zod may interpret the same definition differently.
   const isOurs = schema instanceof z.core.$ZodType && schema._zod.version === z.core.version;
   if (!isOurs || z.config().jitless) return noShortcut;
   try {
     const compiled = z.core.compileFn(schema);
-    // The others have refinements or transforms, which must not run twice for one value.
+    // Other schemas have refinements or transforms, which must not run twice for one value.
     return compiled.definite ? compiled : noShortcut;
   } catch {
-    return noShortcut; // It is recursive, say, or asynchronous.
+    return noShortcut; // For example, a recursive or asynchronous schema.
   }
 }
 
@@ -79,7 +78,7 @@ export function sentenceOf(issues: readonly SchemaIssue[]): string {
     .join("; ");
 }
 
-/** What a text says as JSON; `otherwise` if it is none. */
+/** Parses JSON, and returns `otherwise` if the text is invalid. */
 export function jsonOr(text: string, otherwise: unknown): unknown {
   try {
     return JSON.parse(text);
@@ -88,7 +87,7 @@ export function jsonOr(text: string, otherwise: unknown): unknown {
   }
 }
 
-/** The fields of a JSON object, unchecked; none if the text is no JSON. */
+/** Returns the unchecked fields of a JSON object, or none if the text is invalid. */
 export function jsonFields(text: string): Partial<Record<string, unknown>> {
   return jsonOr(text, undefined) ?? {};
 }

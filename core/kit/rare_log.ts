@@ -1,9 +1,8 @@
 /**
- * A log for what others can cause as often as they like.
+ * A rate-limited logger, for events that other nodes or clients can cause at any rate.
  *
- * The same line is written at most once in a while; how often it was left out in between stands in
- * the next of its kind. Lines of one sentence that are about different matters are told apart as
- * long as those are not too many.
+ * Each message has its own limit, and its next line reports how many were suppressed. A message can
+ * be limited separately for a bounded number of subjects.
  */
 import type { Host, LogFields, LogLevel } from "../kernel/host.ts";
 
@@ -17,7 +16,7 @@ export interface LogRate {
 
 /** For events that come one at a time in a small cluster, and in floods in a large one. */
 export const clusterEvents: LogRate = { burst: 10, everyMs: 10_000 };
-/** Matters that are told apart at a time. */
+/** The maximum number of subjects that are limited separately. */
 const maxMatters = 100;
 
 /** A rate-limited logger. Messages must be constant strings, which keeps its state bounded. */
@@ -32,8 +31,8 @@ export class RareLog {
   }
 
   /**
-   * Writes it, unless that was done a moment ago.
-   * @param matter what the line is about, where that may vary; others decide how much.
+   * Logs a line, unless its rate limit is exceeded.
+   * @param matter the line's subject, which gets its own limit. It may be untrusted input.
    */
   say(level: LogLevel, message: string, fields: LogFields, matter = ""): void {
     const now = this.#host.now();
@@ -49,7 +48,7 @@ export class RareLog {
     this.#host.log[level](message, left === 0 ? fields : { ...fields, leftOut: left });
   }
 
-  /** That of the sentence alone where there is no room for another matter. */
+  /** Returns the rate limit's key. If there are too many subjects, that is the message alone. */
   #keyOf(message: string, matter: string, now: number): string {
     const key = `${message} ${matter.slice(0, 200)}`;
     if (this.#said.has(key) || this.#said.size < maxMatters) return key;

@@ -1,12 +1,14 @@
 /**
- * How the Workers that write to a region pause for a commit: a lock that writers share and a commit has
- * alone. Each side says first that it enters and then looks for the other, so one always sees the other.
+ * A shared/exclusive lock between the Workers that write to a region and its commits.
+ *
+ * Each side sets its own flag before it checks the other's, so at least one of them sees the
+ * conflict.
  */
 import type { SharedRegion } from "../contracts/memory.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 
-// The words of a gate.
+// Indexes into the gate: the number of active writers, and the commit's flag.
 const writers = 0;
 const shut = 1;
 /** How long a commit, and so its whole thread, waits for writers, in ms. */

@@ -1,17 +1,14 @@
 /**
- * One limit for many, of which nobody can take everything.
+ * A quota that many holders share fairly, without dividing it in advance.
  *
- * Each holder may hold as much as is still free for everybody (dynamic thresholds:
- * Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
- * switches", 1998). Alone it gets half of the limit, one of n that all want more gets
- * 1/(n+1), and the same share stays free for whoever comes next. Nobody counts the
- * holders or divides the limit beforehand, and one that holds nothing costs nothing.
+ * Each holder may have as much as is still free (Choudhury and Hahne, "Dynamic queue length
+ * thresholds for shared-memory packet switches", 1998). A lone holder gets half of the limit. Each
+ * of n busy holders gets 1/(n+1), and that much stays free for a new one.
  *
- * The holder is whoever can be made to answer for what is held: a node's id once its
- * certificate has said it, the address of the other end before.
+ * A holder is a node id once it is authenticated, and the remote address before that.
  */
 
-/** Holders of nothing that are remembered at least, before they are forgotten all at once. */
+/** The minimum number of holders before idle ones are swept. */
 const leastSweep = 64;
 
 /** Returns how much of `limit` one holder may have while the others hold `others` in total. */
@@ -19,34 +16,31 @@ export function fairShare(limit: number, others: number): number {
   return Math.max(0, (limit - others) / 2);
 }
 
-/** A limit that its holders share. */
+/** A limit with a dynamic threshold for each holder. */
 export class Shares {
   readonly #limit: () => number;
-  // Whoever gave all back stays for a while: a lone caller takes and gives with each request, and a
-  // map that one and the same key is deleted from and added to is rebuilt every other time.
+  // Idle holders stay until a sweep. A lone caller acquires and releases for each request, and a
+  // Map is rebuilt often when the same key is deleted and added repeatedly.
   readonly #held = new Map<string, { amount: number }>();
   #sweepAt = leastSweep;
   #total = 0;
 
-  /**
-   * @param limit what all may hold together, in whatever unit amounts are given; a function where it
-   * may change. Twice of what one alone may have.
-   */
+  /** @param limit the total limit, or a function if it can change. One holder gets at most half. */
   constructor(limit: number | (() => number)) {
     this.#limit = typeof limit === "number" ? () => limit : limit;
   }
 
-  /** What all hold together. */
+  /** The amount that all holders have. */
   get total(): number {
     return this.#total;
   }
 
-  /** What one holds. */
+  /** Returns the amount that a holder has. */
   of(holder: string): number {
     return this.#held.get(holder)?.amount ?? 0;
   }
 
-  /** Who holds the most; undefined while nobody holds anything. Looks at every holder. */
+  /** The holder with the largest amount, or undefined if nothing is held. It scans all holders. */
   get greatest(): string | undefined {
     let greatest: string | undefined;
     let most = 0;
@@ -56,12 +50,13 @@ export class Shares {
     return greatest;
   }
 
-  /** True if `take` would succeed. Who holds nothing may take whatever is free. */
+  /** True if `take` would succeed. A holder that has nothing may take all that is free. */
   fits(holder: string, amount = 1): boolean {
     const limit = this.#limit();
     const free = limit - this.#total - amount;
     if (free < 0) return false;
-    if (this.#total + amount <= free) return true; // Even if it held everything.
+    // It fits even if this holder has the whole total.
+    if (this.#total + amount <= free) return true;
     const held = this.of(holder);
     return held === 0 || held + amount <= fairShare(limit, this.#total - held);
   }
@@ -73,7 +68,7 @@ export class Shares {
     return true;
   }
 
-  /** Notes an amount that is held in any case, from an earlier start say: also beyond the limit. */
+  /** Records an amount even beyond the limit, such as one restored after a restart. */
   hold(holder: string, amount = 1): void {
     const held = this.#held.get(holder);
     if (held === undefined) this.#held.set(holder, { amount });
@@ -81,7 +76,7 @@ export class Shares {
     this.#total += amount;
   }
 
-  /** Gives back what was taken. */
+  /** Releases an amount. */
   give(holder: string, amount = 1): void {
     const held = this.#held.get(holder);
     if (held !== undefined) held.amount = Math.max(0, held.amount - amount);
@@ -89,7 +84,7 @@ export class Shares {
     if (this.#held.size > this.#sweepAt) this.#sweep();
   }
 
-  /** Forgets who holds nothing. */
+  /** Removes idle holders. */
   #sweep(): void {
     for (const [holder, { amount }] of this.#held) if (amount === 0) this.#held.delete(holder);
     this.#sweepAt = Math.max(leastSweep, 2 * this.#held.size);

@@ -1,22 +1,20 @@
 /**
- * Small messages that are kept, cut from a common slab.
+ * Slab allocation for copies of small received messages.
  *
- * What a link delivers is valid during the call only, so a message that is to
- * be kept must be copied. A buffer of its own for each costs 400 ns and work
- * for the collector (Deno 2.9), many times what copying 64 bytes costs; a view
- * of a slab costs 40. Where many messages arrive at once not even that is needed:
- * the link stages the whole chunk, which is one copy for all of them, and what it
- * delivers then lies where it may stay. The price: a small message that is kept keeps
- * its slab, of 64 KiB at most. Large ones get a buffer of their own.
+ * A link's bytes are valid only during the callback, so a message must be copied to be kept. A new
+ * buffer costs 400 ns plus garbage collection, and a view of a slab costs 40 ns (Deno 2.9). When
+ * many messages arrive together, the link copies ("stages") the whole chunk once, and they need no
+ * further copy. In return, a kept message retains its slab of up to 64 KiB. Large messages get
+ * their own buffer.
  *
- * Slabs cannot be transferred (to a worker, say): that would empty the messages
- * of others. Whoever tries gets an error and transfers a copy instead.
+ * Slabs cannot be transferred to a worker, because that would detach other messages. Transfer a
+ * copy.
  */
 import { markAsUntransferable } from "node:worker_threads";
 
 const slabBytes = 8 * 1024;
 const stageBytes = 64 * 1024;
-/** The longest message that is cut from a slab. */
+/** The largest message that is allocated from a slab, in bytes. */
 export const longest = 512;
 
 let slab = new ArrayBuffer(0);
@@ -24,12 +22,12 @@ let used = 0;
 let stage = new ArrayBuffer(0);
 let staged = 0;
 
-/** A copy that its owner may keep and change. */
+/** Returns a copy that the caller may keep and modify. */
 export function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   const { length } = bytes;
-  // Written so that what has no length, and so is no bytes, cannot reach the slab either.
+  // Negated, so that a value without a length does not reach the slab.
   if (!(length <= longest && length > 0)) {
-    // Not by `slice`: that of a Buffer shares memory.
+    // Not `slice`, which shares memory for a Buffer.
     const own = new Uint8Array(length);
     own.set(bytes);
     return own;
@@ -45,7 +43,7 @@ export function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   return copy;
 }
 
-/** The bytes of a chunk that arrived, at most 64 KiB, where each of its messages may stay: see {@linkcode ownOf}. */
+/** Copies a received chunk of up to 64 KiB to the staging slab. See {@linkcode ownOf}. */
 export function stagedOf(chunk: Uint8Array): Uint8Array<ArrayBuffer> {
   const { length } = chunk;
   if (staged + length > stage.byteLength) {
@@ -59,7 +57,9 @@ export function stagedOf(chunk: Uint8Array): Uint8Array<ArrayBuffer> {
   return copy;
 }
 
-/** The body of a message that a link delivers, for its one owner to keep and change: itself where it may stay, else a copy. */
+/**
+ * Returns a received body that the caller may keep and modify: itself if staged, or else a copy.
+ */
 export function ownOf(body: Uint8Array): Uint8Array<ArrayBuffer> {
   if (body.buffer !== stage || body.length > longest) return copyOf(body);
   return body as Uint8Array<ArrayBuffer>;

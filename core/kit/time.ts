@@ -1,6 +1,5 @@
 /**
- * Time over a host's clock and timers, which cost more than a call can spare: the time of a turn, a
- * timer that is seldom set, work at intervals, waits between tries, and deadlines by the thousand.
+ * Cheap timing over a host: a cached clock, a lazy timer, backoff, repetition and a deadline queue.
  */
 import { MycnetError } from "../kernel/errors.ts";
 import { errorFields, type Host, slackFor, type Timer } from "../kernel/host.ts";
@@ -9,19 +8,17 @@ import { errorFields, type Host, slackFor, type Timer } from "../kernel/host.ts"
 export const defaultTimeoutMs = 5000;
 
 /**
- * The time, read once a turn of the event loop.
+ * A clock that is read once per event loop turn.
  *
- * Reading a clock costs 90 ns (Deno 2.9), which a call that takes two
- * microseconds feels, and the many calls that one read of a socket brings would
- * each read nearly the same. Within a turn it stands still; what waits for it
- * to move has to wait for the next.
+ * Reading the clock costs 90 ns (Deno 2.9), which matters for a call of 2 µs. The value does not
+ * change within a turn, so code that waits for time to pass must yield.
  */
 export class TurnClock {
   readonly #host: Pick<Host, "now">;
   #nowMs: number | undefined;
   readonly #turnOver: () => void;
 
-  /** Reads nothing yet. @param over runs at the end of each turn in which the clock was read. */
+  /** @param over runs at the end of each turn in which the clock was read. */
   constructor(host: Pick<Host, "now">, over?: () => void) {
     this.#host = host;
     this.#turnOver = () => {
@@ -30,7 +27,7 @@ export class TurnClock {
     };
   }
 
-  /** Monotonic milliseconds, as the host counts them, at the first reading of this turn. */
+  /** Returns the host's monotonic time at the first reading of this turn. */
   now(): number {
     if (this.#nowMs !== undefined) return this.#nowMs;
     queueMicrotask(this.#turnOver);
@@ -39,12 +36,11 @@ export class TurnClock {
 }
 
 /**
- * One host timer, set again as rarely as possible: runs `fire` no later than the earliest time
- * that was asked for.
+ * A timer that runs `fire` no later than the earliest requested time, and is rarely reset.
  *
- * The next time of a link's machine moves later with every message; following it would
- * cost a host timer a message. So the armed time stands until it fires, and is
- * replaced only by an earlier one. Whoever is called early looks at the time and does nothing.
+ * A link's next timeout moves later with every message, and following it would cost a timer each
+ * time. So the timer is replaced only by an earlier one. `fire` may run early, and must check the
+ * time.
  */
 export class LazyTimer implements Disposable {
   readonly #host: Pick<Host, "now" | "after">;
@@ -53,7 +49,6 @@ export class LazyTimer implements Disposable {
   #armedMs = Infinity;
   #slackMs = 0;
 
-  /** Unarmed at first. */
   constructor(host: Pick<Host, "now" | "after">, fire: () => void) {
     this.#host = host;
     this.#run = () => {
@@ -64,7 +59,7 @@ export class LazyTimer implements Disposable {
   }
 
   /**
-   * Makes it fire at `atMs` (the host's monotonic time) or before. Undefined asks for nothing.
+   * Makes the timer fire by `atMs`, in monotonic time. Undefined changes nothing.
    * @param slackMs see {@linkcode Host.after}.
    */
   by(atMs: number | undefined, slackMs = 0): void {
@@ -76,7 +71,7 @@ export class LazyTimer implements Disposable {
     this.#timer = this.#host.after(delayMs, this.#run, slackMs);
   }
 
-  /** Disarms it for good or until asked again. */
+  /** Cancels the timer. A later `by` sets it again. */
   [Symbol.dispose](): void {
     this.#timer?.[Symbol.dispose]();
     this.#timer = undefined;
@@ -84,23 +79,22 @@ export class LazyTimer implements Disposable {
   }
 }
 
-/** How waits grow. */
+/** The parameters of exponential backoff. */
 export interface BackoffConfig {
   /** The bound of the first wait, in ms; above 0. */
   readonly initial: number;
-  /** How much the bound of each next wait grows. Default 2. */
+  /** The factor by which the bound grows with each failure. Default 2. */
   readonly factor?: number;
-  /** The longest bound, in ms. */
+  /** The maximum bound, in ms. */
   readonly cap: number;
-  /** The share of the bound that a wait has at least; the rest is drawn. Default 0: all of it is. */
+  /** The minimum wait as a fraction of the bound. Default 0: full jitter. */
   readonly least?: number;
 }
 
 /**
- * How long to wait before the next try, in ms: exponential backoff with jitter (Brooker,
- * "Exponential Backoff And Jitter", 2015). Drawing the wait spreads those who lost the same node at
- * the same moment.
- * @param failures how many tries have failed in a row before the last one.
+ * Returns the wait before a retry, in ms: exponential backoff with jitter (Brooker, "Exponential
+ * Backoff And Jitter", 2015). Jitter spreads out callers that lost the same node at the same time.
+ * @param failures the number of consecutive failures before the last one.
  * @param random in [0, 1).
  */
 export function backoffMs(
@@ -111,7 +105,7 @@ export function backoffMs(
   return Math.min(cap, initial * factor ** failures) * (least + (1 - least) * random);
 }
 
-/** Waits before the next try, for as long as {@linkcode backoffMs} says or until the signal aborts. Never rejects. */
+/** Waits for {@linkcode backoffMs}, or until the signal aborts. Never rejects. */
 export async function backOff(
   host: Pick<Host, "sleep" | "random">,
   config: BackoffConfig,
@@ -121,7 +115,7 @@ export async function backOff(
   await host.sleep(backoffMs(config, failures, host.random()), signal).catch(() => {});
 }
 
-/** Does something every so often until disposed. @param periodMs the time in between, read anew each time. */
+/** Calls `run` periodically until disposed. @param periodMs is read again for each period. */
 export function regularly(
   host: Pick<Host, "now" | "after">,
   periodMs: () => number,
@@ -139,30 +133,22 @@ export function regularly(
   return { [Symbol.dispose]: () => timer[Symbol.dispose]() };
 }
 
-// Deadlines: many short timers for the price of one.
+// Deadlines: many short timeouts on one host timer.
 //
-// A node with thousands of requests under way sets and clears a timer for each.
-// A host timer costs microseconds; an entry here costs a few pointers. Entries
-// that expire within the same 8 ms share a bucket, a bucket is a doubly linked
-// ring (so that cancelling is three assignments), a heap orders the buckets,
-// and one host timer waits for the earliest that is not empty. Cancelling never
-// touches the timer: nearly every deadline is met, so a timer that finds its
-// bucket empty just moves on to the next. After Varghese and Lauck, "Hashed and
-// Hierarchical Timing Wheels" (1987), with a heap in place of the wheel so that
-// an idle queue wakes nobody.
+// A host timer costs microseconds, and an entry here a few pointers. Entries that expire within the
+// same 8 ms share a bucket, which is a doubly linked ring. A heap orders the buckets, and one timer
+// waits for the earliest. Cancelling never touches the timer: if it finds its bucket empty, it
+// moves on. After Varghese and Lauck, "Hashed and Hierarchical Timing Wheels" (1987), with a heap
+// in place of the wheel so that an idle queue causes no wake-ups.
 //
-// The clock is read once a turn, not once a deadline (a reading costs 80 ns, Deno
-// 2.9, more than all the rest): what was added in a turn waits in a ring of its
-// own for a microtask that puts it into its buckets. The time counts from there,
-// so a turn that takes long makes a deadline as much late as it would any timer.
+// Reading the clock costs more than all of that, so a turn's new entries wait in their own ring
+// until a microtask reads the clock once and puts them into buckets. Their time counts from then.
 //
-// A deadline never expires early, and at most one bucket (plus the host
-// timer's own lateness, and the rest of the turn) late. The queue is as long as its users make it: bound
-// the number of requests, not the number of deadlines.
+// A deadline never expires early. It is late by at most one bucket, plus the timer's lateness and
+// the rest of the turn. The queue is unbounded: its users must bound their requests.
 
-/** A deadline that can be called off. Cancelling one that expired or was cancelled does nothing. */
+/** A pending deadline. Cancelling an expired or cancelled one does nothing. */
 export interface Deadline extends Disposable {
-  /** Calls it off. */
   cancel(): void;
 }
 
@@ -177,7 +163,7 @@ class Entry implements Deadline {
   prev: Entry = this;
   next: Entry = this;
   bucket: Bucket | undefined;
-  /** How long it is, until it is in its bucket. */
+  /** The delay, kept until the entry is put into a bucket. */
   ms = 0;
   expire: (() => void) | undefined;
 
@@ -195,7 +181,7 @@ class Entry implements Deadline {
     this.bucket = undefined;
   }
 
-  /** Last of a ring that it is not in. */
+  /** Appends this entry to a bucket's ring. */
   join(bucket: Bucket): void {
     this.bucket = bucket;
     this.prev = bucket.prev;
@@ -210,7 +196,7 @@ class Entry implements Deadline {
 }
 
 class Bucket extends Entry {
-  /** In the heap; false once its time has come, and for the ring of those just added. */
+  /** True while in the heap: not once it is due, nor for the ring of new entries. */
   queued: boolean;
 
   constructor(readonly owner: BucketOwner, readonly tick: number, queued = true) {
@@ -245,28 +231,26 @@ export class Deadlines implements Disposable {
     },
   };
 
-  /** What was added in this turn. */
+  /** The entries added in this turn. */
   readonly #added: Bucket = new Bucket(this.#owner, 0, false);
   #placing = false;
 
-  /** Makes an empty queue; it sets no timer until something is added. */
   constructor(host: Pick<Host, "now" | "after" | "log">) {
     this.#host = host;
   }
 
-  /** How many deadlines are pending. */
+  /** The number of pending deadlines. */
   get size(): number {
     return this.#size;
   }
 
-  /** How many buckets are held, emptied ones included: what bounds the memory beside `size`. */
+  /** The number of buckets, including empty ones. With `size`, it determines the memory use. */
   get buckets(): number {
     return this.#heap.length;
   }
 
   /**
-   * Runs `expire` once, not before `ms` milliseconds have passed, unless cancelled.
-   * What `expire` throws is logged; the others still run.
+   * Runs `expire` once after at least `ms`, unless cancelled. Its errors are logged.
    * @throws {MycnetError} `closed` once the queue was disposed of.
    */
   add(ms: number, expire: () => void): Deadline {
@@ -283,7 +267,7 @@ export class Deadlines implements Disposable {
     return entry;
   }
 
-  /** Drops every deadline without running it, and the timer with them. The queue takes no more. */
+  /** Drops all deadlines without running them, and closes the queue. */
   [Symbol.dispose](): void {
     this.#closed = true;
     this.#timer?.[Symbol.dispose]();
@@ -297,14 +281,14 @@ export class Deadlines implements Disposable {
     this.#empty = this.#size = 0;
   }
 
-  /** Puts what was added in this turn into its buckets. */
+  /** Moves this turn's entries into their buckets. */
   readonly #place = (): void => {
     this.#placing = false;
     const added = this.#added;
     if (added.empty) return;
     const now = this.#host.now();
     let earliest = Infinity;
-    // Most of a turn are of one length, and so of one bucket.
+    // Consecutive entries usually have the same delay, and so the same bucket.
     let ms = -1;
     let bucket = added;
     for (let entry = added.next, next; entry !== added; entry = next) {
@@ -321,7 +305,7 @@ export class Deadlines implements Disposable {
     if (earliest < this.#armedTick) this.#arm(earliest);
   };
 
-  /** The bucket of a tick, which is about to be filled. */
+  /** Returns a tick's bucket, creating it if needed. The caller must add an entry. */
   #bucket(tick: number): Bucket {
     let bucket = this.#buckets.get(tick);
     if (bucket === undefined) {
@@ -340,7 +324,7 @@ export class Deadlines implements Disposable {
 
   #fire(): void {
     this.#timer = undefined;
-    // Stays "armed for now" while expiring, so that what is added meanwhile does not arm twice.
+    // Keeps entries that are added during expiry from setting the timer.
     this.#armedTick = -Infinity;
     const due = Math.floor(this.#host.now() / bucketMs);
     while (this.#heap.length > 0) {

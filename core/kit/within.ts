@@ -1,11 +1,11 @@
-/** Waits that end with a signal or after a time, whatever becomes of what is waited for, and signals of several. */
+/** Timeouts, abort signal helpers and a condition variable. */
 import type { Host } from "../kernel/host.ts";
 import { MycnetError } from "../kernel/errors.ts";
 
 /**
- * Gives work a signal that aborts with the given one, or once the time is over.
- * @param what the end of the message "no answer from ... in time".
- * @throws what the work throws; with `code` `"timeout"` when its time is over.
+ * Runs `work` with a signal that aborts with the given one, or after `ms`.
+ * @param what completes the message "no response from ...".
+ * @throws the error of `work`, or `timeout`.
  */
 export async function within<T>(
   { host, ms, what, signal }: {
@@ -34,8 +34,7 @@ export async function within<T>(
 }
 
 /**
- * What a promise gives, unless the signal aborts first; then its reason is thrown, and what the
- * promise comes to later is nobody's concern.
+ * Awaits a promise, or throws the signal's reason if it aborts first. The promise is not cancelled.
  */
 export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   const aborted = Promise.withResolvers<never>();
@@ -50,8 +49,8 @@ export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Pr
 }
 
 /**
- * Runs something when a signal aborts, until disposed. For signals that many short waits share: Deno 2.9
- * keeps a removed listener until the next full collection, and with it all that it can reach.
+ * Calls `run` when a signal aborts, until disposed. Use it on long-lived signals: Deno 2.9 retains
+ * a removed listener, and all that it references, until the next full garbage collection.
  */
 export function onAbort(signal: AbortSignal, run: () => void): Disposable {
   let waiting: (() => void) | undefined = run;
@@ -65,22 +64,22 @@ export function onAbort(signal: AbortSignal, run: () => void): Disposable {
   };
 }
 
-/** Aborts with the first of several signals; one that is undefined never does. */
+/** Returns a signal that aborts with the first of the given ones. Undefined ones are ignored. */
 export function anySignal(...signals: readonly (AbortSignal | undefined)[]): AbortSignal {
   const given = signals.filter((it) => it !== undefined);
   return given.length === 1 ? given[0]! : AbortSignal.any(given);
 }
 
-/** Lets work wait for a state whose keeper says when it may have changed. */
+/** A condition variable: waiters check their predicate again whenever `changed` is called. */
 export class Condition {
   readonly #waiting = new Set<() => void>();
 
-  /** Has everybody who waits look again. */
+  /** Makes all waiters check their predicates. */
   changed(): void {
     for (const look of this.#waiting) look();
   }
 
-  /** Gives a state whenever it is another than the last one given, until the signal aborts. Undefined is none. */
+  /** Yields each new value of `read()` other than undefined, until the signal aborts. */
   async *follow<T>(read: () => T | undefined, signal: AbortSignal): AsyncGenerator<T> {
     let given: T | undefined;
     while (!signal.aborted) {
@@ -90,7 +89,7 @@ export class Condition {
     }
   }
 
-  /** Resolves once something has held; rejects with the signal's reason. */
+  /** Resolves once `holds()` is true. Rejects with the signal's reason. */
   until(holds: () => boolean, signal: AbortSignal): Promise<void> {
     if (!signal.aborted && holds()) return Promise.resolve();
     return new Promise((resolve, reject) => {
@@ -115,7 +114,7 @@ export function untilAborted(signal: AbortSignal): Promise<void> {
     : new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
 }
 
-/** What a sender's own signal fails it with. */
+/** Creates the error for an operation that its caller's signal aborted. */
 export function abortedError(signal: AbortSignal): MycnetError {
   return new MycnetError("aborted", "aborted by the caller's signal", { cause: signal.reason });
 }

@@ -2,12 +2,12 @@
 import type { Capability } from "../kernel/plugin.ts";
 import { invalidOption } from "../kit/options.ts";
 
-/** @throws `invalid_argument`, with the verb and the problem, unless it holds. */
+/** Checks an argument of `node.<verb>`. @throws `invalid_argument` unless `holds`. */
 export function demand(holds: boolean, verb: string, problem: string): void {
   if (!holds) throw invalidOption(`node.${verb}`, problem);
 }
 
-/** A capability is named by its token, never by a text. */
+/** Checks that a capability was passed as its token, not as a string. */
 export function checkToken(verb: string, token: Capability<unknown>): void {
   demand(typeof token?.id === "string", verb, "expected a token created by `capability(name)`");
 }

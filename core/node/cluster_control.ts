@@ -70,7 +70,7 @@ interface ControlledNode {
   get<T>(capability: Capability<T>): T;
 }
 
-/** Creates `node.cluster`. @param leave stops the node for good. */
+/** Creates `node.cluster`. @param leave stops the node and takes it out of the cluster. */
 export function clusterControl(
   node: ControlledNode,
   host: Host,

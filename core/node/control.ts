@@ -1,6 +1,7 @@
 /**
- * The node as its own plugins see it: facts, and sums over what all plugins
- * contribute. Health is the worst report; metrics of one name are added.
+ * The `node` plugin, which gives other plugins the node's status and lifecycle operations.
+ *
+ * Health is the worst report of all plugins, and metrics of the same name are summed.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
@@ -20,18 +21,18 @@ import { type Recorder, recorders } from "./recorder.ts";
 
 const severity: readonly HealthStatus[] = ["healthy", "degraded", "unhealthy"];
 
-/** Without the mistake itself, which may quote the file: more may read health than logs. */
+/** Omits the error, which may quote the file: health has more readers than the log. */
 const refusedFile: HealthReport = {
   status: "degraded",
   reason: "its configuration file failed to reload, so the next start may fail; see its log",
 };
 
-/** The worse of two. */
+/** Returns the worse of two statuses. */
 export function worse(a: HealthStatus, b: HealthStatus): HealthStatus {
   return severity.indexOf(a) >= severity.indexOf(b) ? a : b;
 }
 
-/** Adds reports up. A source that throws is itself an unhealthy report. */
+/** Combines health reports. A source that throws counts as unhealthy. */
 function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
   const reports = new Map<string, HealthReport>();
   let status: HealthStatus = "healthy";
@@ -54,7 +55,7 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
   return { status, reasons, reports: Object.fromEntries(reports) };
 }
 
-/** Adds metrics up by category and name. A source that throws is left out and told to `failed`. */
+/** Sums metrics by category and name. A source that throws is skipped and passed to `failed`. */
 function aggregateMetrics(
   sources: Iterable<MetricsSource>,
   failed: (error: unknown, category: string) => void,
@@ -73,27 +74,27 @@ function aggregateMetrics(
   return Object.fromEntries([...all].map(([name, sums]) => [name, Object.fromEntries(sums)]));
 }
 
-/** What only createNode knows. */
+/** The state that `createNode` passes to the plugin. */
 export type ControlFacts =
   & Pick<NodeControl, "runtimeVersion" | "startedAt" | "plugins" | "join" | "leave">
   & {
     readonly isReloading: () => boolean;
-    /** The node itself, from the end of its boot on. */
+    /** Returns the node. It is available once the boot has finished. */
     readonly node: () => Pick<
       NodeControl,
       "ready" | "draining" | "leaving" | "supervised" | "drain" | "restart"
     >;
-    /** How far the application has started. */
+    /** The progress of the application's start. */
     readonly startup?: Pick<NodeControl, "starting" | "booting">;
-    /** What it remembers of itself. */
+    /** The node's recent events, logs and configuration changes. */
     readonly recorder?: Recorder;
-    /** The file that declares the node, if one does. */
+    /** The configuration file, if any. */
     readonly configPath?: string | undefined;
-    /** True while that file says something that the node could not take over. */
+    /** True while the latest reload of that file has failed. */
     readonly isFileRefused?: () => boolean;
   };
 
-/** The plugin over those facts; always present. */
+/** Creates the plugin. Every node runs it. */
 export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
   return definePlugin({
     name: "node",

@@ -1,11 +1,9 @@
 /**
- * Makes a node out of a declaration.
+ * Creates a node from its configuration.
  *
- *   find the file -> lay the program's configuration over it -> check the shape
- *   -> resolve plugins -> kernel.apply -> watch the file
- *
- * A changed file takes the same steps. If it is invalid, the error is reported and the node keeps its
- * configuration.
+ * It finds the file, merges the program's options over it, resolves the plugins, applies them to
+ * the kernel and watches the file. A changed file takes the same steps. If it is invalid, the error
+ * is reported and the node keeps its configuration.
  */
 import { dirname, resolve } from "node:path";
 import process from "node:process";
@@ -37,8 +35,8 @@ import { type Override, Recorder } from "./recorder.ts";
 import { Startup } from "./startup.ts";
 
 /**
- * What a declaration resolves to, for whoever wants to know without running it.
- * @param load loads plugins of the user's own.
+ * Resolves a configuration to kernel entries, without starting them.
+ * @param load loads users' plugin modules.
  */
 export async function resolveEntries(
   catalog: PluginCatalog,
@@ -67,10 +65,10 @@ export async function resolveEntries(
   ];
 }
 
-/** How long a plugin of the user's own may take to load, in ms. */
+/** The timeout for loading a user's plugin, in ms. */
 const loadTimeoutMs = 30_000;
 
-/** Loads a module within a limit: one that awaits the node at its top level, say, would never end. */
+/** Loads a module with a timeout. One that awaits the node at its top level would never finish. */
 async function loadWithin(host: Host, specifier: string): Promise<unknown> {
   return await atMost(host, loadTimeoutMs, importModule(specifier), () => {
     throw new MycnetError(
@@ -80,7 +78,7 @@ async function loadWithin(host: Host, specifier: string): Promise<unknown> {
   });
 }
 
-/** Of this process, all threads together, in ms. */
+/** Returns the CPU time of all threads of this process, in ms. */
 function processorTime(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1000;
@@ -92,7 +90,7 @@ function checkDenoVersion(): void {
   if (problem !== undefined) throw new MycnetError("deno_too_old", problem);
 }
 
-/** What a program declares. @throws `config_invalid`. */
+/** Returns the configuration in the options of `createNode`. @throws `config_invalid`. */
 function declaredIn(options: NodeOptions): MycnetConfig {
   validateStrictly("createNode", options, rules.createNode, "config_invalid");
   const { node, plugins, profiles } = options;
@@ -146,7 +144,7 @@ export async function createNodeWith(
   };
   const control = controlPlugin(facts);
   const { adapt = (entries) => entries, alone = true, standalone = alone } = options;
-  /** Drops what a node without a network has no use for, where this is one. */
+  /** Drops the network plugins if the node runs standalone. */
   const fitted = async (entries: Entry[], config: MycnetConfig): Promise<Entry[]> => {
     if (!standalone || file !== undefined) return entries;
     const left = await catalog.standalone(entries, config, cwd);
@@ -156,7 +154,7 @@ export async function createNodeWith(
     );
     return left;
   };
-  // One after the other from the loading of modules on, so that the last declaration wins.
+  // Serializes whole reloads, module loading included, so that the last configuration wins.
   const turns = new Turns(16, "configuration changes are already queued");
   let declared: MycnetConfig;
   const apply = (config: () => MycnetConfig, base = baseDir, set?: Override): Promise<BootReport> =>
@@ -201,8 +199,8 @@ export async function createNodeWith(
       }
     };
     const failed = (error: Error) => {
-      if (owned.disposed) return; // It is stopping, and no declaration will be taken over any more.
-      // Somebody's slip of the pen: what helps is said in place of a stack.
+      if (owned.disposed) return; // The node is stopping.
+      // This is the user's mistake, so log the remedy instead of a stack.
       const { code, remedy } = error as Partial<MycnetError>;
       host.log.error("Failed to reload the configuration; keeping the previous one", {
         error: error.message,

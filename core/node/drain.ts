@@ -7,7 +7,7 @@ import type { Program } from "./program.ts";
 
 /** The default time for work in flight, in ms. */
 const usualDrainMs = 5000;
-/** How long a node that leaves for good waits for its data to reach other nodes, in ms. */
+/** How long a node that leaves the cluster waits for its data to reach other nodes, in ms. */
 const leaveDrainMs = 90_000;
 
 /** The parts of a node that a drain uses. */

@@ -1,8 +1,8 @@
 /**
- * What happens to a node, as one stream for whoever embeds it.
+ * `node.events()`: the events of all plugins as one stream.
  *
- * Each subscriber has a bounded queue of its own; one that falls behind loses
- * the oldest events and is told so by a `lagged` event.
+ * Each subscriber has its own bounded queue. A slow one loses the oldest events and gets a `lagged`
+ * event.
  */
 import { quorumChanged } from "../contracts/coordination.ts";
 import { type FailoverRecord, failoverRecorded } from "../contracts/failover.ts";
@@ -90,12 +90,12 @@ export type NodeEvent =
 
 type Emit = (event: NodeEvent) => void;
 
-/** Nodes that are remembered as failed; the one that failed longest ago is forgotten first. */
+/** The maximum number of failed nodes that are remembered. The oldest is evicted first. */
 const maxFailed = 10_000;
 
 /**
- * Who is there as far as was told, so that links and membership do not both tell
- * of one node, and a return after a failure reads as a recovery.
+ * Deduplicates node events from links and membership. A node that returns after a failure is
+ * reported as recovered.
  */
 class Presence {
   readonly #there = new Set<string>();
@@ -112,7 +112,7 @@ class Presence {
     this.#emit({ type: this.#failed.delete(node.id) ? "node_recovered" : "node_joined", node });
   }
 
-  /** From a failure, or from a suspicion. */
+  /** Reports a recovery from a failure or a suspicion. */
   recovered(node: NodeDescription): void {
     this.#there.add(node.id);
     this.#failed.delete(node.id);
@@ -192,10 +192,7 @@ export class NodeEvents implements Disposable {
   readonly #topics: Disposable;
   #ended = false;
 
-  /**
-   * Listens from now on.
-   * @param stateOf what membership says of a node. Default: there is no membership.
-   */
+  /** @param stateOf returns a node's membership state. Default: there is no membership. */
   constructor(host: Host, stateOf: (id: string) => NodeState | undefined = () => undefined) {
     this.#host = host;
     this.#topics = translate(host, stateOf, (event) => {
@@ -204,8 +201,8 @@ export class NodeEvents implements Disposable {
   }
 
   /**
-   * Yields what happens from the moment of this call (not of the first `next`).
-   * @throws `invalid_argument` for a capacity that is none.
+   * Yields the events from this call on, even those before the first `next`.
+   * @throws `invalid_argument` for an invalid capacity.
    */
   subscribe(options: ReaderOptions = {}): AsyncIterableIterator<NodeEvent> {
     const queue = new BoundedQueue<NodeEvent>(

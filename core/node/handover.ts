@@ -7,7 +7,7 @@ import { atMost, type Host } from "../kernel/host.ts";
 export const leaveHandoverMs = 5000;
 /** How long a removal waits for the handover, in ms. The node may be hostile. */
 export const removalHandoverMs = 2000;
-/** What a hook gets beyond its time, to report why it failed, in ms. */
+/** The part of the timeout that is reserved for a hook to report why it failed, in ms. */
 const graceMs = 600;
 
 /**

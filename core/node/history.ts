@@ -1,16 +1,16 @@
-/** The latest of a series, numbered, so that any number of readers go on where each left off. */
+/** A bounded, numbered history of recent items, which readers follow by cursor. */
 import { Shares } from "../kit/shares.ts";
 
-/** What came after a place. */
+/** The items after a cursor. */
 export interface Stretch<T> {
   readonly items: readonly T[];
-  /** The place of the last of them. */
+  /** The cursor of the last item. */
   readonly last: string;
-  /** How many before or among them are forgotten, or left out. */
+  /** The number of items after the cursor that were evicted or left out. */
   readonly dropped: number;
 }
 
-/** A place is `<epoch>-<number>`; one of another epoch is before everything. */
+/** A cursor is `<epoch>-<number>`. One of another epoch is before all items. */
 export class History<T> {
   readonly #epoch: string;
   readonly #capacity: number;
@@ -23,13 +23,13 @@ export class History<T> {
     this.#capacity = capacity;
   }
 
-  /** The place that so many of those it holds come after; with -1 that of the next. */
+  /** Returns the cursor before the last `back` items. With -1, returns the next item's cursor. */
   place(back = 0): string {
     const first = this.#items[Math.max(0, this.#items.length - back)];
     return `${this.#epoch}${first ? first.number - 1 : this.#count - Math.min(back, 0)}`;
   }
 
-  /** Where there is no room, the source that has the most loses its oldest. */
+  /** Adds an item. If the history is full, the source with the most items loses its oldest. */
   add(item: T, source = ""): void {
     this.#held.hold(source);
     if (this.#items.push({ item, number: ++this.#count, source }) <= this.#capacity) return;
@@ -38,7 +38,7 @@ export class History<T> {
     this.#held.give(greatest);
   }
 
-  /** The latest `most` of what came after a place. */
+  /** Returns at most `most` of the latest items after a cursor. */
   after(place = "", most = Infinity): Stretch<T> {
     const seen = place.startsWith(this.#epoch) ? parseInt(place.slice(this.#epoch.length)) || 0 : 0;
     const due = Math.max(0, this.#count - seen);

@@ -1,7 +1,7 @@
 /**
- * A running node as the program that embeds it sees it: one object over what
- * its plugins provide. It holds no state of its own besides what the program
- * registered, so after a reload it speaks to the new plugins by itself.
+ * `Node`: the program's interface to a running node.
+ *
+ * Its methods delegate to the current plugins, so they keep working across reloads.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -98,7 +98,7 @@ export interface BulkControl {
   handle(...args: Parameters<Bulk["handle"]>): AsyncDisposable;
 }
 
-/** What createNode knows and {@linkcode Node} needs. */
+/** The dependencies of a {@linkcode Node}, supplied by `createNode`. */
 export interface NodeParts {
   readonly catalog: PluginCatalog;
   readonly kernel: Kernel;
@@ -106,9 +106,9 @@ export interface NodeParts {
   readonly program: Program;
   readonly joiner: Joiner;
   readonly reconfigure: (config: MycnetConfig) => Promise<BootReport>;
-  /** Whether this process is started again when it ends, where the settings do not say. */
+  /** Whether a supervisor restarts this process, unless the settings say so themselves. */
   readonly supervised: boolean;
-  /** Undone when the node stops, before its plugins are. */
+  /** Disposed of when the node stops, before its plugins. */
   readonly owned: AsyncDisposable;
 }
 
@@ -128,7 +128,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #owned: AsyncDisposable;
   readonly #closed = Promise.withResolvers<void>();
   readonly #membership: Membership;
-  /** Each has this node withdraw from one election. */
+  /** Each withdraws this node from one election. */
   readonly #withdrawals = new Set<() => unknown>();
   readonly #sessionClients = new WeakMap<SessionDefinition, KeyedClient>();
   #self: NodeDescription | undefined;
@@ -266,7 +266,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     try {
       return this.#kernel.get(capability);
     } catch (error) {
-      void this.#program.layers; // Throws `closed` where that is why.
+      void this.#program.layers; // Throws `closed` if the node is not running.
       throw error;
     }
   }
@@ -392,7 +392,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   elect(name: string, run: (leadership: Leadership) => unknown): Candidacy {
     demand(typeof run === "function", "elect", "the callback must be a function");
-    void this.get(coordination); // Throws where there is none.
+    void this.get(coordination); // Throws if there is none.
     this.#host.emit(tableUsed, `election/${name}`);
     let candidate: Candidacy | undefined;
     const standing = this.#program.with(coordination, (engine) => {
@@ -439,7 +439,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] as const : rest;
     demand(typeof handler === "function", "cron", "the last argument must be the handler function");
     validateStrictly<CronOptions>("node.cron", options, rules.cron);
-    void this.get(coordination); // Throws where there is none.
+    void this.get(coordination); // Throws if there is none.
     let job: CronJob | undefined;
     const running = this.#program.with(
       coordination,

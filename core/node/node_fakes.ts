@@ -1,4 +1,4 @@
-/** Whole nodes over memory, for the tests of the node itself. */
+/** Test helpers: whole nodes on an in-memory network. */
 import { catalog } from "../../plugins/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
 import type { LoggedLine } from "../kernel/fakes.ts";
@@ -6,12 +6,12 @@ import type { NodeOptions } from "./config/declaration.ts";
 import { createNodeWith } from "./create_node.ts";
 import type { Node } from "./node.ts";
 
-/** A network of nodes that touch neither sockets nor files, unless a test makes them. */
+/** Creates nodes that use no sockets or files, unless a test configures them to. */
 export class TestNodes {
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly lines: LoggedLine[] = [];
 
-  /** What a node that nobody needs to trust is declared as; it listens at `memory://<id>`. */
+  /** Returns the options of an unauthenticated node that listens at `memory://<id>`. */
   options(id: string, over: NodeOptions = {}): NodeOptions {
     return {
       config: false,
@@ -29,12 +29,11 @@ export class TestNodes {
     };
   }
 
-  /** Starts one. */
   start(id: string, over: NodeOptions = {}): Promise<Node> {
     return createNodeWith(catalog, this.options(id, over));
   }
 
-  /** What was logged at a level. */
+  /** Returns the messages logged at the given levels. */
   logged(...levels: string[]): string[] {
     return this.lines.filter(({ level }) => levels.includes(level)).map(({ message }) => message);
   }

@@ -1,20 +1,19 @@
 /**
- * Modules whose sources do not matter to whoever imports them, those of all plugins among them.
- * Named beside an import (`@ts-types`), this keeps them out of the type-check of a program that
- * merely defines a service.
+ * Type-only stand-ins for modules. A `@ts-types` directive that names this file keeps their
+ * sources, and all plugins, out of the type check of a user's program.
  */
 import type { PluginCatalog } from "./catalog.ts";
 import type { NodeOptions } from "./config/declaration.ts";
 import type { Node } from "./node.ts";
 
-/** Of create_node.ts. */
+/** See create_node.ts. */
 export declare function createNodeWith(
   catalog: PluginCatalog,
   options?: NodeOptions,
 ): Promise<Node>;
 
-/** Of plugins/mod.ts. */
+/** See plugins/mod.ts. */
 export declare const catalog: PluginCatalog;
 
-/** Of cli/start.ts. */
+/** See cli/start.ts. */
 export declare function start(entry: string, custom?: unknown): Promise<never>;

@@ -1,13 +1,9 @@
 /**
- * What the program that embeds the node registered with its plugins: services it
- * serves, handlers of messages, middleware, nodes that it made known, and whatever
- * else `node.with` attached.
+ * Keeps the program's registrations (services, handlers, middleware, seeds) across plugin reloads.
  *
- * The registrations belong to the program, not to the plugins that hold them:
- * when a reload restarts those, everything is registered anew, so that a changed
- * port silences nobody. A registration that the running plugins refuse (a second
- * handler of one name) is not kept. What the program calls or sends during a reload
- * waits for its end, within its own time.
+ * When a reload restarts a plugin, they are registered again with the new instance. A registration
+ * that the running plugins refuse, such as a duplicate handler, is not kept. Calls and messages
+ * made during a reload wait for its end, within their own timeouts.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
@@ -31,7 +27,7 @@ import { validateOptions } from "../kit/options.ts";
 import * as rules from "./option_rules.ts";
 import { type Locks, locks } from "../contracts/locks.ts";
 
-/** What a node always has, and a program uses most. */
+/** The capabilities that every node has. */
 export interface ProgramLayers {
   readonly services: Services;
   readonly messenger: Messenger;
@@ -42,9 +38,9 @@ export interface ProgramLayers {
 /** Registers something with a capability's provider. Disposing of the result undoes it. */
 export type Attach<T> = (provided: T) => Disposable | AsyncDisposable | void;
 
-/** What was registered with one provider. Disposing of it again waits for the first time. */
+/** A registration with one provider. Repeated disposal returns the same promise. */
 class Attachment implements AsyncDisposable {
-  /** True for what takes its time, as a service does. */
+  /** True if disposal is asynchronous, as for a service that drains. */
   readonly drains: boolean;
   readonly #undo: Disposer | undefined;
   #undone: Promise<void> | undefined;
@@ -59,9 +55,9 @@ class Attachment implements AsyncDisposable {
   }
 }
 
-/** One thing registered, with every provider of a capability. */
+/** A registration with every provider of a capability. */
 class Registration<T = unknown> implements AsyncDisposable {
-  /** With the providers that run, in their order. */
+  /** The attachments to the running providers, in order. */
   readonly attached = new Set<Attachment>();
   readonly #kernel: Pick<Kernel, "live">;
   readonly #capability: Capability<T>;
@@ -74,7 +70,7 @@ class Registration<T = unknown> implements AsyncDisposable {
     this.#attach = attach;
   }
 
-  /** Registers with the providers that run, and with those that come. @throws what one that runs does. */
+  /** Attaches to current and future providers. @throws the error of attaching to a current one. */
   start(): void {
     let starting = true;
     const refusals: unknown[] = [];
@@ -92,7 +88,7 @@ class Registration<T = unknown> implements AsyncDisposable {
     throw refusals[0];
   }
 
-  /** Lets go of all providers. */
+  /** Detaches from all providers. */
   async [Symbol.asyncDispose](): Promise<void> {
     const following = this.#following;
     this.#following = undefined;
@@ -106,7 +102,7 @@ class Registration<T = unknown> implements AsyncDisposable {
   }
 
   #attachTo(provided: T): AsyncDisposable {
-    // What a handler registers, a job say, has neither the deadline nor the metadata of its call.
+    // A job that a handler registers must not inherit that call's deadline or metadata.
     const attachment = new Attachment(outsideCalls(() => this.#attach(provided)));
     this.attached.add(attachment);
     return {
@@ -119,9 +115,9 @@ class Registration<T = unknown> implements AsyncDisposable {
 }
 
 /**
- * Takes over a call that ends because its node reloads, before anything was sent.
- * @param args as the method was called.
- * @returns undefined: it does not.
+ * Retries a call that a reload interrupted before anything was sent.
+ * @param args the arguments of the client's method.
+ * @returns undefined if the node is not reloading.
  */
 export type TakeOver = (
   method: string,
@@ -138,12 +134,11 @@ export interface ProgramClientOptions extends ClientOptions {
 
 const program: Capability<Program> = capability("program");
 
-/** Why something asked of the node cannot be done. */
 const notRunning = "The node is stopping, has stopped, or is reloading";
-/** How much may wait for the end of a reload. */
+/** The maximum number of calls and messages that wait for a reload. */
 const maxWaiting = 10_000;
 
-/** How long something that the program asked for may take. */
+/** The options that limit a wait. */
 interface Patience {
   readonly timeout?: number | string | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -151,27 +146,26 @@ interface Patience {
 
 /** The registrations of one node. */
 export class Program {
-  /** Messages that a definition's schema refused. */
+  /** The number of received messages that failed validation. */
   invalidMessages = 0;
   /** Checks the fencing tokens of incoming calls and messages. */
   readonly fences: Pick<Locks, "admit">;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #registrations = new Set<Registration>();
   #layers: ProgramLayers | undefined;
-  /** Settles with the end of a reload, or with that of the node. */
+  /** Resolves when the reload ends, and rejects if the node stops first. */
   #reload: PromiseWithResolvers<void> | undefined;
   #host: Host | undefined;
   #waiting = 0;
-  /** This node takes no new work. */
+  /** True once the node accepts no new work. */
   #drains = false;
 
-  /** Registers with what this kernel runs. */
   constructor(kernel: Pick<Kernel, "live">) {
     this.#kernel = kernel;
     this.fences = { admit: (fields) => [...kernel.live(locks)][0].admit(fields) };
   }
 
-  /** The plugin that keeps them registered. */
+  /** The plugin that restarts with the layers, and registers everything again. */
   readonly plugin: Plugin<Program> = definePlugin({
     name: "program",
     summary: "The services and handlers of the embedding program.",
@@ -202,7 +196,7 @@ export class Program {
     },
   });
 
-  /** The layers as they run now; undefined while the node is stopping or reloading. */
+  /** The current layers, or undefined while the node is stopping or reloading. */
   get running(): ProgramLayers | undefined {
     return this.#layers;
   }
@@ -216,16 +210,16 @@ export class Program {
     await Promise.all([services.drain(limitMs, handled), handled]);
   }
 
-  /** True while a changed declaration restarts what programs use. */
+  /** True while a reload restarts plugins that the program uses. */
   get reloading(): boolean {
     return this.#reload !== undefined;
   }
 
   /**
-   * Waits for a reload to end, for as long as what is to be done then may take.
-   * @returns the options of that, with what is left of its time.
-   * @throws `closed` where there is no reload, or the node stops in it; `deadline_exceeded`, `aborted`;
-   * `overloaded` when too much waits already. Nothing was done in any case.
+   * Waits for a reload to end, within the timeout of the waiting operation.
+   * @returns the options, with the remaining timeout.
+   * @throws `closed` if there is no reload or the node stops; `deadline_exceeded`; `aborted`;
+   * `overloaded` if too many are waiting.
    */
   async reloaded<O extends Patience>(options: O): Promise<O> {
     const reload = this.#reload;
@@ -260,7 +254,7 @@ export class Program {
     return { ...options, timeout: Math.max(1, limitMs - (host.now() - sinceMs)) };
   }
 
-  /** The layers as they run now. @throws `closed` while the node is stopping or reloading. */
+  /** The current layers. @throws `closed` while the node is stopping or reloading. */
   get layers(): ProgramLayers {
     if (this.#layers === undefined) {
       throw new MycnetError("closed", notRunning);
@@ -274,7 +268,7 @@ export class Program {
    */
   with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
     const registration = new Registration(this.#kernel, capability, attach);
-    // During a reload it waits for the end with the others.
+    // During a reload, it is started with the others when the reload ends.
     if (this.#layers !== undefined || !this.reloading) {
       void this.layers;
       registration.start();
@@ -293,15 +287,14 @@ export class Program {
     return this.with(services, () => attach(this.layers));
   }
 
-  /** Lets go of everything, the latest first; it stays registered for the next start. */
+  /** Detaches all registrations, newest first, and keeps them for the next start. */
   async #letGo(): Promise<void> {
-    // What is being handled is finished first, while it can send, and call what is served here.
+    // Finish running message handlers first, while they can still send and call local services.
     const results = await Promise.allSettled(
       [this.#layers?.messenger.pause(), this.#layers?.bulk.pause()],
     );
     const latestFirst = [...this.#registrations].reverse();
-    // Then services, and all at once: they drain, and what they serve meanwhile needs the
-    // middleware that it has had all along, and may make calls itself.
+    // Then drain all services in parallel. They still need their middleware, and may make calls.
     results.push(
       ...await Promise.allSettled(
         latestFirst.flatMap(({ attached }) =>
@@ -318,7 +311,7 @@ export class Program {
   }
 }
 
-/** Resolved when a reload has ended; rejects when the node stops in the middle of it. */
+/** Returns a promise for the end of a reload, which rejects if the node stops first. */
 function reloadUntil(closing: AbortSignal): PromiseWithResolvers<void> {
   const reload = Promise.withResolvers<void>();
   const stopped = () => reload.reject(new CallError("closed", notRunning));
@@ -327,11 +320,11 @@ function reloadUntil(closing: AbortSignal): PromiseWithResolvers<void> {
   return reload;
 }
 
-/** Seeds that are kept at a time. */
+/** The maximum number of joined seeds. */
 const maxKept = 256;
-/** Seeds that one `join` may name. */
+/** The maximum number of seeds in one `join`. */
 const maxSeeds = 64;
-/** Addresses that one node may have; the address book takes no more. */
+/** The maximum number of addresses of one node, as in the address book. */
 const maxAddresses = 16;
 
 /** A node's id and addresses, as passed to `node.cluster.add`. */
@@ -342,12 +335,12 @@ export interface KnownNode {
   readonly addresses: readonly string[];
 }
 
-/** A node that was made known, until disposed. */
+/** A registered peer hint. */
 interface KnownSeed extends AsyncDisposable {
   readonly id: string | undefined;
 }
 
-/** Checks addresses. @throws `invalid_argument` or `address_invalid`, naming the one. */
+/** Validates addresses. @throws `invalid_argument` or `address_invalid`. */
 function checkAddresses(field: string, addresses: readonly string[], most: number): void {
   if (addresses.length < 1 || addresses.length > most) {
     throw new MycnetError("invalid_argument", `${field}: must list 1 to ${most} addresses`);
@@ -356,27 +349,24 @@ function checkAddresses(field: string, addresses: readonly string[], most: numbe
 }
 
 /**
- * Nodes made known by hand: the seeds that `join` reached, and what `add` said.
+ * The seeds and nodes that the program added with `join` and `add`. They survive reloads.
  *
- * They are registrations of the program, so they outlive a reload of the plugins
- * that hold them. A seed that cannot be reached is forgotten at once, so that a
- * slip of the pen is not dialled for ever. At most 256 seeds are kept; the oldest
- * goes first.
+ * An unreachable seed is not kept, so that a typo is not dialled forever. Above 256 seeds, the
+ * oldest is dropped.
  */
 export class Joiner {
   readonly #program: Pick<Program, "with" | "layers">;
   /** Seeds that were joined, by address, the oldest first. */
   readonly #joined = new Map<string, KnownSeed>();
-  /** What was added and belongs to whoever added it. */
+  /** The nodes from `add`, which their callers dispose of. */
   readonly #added = new Set<KnownSeed>();
 
-  /** Knows of nobody yet. */
   constructor(program: Pick<Program, "with" | "layers">) {
     this.#program = program;
   }
 
   /**
-   * Dials every seed and keeps a link to those that answer, from now on.
+   * Dials every seed, and keeps a link to each one that responds.
    * @throws `invalid_argument` or `address_invalid` before anything is dialled.
    */
   async join(seeds: readonly string[]): Promise<readonly JoinOutcome[]> {
@@ -385,8 +375,8 @@ export class Joiner {
   }
 
   /**
-   * Makes a node known until disposed; it is linked when needed.
-   * @throws `invalid_argument` or `address_invalid`; `overloaded` when more than `peers.maxHints` are known.
+   * Registers a node's addresses until disposed. It is dialled on demand.
+   * @throws `invalid_argument` or `address_invalid`; `overloaded` above `peers.maxHints`.
    */
   add({ id, addresses }: KnownNode): AsyncDisposable {
     checkAddresses("addresses", addresses, maxAddresses);
@@ -400,7 +390,7 @@ export class Joiner {
     };
   }
 
-  /** Forgets what was said of a node. */
+  /** Removes the addresses that `join` and `add` registered for a node. */
   async forget(id: string): Promise<void> {
     const joined = [...this.#joined].filter(([, kept]) => kept.id === id);
     const added = [...this.#added].filter((kept) => kept.id === id);
@@ -437,10 +427,7 @@ export class Joiner {
 
 const dispose = (kept: KnownSeed): PromiseLike<void> => kept[Symbol.asyncDispose]();
 
-/**
- * Gossip as the program that embeds a node uses it: one object over all reloads, in which whatever was
- * registered stays registered until it is disposed of.
- */
+/** Creates `node.membership`, whose handlers survive reloads. */
 export function programMembership(
   program: Pick<Program, "with">,
   host: Pick<Host, "log">,

@@ -22,7 +22,7 @@ export function programClient(
     layer = running;
     return made;
   };
-  /** Calls once a reload is over, with what is left of the call's time. */
+  /** Makes the call after the reload, with its remaining timeout. */
   const later = async (name: string, args: unknown[], spentMs = 0): Promise<unknown> => {
     const { timeout, stream, upload } = definition.methods[name];
     const at = upload === undefined ? 1 : 2;
@@ -36,7 +36,7 @@ export function programClient(
     then[at] = await program.reloaded({ ...given, timeout: left });
     return await client[name](...then);
   };
-  // It waited for a link or a server when the reload began.
+  // Handles a call that was waiting for a link or a server when the reload started.
   const takeOver: TakeOver = (name, args, spentMs) =>
     program.reloading ? later(name, args, spentMs) : undefined;
   const client: Functions = {};
@@ -44,7 +44,7 @@ export function programClient(
     client[name] = (...args) => {
       const { running } = program;
       if (running !== undefined) return current(running.services)[name](...args);
-      // Whoever calls awaits or iterates, and looks for failures there.
+      // Errors must surface in the promise or the iterator, not synchronously.
       if (stream === undefined) return later(name, args);
       const items = () => later(name, args) as Promise<AsyncIterable<unknown>>;
       return new Passage(sourceOnDemand(items));

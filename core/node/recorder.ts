@@ -1,6 +1,6 @@
 /**
- * What a node remembers of itself for whoever looks later: its latest events and log lines, and how
- * its configuration came to be. It begins before the first plugin and outlasts every reload.
+ * Records a node's recent events, log lines and configuration changes, and holds operators'
+ * overrides. It is created before the first plugin and survives reloads.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
@@ -12,24 +12,24 @@ import { type Slot, slot } from "../kernel/plugin.ts";
 import type { NodeEvent } from "./events.ts";
 import { History } from "./history.ts";
 
-/** Lowest first. */
+/** The log levels, lowest first. */
 export const levels = ["debug", "info", "warn", "error"] as const;
-/** How many events, and how many lines, a node keeps. */
+/** The number of events, and of log lines, that a node keeps. */
 export const kept = 500;
 const maxChanges = 100;
 
 type Tree = Readonly<Record<string, unknown>>;
 
-/** An event as its own node keeps it. */
+/** An event of this node. */
 export interface OwnEvent extends Tree {
   readonly at: number;
   readonly type: string;
 }
 
-/** What operators have set, by dotted key. */
+/** Operators' configuration overrides, by dotted key. */
 export type Overrides = ReadonlyMap<string, unknown>;
 
-/** One of them, and who sets it; without a value it is taken back. */
+/** One override and its author. Without a value, the override is removed. */
 export interface Override {
   readonly key: string;
   readonly value?: unknown;
@@ -38,20 +38,22 @@ export interface Override {
 
 /** Records a node's recent events, log lines and configuration changes. */
 export class Recorder {
-  /** The host of the node: what is logged through it passes here. */
+  /** The node's host, with a logger that also records each line. */
   readonly host: Host;
   readonly events: History<OwnEvent>;
   readonly lines: History<Omit<LogLine, "node">>;
-  /** Lines below it go nowhere. Undefined: the sink gets all, and all but `debug` are kept. */
+  /**
+   * The minimum log level. Undefined: the sink gets all lines, and all but `debug` are recorded.
+   */
   level: LogLevel | undefined;
   config: ConfigView = { declared: {}, running: {}, changes: [] };
-  /** Runs the node with one setting changed. Rejects as a reload does, and then nothing has changed. */
+  /** Applies an override. If that fails, it rejects like a reload and nothing changes. */
   readonly set: (override: Override) => Promise<unknown>;
   #overrides: Overrides = new Map();
-  /** What runs, with its secrets. */
+  /** The effective configuration, including secrets. */
   #wanted: Tree = {};
   #hasBooted = false;
-  /** A lost server has thousands of calls retried, which must not push out why. */
+  /** A lost server causes thousands of retry events, which must not evict the event of the loss. */
   readonly #repeats = new RateLimiter({ perSecond: 1, burst: 5 });
 
   constructor(host: Host, level: LogLevel | undefined, set: Recorder["set"]) {
@@ -82,12 +84,12 @@ export class Recorder {
     };
   }
 
-  /** Keeps an event. */
+  /** Records an event. */
   note(type: string, fields: Tree = {}): void {
     this.events.add({ at: this.host.wallTime(), ...small(fields), type });
   }
 
-  /** Keeps the events of the node until they end, but not many alike. */
+  /** Records the node's events until they end, rate-limited by type and node. */
   async listen(events: AsyncIterable<NodeEvent>): Promise<void> {
     for await (const event of events) {
       const about = "node" in event ? event.node : undefined;
@@ -97,7 +99,7 @@ export class Recorder {
     }
   }
 
-  /** Has a declaration run with what operators have set, and notes what that changed. One at a time. */
+  /** Runs a configuration with the overrides applied, and records the changes. Not reentrant. */
   async configure<T>(
     declared: object,
     override: Override | undefined,
@@ -108,7 +110,7 @@ export class Recorder {
     for (const [key, value] of overrides) wanted = withValue(wanted, key.split("."), value);
     const result = await run(wanted).catch((error) => {
       if (override || overrides.size === 0 || codeOf(error) !== "permission_denied") throw error;
-      // What was harmless over the former declaration must neither undo this one nor keep it out.
+      // An override that the old configuration allowed must neither undo nor block the new one.
       this.host.log.warn("Discarded remote overrides that the new configuration does not allow.", {
         keys: [...overrides.keys()],
         reason: textOf(error),
@@ -138,7 +140,7 @@ export class Recorder {
   }
 }
 
-/** Where the plugin `views` finds the recorder of its node. */
+/** The slot through which the `views` plugin gets the node's recorder. */
 export const recorders: Slot<Recorder> = slot("views.recorder");
 
 function overridden(before: Overrides, override: Override | undefined): Overrides {
@@ -175,7 +177,7 @@ function withValue(tree: unknown, [key, ...rest]: readonly string[], value: unkn
 const secret =
   /(tokens?|secrets?|pass(words?|phrase|wd)?|keys?|credentials?|authorization|headers)$/i;
 
-/** Addresses have them before the host, or in the query. */
+/** Hides a URL's user information and query, which may hold credentials. */
 function withoutCredentials(text: string): string {
   if (!text.includes("//")) return text;
   return text.replace(/\/\/[^/\s]+@/g, "//(hidden)@").replace(/\?\S+/g, "?(hidden)");
@@ -192,7 +194,7 @@ function shown(value: unknown, key = "", depth = 0): unknown {
   return Object.fromEntries(Object.entries(value).map(([k, it]) => [k, shown(it, k, depth + 1)]));
 }
 
-/** Where two configurations differ, by dotted key. */
+/** Lists the differences between two configurations, by dotted key. */
 export function differences(
   from: unknown,
   to: unknown,
@@ -209,16 +211,16 @@ export function differences(
 }
 
 function cut(text: string): string {
-  // A slice would keep all of it alive.
+  // Copy it, because a slice would retain the whole string.
   return text.length > 1000 ? structuredClone(`${text.slice(0, 1000)}…`) : text;
 }
 
-/** Fields as JSON of a bounded size, which keeps nothing else alive. */
+/** Copies fields as JSON of a bounded size, so that they retain no other objects. */
 function small(fields: LogFields): LogFields {
   const copy = (value: unknown) => {
     if (typeof value === "string") return cut(value);
     try {
-      // The count ends the work on what is huge; without a replacer V8 is slow to notice a circle.
+      // The count bounds the work for huge values, and V8 is slow to detect a cycle without it.
       let values = 0;
       const text = JSON.stringify(value, (_, it) => {
         if (++values > 200) throw new RangeError("too many values");

@@ -61,7 +61,7 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
       });
     });
   }
-  // A signal made of several is kept until one of them aborts.
+  // A combined signal is retained until one of its sources aborts.
   abort(new MycnetError("aborted", `the run of "${job}" has ended`));
   return outcome;
 }

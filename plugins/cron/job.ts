@@ -1,18 +1,15 @@
 /**
- * Jobs that run at set times, once in the whole cluster.
+ * The scheduler of a cron job, which runs once in the cluster at each scheduled time.
  *
- * A job is one record: when it was last due, and its latest runs. Every node that has the job knows
- * the next time from that record, and when it comes, each tries to write that the job was due *then*.
- * The first one has written it and runs the job; for the others the record is no longer what it was.
+ * A job's record holds its last due time and recent runs. At the next time, every node with the job
+ * tries to update that record by compare-and-set, and the winner runs it.
  *
- * Beside the record stands a mark that is bound to the lease of the node that runs it. If the mark is
- * gone and the run has not ended, its node is gone: the run is recorded as lost. Whether half of a job
- * may be done again nobody here can know, so only one that is declared idempotent starts again.
+ * A run marker is bound to the winner's lease. If the marker is gone but the run has not ended, its
+ * node has died, and the run is recorded as lost. Only an idempotent job is started again. A manual
+ * run (cron_requests.ts) is claimed the same way, but leaves the last due time unchanged.
  *
- * A manual run (cron_requests.ts) is claimed the same way, but leaves the last due time as it is.
- *
- * Clocks decide when a job begins, never how often: a node whose clock is ahead is early, and nobody runs
- * the job again for the times up to then. Times are those of the wall clock, looked at anew each minute, since it may be set.
+ * Clocks decide when a job starts, never how often: a node with a fast clock runs it early, and no
+ * node runs those times again. The wall clock is read again each minute, because it may be set.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
@@ -48,14 +45,13 @@ import { type JobEntries, watchJob } from "./watch.ts";
 import { untilEnd } from "../shared/coordination/ending.ts";
 import { checkName } from "../shared/coordination/locks.ts";
 
-/** A job that begins later than this after its time was missed, in ms. */
+/** A run that would start more than this late counts as missed, in ms. */
 const lateMs = 60_000;
-/** The longest sleep before looking at the clock again, in ms. */
+/** The longest sleep between two readings of the wall clock, in ms. */
 const lookMs = 60_000;
-/** Waits after the group could not be asked. */
+/** The backoff after a coordination error. */
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
-/** What jobs work with. */
 export interface CronSetup {
   readonly host: Host;
   readonly engine: Coordination;
@@ -67,7 +63,9 @@ export interface CronSetup {
   readonly monitor?: JobMonitor;
 }
 
-/** Takes part in running a job. @throws `invalid_argument` for a pattern or a time zone that is none. */
+/**
+ * Registers this node for a job. @throws `invalid_argument` for an invalid pattern or time zone.
+ */
 export function runCron(
   setup: CronSetup,
   name: string,
@@ -79,11 +77,11 @@ export function runCron(
   return new Job(setup, name, pattern, options, handler);
 }
 
-/** What is known of a job at one revision. */
+/** A job's state at one revision. */
 interface JobState {
   readonly record: CronRecord;
   readonly revision: number;
-  /** Which {@linkcode Job} runs it, on a node that lives. */
+  /** The id of the {@linkcode Job} that holds the run marker, if any. */
   readonly runner: string | undefined;
   /** The oldest open request for a manual run. */
   readonly request?: RunRequest | undefined;
@@ -105,11 +103,11 @@ class Job implements CronJob, MonitoredJob {
   readonly #subscriptions = new DisposableStack();
   readonly #ended = new AbortController();
   readonly #work: Promise<void>;
-  /** Tells it from the same job on other nodes, and from what this node was before a restart. */
+  /** Distinguishes this registration from those on other nodes and from earlier ones. */
   readonly #id: string;
-  /** When this node declared it, in ms since 1970. */
+  /** When this node registered the job, in ms since the epoch. */
   readonly #declaredAt: number;
-  /** Times up to this one were seen to be dealt with, whatever a restored backup says. */
+  /** Times up to this one are known to be handled, even if a restored backup says otherwise. */
   #passed = 0;
   #known: JobState | undefined;
   #news = Promise.withResolvers<void>();
@@ -118,7 +116,7 @@ class Job implements CronJob, MonitoredJob {
   #isAtWork = false;
   /** The revision at which the latest run here was claimed. */
   #begun = 0;
-  /** A run may have been claimed here that was not begun. */
+  /** True if this node may have claimed a run that it did not start. */
   #mayHaveClaimed = false;
   /** Why the record could not be written, until it changes again. */
   #writeError: string | undefined;
@@ -164,7 +162,7 @@ class Job implements CronJob, MonitoredJob {
     }
     const nowMs = this.#setup.host.wallTime();
     const { last = 0, runs: [run] = [] } = this.#known?.record ?? {};
-    // Which clock is wrong cannot be told from here, and going back would run times twice.
+    // It is unknown which clock is wrong, and going back would repeat runs.
     if (last - nowMs > lateMs) {
       return { kind: "clock", reason: `will not run until after ${iso(last)}: a clock is wrong` };
     }
@@ -203,13 +201,14 @@ class Job implements CronJob, MonitoredJob {
     if (this.#mayHaveClaimed) void this.#unclaim();
   }
 
-  /** Takes back a mark that would keep all others from the job for as long as this node lives. */
+  /** Deletes an unused run marker, which would block the job for as long as this node lives. */
   async #unclaim(): Promise<void> {
     const { host, engine } = this.#setup;
     const key = `run:${this.name}`;
     for (let failures = 0;; failures++) {
       try {
-        await engine.commit({ then: [] }); // After this the claim is written, or never will be.
+        // A barrier: after it, the claim is either written or never will be.
+        await engine.commit({ then: [] });
         const { entries: [mark] } = await engine.read(table, { key });
         if (mark === undefined || new TextDecoder().decode(mark.value) !== this.#id) return;
         await engine.commit({
@@ -243,7 +242,7 @@ class Job implements CronJob, MonitoredJob {
     this.#told();
   }
 
-  /** Does what is due, whenever something is known or its time has come. */
+  /** The scheduling loop. It wakes when the record changes or a time is due. */
   async #decide(): Promise<void> {
     const { host } = this.#setup;
     const { signal } = this.#ended;
@@ -257,7 +256,7 @@ class Job implements CronJob, MonitoredJob {
     });
   }
 
-  /** @returns after how long to look again, unless something becomes known before. */
+  /** Takes the next step. @returns the ms until the next check, unless the record changes first. */
   async #look(): Promise<number> {
     const { host } = this.#setup;
     const nowMs = host.wallTime();
@@ -272,17 +271,17 @@ class Job implements CronJob, MonitoredJob {
     if (this.#run !== undefined) return lookMs;
     if (run?.state === "running") {
       if (known.runner !== undefined) {
-        // It was claimed here, and the answer was lost: nobody has begun.
+        // This node claimed the run, but the response was lost, so it has not started.
         const isWaiting = known.runner === this.#id && known.revision !== this.#begun;
         if (isWaiting) await this.#begin(known, run.at, run.attempt);
         return lookMs;
       }
-      // Its node is gone, and with it its mark.
+      // The marker is gone, so its node has died.
       if (this.#options.idempotent) await this.#begin(known, run.at, run.attempt + 1);
       else await this.#recordLost(known, run);
       return lookMs;
     }
-    // Times from before a pattern was declared were missed by nobody.
+    // Times before the pattern was registered do not count as missed.
     const isChanged = record.pattern !== this.#pattern || record.timeZone !== this.#timeZone;
     const passed = Math.max(this.#passed, isChanged ? this.#declaredAt : 0);
     if (record.last < passed && passed <= nowMs) {
@@ -312,7 +311,7 @@ class Job implements CronJob, MonitoredJob {
     this.#setup.host.log.warn("A cron job run was lost because its node's lease ended", fields);
   }
 
-  /** A run also loses its mark when its node hands it on, so the cause is unknown. */
+  /** A run also loses its marker when its node hands it over, so the cause is unknown. */
   #reportTakeover({ node: from, startedAt: heldSince }: CronRun, to?: string): void {
     const { host } = this.#setup;
     host.emit(tookOver, { from, kind: "jobs", name: this.name, to, tentative: true, heldSince });
@@ -332,7 +331,7 @@ class Job implements CronJob, MonitoredJob {
     );
   }
 
-  /** Tries to be the one that runs it. */
+  /** Tries to claim a run, and starts it on success. */
   async #begin(known: JobState, at: number, attempt: number, request?: RunRequest): Promise<void> {
     const { host, owner, drains } = this.#setup;
     if (drains?.() && known.runner !== this.#id) return;
@@ -345,7 +344,7 @@ class Job implements CronJob, MonitoredJob {
       runs: [run, ...others].slice(0, keptRuns),
     };
     const written = await this.#write(known, change, true, request);
-    // After a pause the answer may be older than the lease, and another node may run it by now.
+    // After a process pause the lease may have expired, and another node may be running the job.
     if (written === undefined || !written.lease.held || this.#ended.signal.aborted) return;
     this.#mayHaveClaimed = false;
     this.#begun = written.known.revision;
@@ -376,14 +375,14 @@ class Job implements CronJob, MonitoredJob {
     if (state === "failed") counts.failed++;
     if (timedOut) counts.timedOut++;
     const ended = { ...run, state, error, tookMs: Math.round(host.now() - startMs) };
-    // The record is ours as long as the mark is: nobody else writes it then.
-    // A run that is left without its mark is begun again, as if this node had died.
+    // No other node writes the record while this one holds the marker. A run that stays "running"
+    // without a marker is restarted, as if this node had died.
     const isHandedOn = state === "failed" && !timedOut && this.#options.idempotent &&
       this.#ended.signal.aborted;
     const runs = [isHandedOn ? run : ended, ...claimed.record.runs.slice(1)];
     for (let failures = 0; !lease.signal.aborted; failures++) {
       try {
-        // If somebody has written it, that was this node, whose answer was lost, or the lease is over.
+        // A conflict means that an earlier attempt succeeded, or that the lease has ended.
         await this.#write(claimed, { runs }, false);
         return;
       } catch (failure) {
@@ -394,10 +393,10 @@ class Job implements CronJob, MonitoredJob {
   }
 
   /**
-   * Writes the record if it is as it was known.
-   * @param running true: with the mark of this node; false: without; absent: the mark stays.
+   * Writes the record by compare-and-set.
+   * @param running true sets this node's run marker, false deletes it, and undefined leaves it.
    * @param request must not have been withdrawn.
-   * @returns undefined if somebody else has written it.
+   * @returns undefined on a conflict.
    */
   async #write(
     known: JobState | undefined,
@@ -429,7 +428,7 @@ class Job implements CronJob, MonitoredJob {
     return { last: 0, runs: [], ...known, ...own };
   }
 
-  /** Does something again until it ends or the job does. */
+  /** Repeats `work` with backoff until the job is disposed of. */
   async #untilEnded(work: () => Promise<void>): Promise<void> {
     const { host } = this.#setup;
     const { signal } = this.#ended;

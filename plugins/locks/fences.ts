@@ -1,18 +1,17 @@
 /**
- * Fences: whoever has lost a lock, and does not know it yet, gets no further.
+ * Fencing: rejects work from a node that has lost its lock without knowing it.
  *
- * A process may be paused for any time between looking at its lock and acting, so no clock keeps it from
- * acting too late. Calls and messages made under a lock therefore carry its epoch, and its table as their
- * affinity. Whoever serves them remembers the highest epoch of each affinity and refuses a lower one. Of
- * one that is new to it, it asks the cluster whether that holds the lock: it may have forgotten a higher
- * one, and anybody can make one up.
+ * A process can be paused between checking its lock and acting, so no clock can prevent late
+ * actions. Calls and messages therefore carry the lock's epoch, with its table as their affinity.
+ * The receiver remembers each affinity's highest epoch and rejects lower ones. It verifies a new
+ * epoch with the cluster, because it may have forgotten a higher one and a sender can invent one.
  */
 import { isLockTable } from "@mycnet/protocols/coordination";
 import type { Coordination } from "../../core/contracts/coordination.ts";
 import { CallError } from "../../core/kit/failure.ts";
 import type { FenceFields } from "../../core/contracts/locks.ts";
 
-/** Affinities that are remembered; the one heard of longest ago is forgotten first. */
+/** The maximum number of remembered affinities. The least recently updated is evicted. */
 const mostKnown = 10_000;
 
 /** Refuses work whose fencing epoch belongs to an earlier holder of its lock. */
@@ -20,15 +19,15 @@ export class Fences {
   readonly #engine: () => Coordination | undefined;
   readonly #highest = new Map<string, number>();
 
-  /** @param engine what decides who holds a lock; undefined: nothing here. */
+  /** @param engine returns the coordination engine, if the node has one. */
   constructor(engine: () => Coordination | undefined) {
     this.#engine = engine;
   }
 
   /**
-   * Lets work begin, or not.
-   * @returns undefined: at once; a promise: when it resolves.
-   * @throws `lease_lost`, also by the promise, for work under a lock that somebody else has held since.
+   * Checks a fencing token.
+   * @returns a promise if the work must wait for the check.
+   * @throws `lease_lost`, also through the promise, if the lock has had a later holder.
    */
   admit({ affinity = "", fencingEpoch: epoch }: FenceFields): Promise<void> | undefined {
     if (epoch === undefined) return undefined;

@@ -1,12 +1,12 @@
 /**
- * Limits remote configuration changes. An operator's token may steer a node, but must not give
- * control of its machine, or let anybody in.
+ * Limits remote configuration changes. An operator's token must not give control of the node's
+ * machine, or grant access to others.
  *
- * - A plugin's schema lists the fields that may be set remotely (remote_fields.ts). In a plugin
- *   without such a list, fields whose names suggest access control are refused.
- * - A plugin that uses files, variables or programs must keep exactly the permissions that it has
- *   by the node's own configuration, hosts included. If it needs "any" of a kind, its permissions
- *   say nothing about a change, so none is allowed.
+ * - A plugin's schema lists the fields that may be set remotely (remote_fields.ts). Without such a
+ *   list, fields whose names suggest access control are refused.
+ * - A plugin that uses files, variables or programs must keep exactly the permissions that its
+ *   local configuration gives it, hosts included. If it needs "any" of a kind, no change is
+ *   allowed, because its permissions would not reveal the effect.
  * - Authenticators are never changed, and no plugin is replaced by another.
  */
 import { isDeepStrictEqual } from "node:util";
@@ -27,7 +27,7 @@ const ofAccess = [
   ["encryptKey", "acceptPlaintext", "sendPlaintext"],
 ].flat();
 
-/** What an entry says about access, by field. */
+/** Returns an entry's access control fields. */
 function accessOf(entry: Entry | undefined): Record<string, unknown> {
   const config: { profiles?: object } = entry?.config ?? {};
   return Object.fromEntries([
@@ -43,7 +43,7 @@ function refuse(message: string): never {
   });
 }
 
-/** Undefined for a configuration that the kernel will refuse. */
+/** Returns an entry's permissions, or undefined if its configuration is invalid. */
 function permissionsOf({ plugin, config = {} }: Entry): Permissions | undefined {
   const parsed = plugin.parse(config);
   return parsed.ok ? plugin.permissions(parsed.value) : undefined;
@@ -69,7 +69,9 @@ function checkFields(before: Entry | undefined, entry: Entry): void {
   if (field) refuse(`${id}: ${field} controls access, and cannot be set remotely`);
 }
 
-/** @throws `permission_denied` if what is wanted differs from what is declared in one of these ways. */
+/**
+ * @throws `permission_denied` if `wanted` differs from the local configuration in a forbidden way.
+ */
 export function checkConfined(declared: readonly Entry[], wanted: readonly Entry[]): void {
   for (const { id, plugin, config } of declared) {
     const after = wanted.find((it) => it.id === id);

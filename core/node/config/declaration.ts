@@ -73,7 +73,7 @@ export interface ProfileConfig {
 
 /** Link profiles by pair of node types. The order within a pair does not matter. */
 export type ProfilesConfig = Readonly<{ [Pair in `${NodeType}-${NodeType}`]?: ProfileConfig }> & {
-  /** Applies over those to links between two datacenters. */
+  /** Overrides for links between two datacenters. */
   readonly wan?: Pick<ProfileConfig, "compression" | "compressions" | "adaptation">;
 };
 
@@ -137,7 +137,7 @@ export interface NodeOptions extends MycnetConfig {
 
 const keys = ["node", "plugins", "profiles"] as const;
 
-/** Checks the outermost shape of a value that claims to be a `mycnet` key. @throws `config_invalid` naming the field. */
+/** Checks the top-level keys of a `mycnet` configuration. @throws `config_invalid`. */
 export function checkShape(value: unknown, where: string): MycnetConfig {
   if (!isRecord(value)) {
     throw new MycnetError("config_invalid", `${where}: must be an object`);
@@ -153,7 +153,7 @@ export function checkShape(value: unknown, where: string): MycnetConfig {
   return value as MycnetConfig;
 }
 
-/** Lays one configuration over another. What is undefined in the upper one lets the lower one through. */
+/** Merges `over` into `under`. Undefined values in `over` are ignored. */
 export function mergeConfig(under: MycnetConfig, over: MycnetConfig): MycnetConfig {
   return {
     node: { ...under.node, ...defined(over.node) },

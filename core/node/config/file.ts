@@ -1,11 +1,10 @@
 /**
- * Where the declaration of a node comes from.
+ * Finds, reads and watches a node's configuration file.
  *
- * Looked for in this order: the path given, `MYCNET_CONFIG`, the nearest
- * deno.json or deno.jsonc from the working directory upward that has a
- * `mycnet` key, and the deno.json embedded in an executable. The file is JSON
- * with comments. Only its `mycnet` key is ours; whatever else is in it is not
- * looked at. What is wrong is reported with file, line and column.
+ * The search order is: the given path, `MYCNET_CONFIG`, the nearest deno.json or deno.jsonc with a
+ * `mycnet` key from the working directory upward, and the deno.json embedded in an executable. The
+ * file is JSON with comments, and only its `mycnet` key is used. Syntax errors name the line and
+ * column.
  *
  * `MYCNET_CONFIG_OVERLAY` names a second file, which a deployment applies over the project's.
  */
@@ -25,7 +24,7 @@ export interface ConfigFile {
   readonly path: string;
   /** The value of its `mycnet` key, not yet checked. */
   readonly value: unknown;
-  /** The text of the whole file, to tell a change. */
+  /** The text of the whole file, to detect changes. */
   readonly text: string;
   /** The file that was applied over it, which `value` includes. */
   readonly overlay?: ConfigFile;
@@ -34,9 +33,9 @@ export interface ConfigFile {
 /** The file names tried in each folder. */
 const names = ["deno.json", "deno.jsonc"];
 
-/** The value of a text that is plain JSON; undefined for any other. */
+/** Parses plain JSON. Returns undefined if the text needs the JSONC parser. */
 function parsePlain(text: string): unknown {
-  // Such a key, spelt out or escaped, would be an ordinary one here, and has to be refused.
+  // `JSON.parse` would accept a `__proto__` key, literal or escaped, which must be refused.
   if (/__proto__|\\u/.test(text)) return undefined;
   return jsonOr(text, undefined);
 }
@@ -91,13 +90,13 @@ export async function readConfig(path: string): Promise<ConfigFile> {
   return file;
 }
 
-/** The nearest file with a `mycnet` key, from `folder` upward. */
+/** Returns the nearest file with a `mycnet` key, from `folder` upward. */
 async function nearest(folder: string): Promise<ConfigFile | undefined> {
   for (let at = resolve(folder);; at = dirname(at)) {
     for (const name of names) {
       const file = await loadConfigFile(join(at, name)).catch((error) => {
         if (error instanceof MycnetError) throw error;
-        return undefined; // Absent, or not ours to read: look further up.
+        return undefined; // Missing or unreadable: try the parent folder.
       });
       if (file?.value !== undefined) return file;
     }
@@ -106,7 +105,7 @@ async function nearest(folder: string): Promise<ConfigFile | undefined> {
 }
 
 /**
- * Finds the declaration.
+ * Finds and reads the configuration, with its overlay.
  * @param given a path that overrides the search.
  * @param cwd where the search starts. Default: the working directory.
  */
@@ -143,42 +142,39 @@ async function findBase(given: string | undefined, cwd: string): Promise<ConfigF
   return await nearest(dirname(fileURLToPath(Deno.mainModule)));
 }
 
-// Notices that a configuration file changed, or that another one is now the node's: the key was
-// added to a nearer file, or to the first one.
+// Watching: detects a changed file, or a `mycnet` key that was added to a nearer or first file.
 //
-// A watch event tells at once, also of a file put in place of the old one; a re-read every few
-// seconds catches what fires none (a symlink swapped by an orchestrator, a network file system).
-// Events come in bursts while an editor writes, so the file is read once they have settled. A file
-// that is gone or half written changes nothing: the next complete version does. It is not even
-// reported unless it is found so twice, since whoever writes in place empties the file first.
+// File events are debounced, because editors cause bursts. Polling catches changes that cause no
+// event, such as a swapped symlink or a network file system. A missing or half-written file changes
+// nothing, and is reported only if it is seen twice, because writing in place truncates the file
+// first.
 
 /** How long events must have been quiet, in ms. */
 const settleMs = 100;
 /** How often the file is read, in ms; five times less often while its watched folder is quiet. */
 const rereadMs = 3000;
 
-/** Watches the folder, since an editor may put another file in place of the one that was there. */
+/** Watches the folder, because an editor may replace the file. */
 function openWatcher(path: string, exists: boolean): Deno.FsWatcher | undefined {
   const folder = dirname(path);
-  // Asked beforehand: somebody who granted the file alone is not to be prompted for more.
+  // Query first, so that a user who allowed only the file is not prompted for the folder.
   const { state } = Deno.permissions.querySync({ name: "read", path: folder });
   if (state === "granted") return Deno.watchFs(folder, { recursive: false });
   return exists ? Deno.watchFs(path) : undefined;
 }
 
-/** What is watched. */
 interface WatchedConfig {
-  /** What was found last; undefined: nothing so far. */
+  /** The file found last, if any. */
   readonly file: ConfigFile | undefined;
-  /** Where a first file is expected, absolute. */
+  /** The absolute path at which a first file is expected. */
   readonly expected: string;
   /** Looks for the file again. */
   find(): Promise<ConfigFile | undefined>;
 }
 
 /**
- * Watches until disposed. `failed` gets each unreadable state once; `changed` each new text once,
- * and the first after such a state.
+ * Watches until disposed. `failed` is called once for each distinct error. `changed` is called for
+ * each new text, and after an error has been fixed.
  */
 export function watchConfig(
   host: Host,
@@ -197,9 +193,9 @@ export function watchConfig(
   const read = async () => {
     try {
       const now = await find();
-      // A file that is gone does not hand over to one further up: this says what is wrong with it.
+      // If the file is gone, report that instead of switching to one in a parent folder.
       if (last !== undefined && now?.path !== last.path) await readConfig(last.path);
-      const isMended = lastFailure !== ""; // News, even if it says what it said before.
+      const isMended = lastFailure !== ""; // Report the fix even if the text is the old one.
       lastFailure = suspected = "";
       if (ended || now === undefined) return;
       const isSame = now.text === last?.text && now.overlay?.text === last.overlay?.text;
@@ -235,7 +231,7 @@ export function watchConfig(
         if (paths.some((it) => basename(it) === basename(watched))) soon();
       }
     } catch {
-      // Not permitted, or too many watches: the regular re-read has to do.
+      // No permission, or too many watches: rely on polling.
     }
   })();
   const timer = host.every(rereadMs, () => {
@@ -250,7 +246,7 @@ export function watchConfig(
       try {
         watcher?.close();
       } catch {
-        // It had already ended by itself.
+        // It was already closed.
       }
       await watching;
       await reading;

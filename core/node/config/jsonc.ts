@@ -1,6 +1,6 @@
 /**
- * JSON with comments, and what is wrong with a text that is not: a module of its
- * own, since most files are plain JSON and its library takes a while to load.
+ * Parses JSON with comments. It is loaded on demand, because its library is slow to load and most
+ * files are plain JSON.
  */
 import { parse, type ParseError, printParseErrorCode, visit } from "jsonc-parser";
 import { MycnetError } from "../../kernel/errors.ts";
@@ -28,9 +28,8 @@ function prototypeKey(text: string): number | undefined {
 }
 
 /**
- * The value of a text.
- * @throws `config_unreadable` when it is not JSON with comments, `config_invalid` for a key that
- * no object can have.
+ * Parses a text.
+ * @throws `config_unreadable` for a syntax error; `config_invalid` for a `__proto__` key.
  */
 export function parseJsonc(text: string, path: string): unknown {
   const errors: ParseError[] = [];

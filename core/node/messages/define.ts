@@ -1,10 +1,8 @@
 /**
- * Definitions of typed messages: a name, what a message of that name says, and what answers it.
+ * Typed messages: their definitions, and their conversion to and from bytes.
  *
- * A definition is data that both sides share, as a service's is. What one
- * sends, its schema checks before anything leaves; what arrives, the same
- * schema checks again, since it came over a network. A sender writes the
- * schema's input type; a receiver reads its output type.
+ * Both sides share a definition. The sender passes the schema's input type, and the receiver gets
+ * its output type.
  */
 import { CodecError, decodeViews, encode } from "@mycnet/protocols/codec";
 import { resolveMessageType } from "@mycnet/protocols/frame";
@@ -52,7 +50,7 @@ export type MessageHandlerOf<D extends MessageDefinition> = (
   context: MessageContext,
 ) => ReplyValue<D> | Promise<ReplyValue<D>>;
 
-/** The longest route in bytes of UTF-8: what a frame carries. */
+/** The maximum length of a route in a frame, in bytes of UTF-8. */
 const longestRoute = 255;
 
 /**
@@ -98,19 +96,14 @@ function invalid(message: string): MycnetError {
   return new MycnetError("invalid_argument", message);
 }
 
-// Between typed messages and the messenger's bytes.
+// Conversion between typed messages and bytes.
 //
-// On the way out a value is checked by its schema, so that a mistake is told to whoever made it,
-// with the field's name, and then sent as it was written; the other side parses it again. On the
-// way in nothing is believed: what is no MessagePack, or what the schema refuses, never reaches the
-// handler. It is counted, and a request gets an `invalid_argument` that names the field. Large
-// fields of bytes are copied once on the way out and not at all on the way in: the handler gets
-// views of what the messenger gave it.
+// The sender validates a value, to report mistakes where they are made, and sends it unparsed. The
+// receiver validates it again. An invalid message is counted and never reaches the handler, and a
+// request fails with `invalid_argument`. Large byte fields are copied once when sent, and the
+// handler gets views of the received bytes.
 
-/**
- * A value as the bytes of its message.
- * @throws {MycnetError} `invalid_argument`, naming the field.
- */
+/** Validates and encodes a message. @throws {MycnetError} `invalid_argument`, naming the field. */
 export async function toBytes(
   { name, schema }: MessageDefinition,
   value: unknown,
@@ -123,7 +116,7 @@ export async function toBytes(
   return encoded(value, `"${name}"`);
 }
 
-/** What an answer says. @throws {MycnetError} `internal` if it is not what the definition promises. */
+/** Decodes a reply. @throws {MycnetError} `internal` if it does not match the reply schema. */
 export async function replyOf(
   { name, reply }: RequestDefinition,
   bytes: Uint8Array,
@@ -133,7 +126,7 @@ export async function replyOf(
   });
 }
 
-/** @throws {MycnetError} `invalid_argument` for a message that nothing answers. */
+/** @throws {MycnetError} `invalid_argument` if the message has no reply schema. */
 export function checkAskable({ name, reply }: MessageDefinition): void {
   if (reply !== undefined) return;
   throw new MycnetError(
@@ -143,8 +136,8 @@ export function checkAskable({ name, reply }: MessageDefinition): void {
 }
 
 /**
- * The handler of bytes that a typed handler makes.
- * @param refused runs for each message that is not what its definition says.
+ * Wraps a typed handler as a handler of bytes.
+ * @param refused is called for each invalid message.
  */
 export function bytesHandler<D extends MessageDefinition>(
   definition: D,
@@ -171,7 +164,7 @@ export function bytesHandler<D extends MessageDefinition>(
     ) as ReturnType<NamedHandler>;
 }
 
-/** What bytes say, by a schema. Never a promise unless the schema gives one. */
+/** Decodes and validates bytes. Returns a promise only if the schema does. */
 function read(
   schema: AnySchema,
   bytes: Uint8Array,
@@ -190,13 +183,13 @@ function read(
   );
 }
 
-/** Goes on at once if it can: a message whose schema and handler are synchronous takes no promise. */
+/** Like `then`, but synchronous for a plain value, so that synchronous handlers need no promise. */
 function after<T, R>(value: T | Promise<T>, next: (value: T) => R): R | Promise<Awaited<R>> {
   const later = eventual(value);
   return later === undefined ? next(value as T) : later.then(next) as Promise<Awaited<R>>;
 }
 
-/** No bytes for undefined, as of services: so a message that says nothing is answered by a handler of bytes, too. */
+/** Encodes a value. Undefined is zero bytes, so an untyped handler's empty reply is valid. */
 function encoded(value: unknown, what: string): Uint8Array<ArrayBuffer> {
   if (value === undefined) return new Uint8Array(0);
   try {

@@ -1,9 +1,8 @@
 /**
- * The messages of a node as the program that embeds it sends and handles them.
+ * The messaging methods of `Node`.
  *
- * Each verb takes either a name and bytes, which pass through unseen, or a
- * definition and a value (define.ts), which is checked and encoded
- * on the way. Either way it is the same message on the wire.
+ * Each takes either a name and bytes, or a definition and a value (define.ts), which is validated
+ * and encoded. Both forms are the same on the wire.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -136,7 +135,7 @@ export abstract class NodeMessages {
         return Promise.reject(error);
       }
     }
-    // Not async: for the most frequent message, a promise around a promise can be felt.
+    // Not async: an extra promise is measurable on this hot path.
     const { running } = this.#program;
     if (running !== undefined) {
       return running.messenger.send(node, message, value as Uint8Array, options);
@@ -173,7 +172,7 @@ export abstract class NodeMessages {
         return Promise.reject(error);
       }
     }
-    // Not async: for the most frequent call, a promise around a promise can be felt.
+    // Not async: an extra promise is measurable on this hot path.
     const { running } = this.#program;
     if (running !== undefined) {
       return running.messenger.request(node, message, value as Uint8Array, options);
@@ -249,15 +248,14 @@ export abstract class NodeMessages {
   }
 }
 
-// Messages as a stream, for a program that would rather pull than be called.
+// `node.messages()`: messages as an async iterator.
 //
-// The stream is the handler of its name until it ends. Of what was promised nothing it holds a
-// bounded number; if it falls behind it loses the oldest and is told so. An acknowledged message is
-// being handled until it is read, within the messenger's bounds, which hold up its sender. A
-// guaranteed one is handled only when its reader asks for the next: whoever leaves the loop may
-// have failed on it, so it comes again.
+// The stream is its name's handler until it ends. Best-effort messages are buffered up to a limit,
+// and the oldest are dropped. An acknowledged message counts as being handled until it is read, so
+// the messenger's limits apply backpressure. A guaranteed one is handled only when the reader asks
+// for the next: a reader that leaves the loop may have failed on it.
 //
-// A stream cannot answer: a request of its name is answered with nothing.
+// A request to a stream gets an empty reply.
 
 /** A received message, or the number of messages dropped because the reader fell behind. */
 export type ReceivedMessage =
@@ -279,7 +277,7 @@ interface Acknowledgement extends PromiseWithResolvers<void> {
   readonly context: MessageContext;
 }
 
-/** The acknowledged messages of one stream. */
+/** The reader of one stream. It settles acknowledged messages as they are read. */
 class Reader implements AsyncIterableIterator<ReceivedMessage> {
   static {
     freeMethods(this);
@@ -288,7 +286,7 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
   readonly #queue: BoundedQueue<ReceivedMessage>;
   readonly #values: AsyncIterableIterator<ReceivedMessage>;
   readonly #unread = new Map<ReceivedMessage, Acknowledgement>();
-  /** Guaranteed ones that were read. */
+  /** Guaranteed messages that were read, but are not yet acknowledged. */
   readonly #inHand: Acknowledgement[] = [];
 
   constructor(queue: BoundedQueue<ReceivedMessage>) {
@@ -315,7 +313,7 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
       if (handling === undefined) return result;
       this.#unread.delete(result.value);
       if (handling.context.reliability !== "guaranteed") handling.resolve();
-      // The node stopped, or it took too long: it comes again.
+      // The node stopped or the message timed out, so it will be redelivered.
       else if (handling.context.signal.aborted) continue;
       else this.#inHand.push(handling);
       return result;
@@ -346,10 +344,7 @@ function gone(): MycnetError {
 class MessageReaders implements Disposable {
   readonly #open = new Set<BoundedQueue<ReceivedMessage>>();
 
-  /**
-   * Receives from now on.
-   * @param handle registers the handler that it is given.
-   */
+  /** Opens a stream. @param handle registers the stream's handler. */
   receive(
     handle: (handler: NamedHandler) => AsyncDisposable,
     options: ReaderOptions = {},
@@ -360,7 +355,7 @@ class MessageReaders implements Disposable {
       (dropped) => ({ type: "lagged", dropped }),
       () => {
         this.#open.delete(queue);
-        void undo.disposeAsync(); // Giving a name back neither waits nor fails.
+        void undo.disposeAsync(); // Unregistering a handler neither waits nor fails.
       },
     );
     const reader = new Reader(queue);
@@ -370,7 +365,7 @@ class MessageReaders implements Disposable {
     return reader;
   }
 
-  /** Ends every stream; what has come is still read. */
+  /** Ends all streams. Buffered messages can still be read. */
   [Symbol.dispose](): void {
     for (const queue of [...this.#open]) queue.end();
   }

@@ -12,7 +12,7 @@ import type { CronRecord } from "../../../core/contracts/cron.ts";
 export const cronTable = "cron";
 /** How many runs of a job are remembered. */
 export const keptRuns = 20;
-/** Characters that are kept of what a run failed with. */
+/** The maximum length of a failed run's stored error, in characters. */
 export const errorLength = 500;
 
 /** All jobs that the cluster knows, by name. @throws `no_quorum`. */

@@ -1,9 +1,8 @@
 /**
- * Elections: something runs on one node at a time, and moves when that node dies.
+ * Leader election on top of a lock.
  *
- * Every candidate waits for one lock, and whoever has it runs until the work ends, the lock may be
- * lost, or the candidate withdraws. Then it stands in line again, behind the others, after a pause
- * that grows while the work fails, so that a broken candidate keeps nobody busy.
+ * The candidate that holds the lock leads until its work ends, the lock may be lost, or it
+ * withdraws. It then queues again, after a backoff that grows while its work keeps failing.
  */
 import { abortFor, eventual } from "../../../core/kernel/callback.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
@@ -13,10 +12,10 @@ import { untilEnd } from "./ending.ts";
 import type { Candidacy, Leadership, Lock } from "../../../core/contracts/locks.ts";
 import { checkName, type LockSetup, takeLock } from "./locks.ts";
 
-/** Waits before standing again. */
+/** The backoff between terms. */
 const pauses = { initial: 1000, cap: 30_000, least: 0.5 };
 
-/** Stands for election. @param run the work; when it ends, others get their turn. */
+/** Joins an election. @param run the leader's work. When it ends, another candidate takes over. */
 export function standForElection(
   { host, engine, owner }: LockSetup,
   name: string,
@@ -30,7 +29,7 @@ export function standForElection(
   let won: Lock | undefined;
   let isAtWork = false;
 
-  /** One turn. @returns true if it went well. */
+  /** Waits for the lock and serves one term. @returns false after an error. */
   const stand = async (): Promise<boolean> => {
     try {
       await using lock = await takeLock(setup, name, { signal });

@@ -1,14 +1,14 @@
-/** The end of jobs and offices, whose work may not heed its signal. */
+/** A bounded wait for a cron job or leader callback, which may ignore its abort signal. */
 import { atMost, type Host, type LogFields } from "../../../core/kernel/host.ts";
 
 /** How long work has to end once its signal has aborted, in ms. */
 export const endingMs = 5000;
 
 /**
- * Waits for work that was told to end, but not for ever. What it holds stays held until it does end,
- * or its node: no other node begins beside it.
- * @param fields name it in the log.
- * @param isAtWork false once the program's part is over, and only the group is waited for.
+ * Waits up to 5 s for aborted work. Its lock or marker stays held until the work or its node ends,
+ * so no other node overlaps it.
+ * @param fields identify the work in the log.
+ * @param isAtWork false once the program's callback has returned and only coordination is pending.
  */
 export function untilEnd(
   host: Host,

@@ -1,6 +1,6 @@
 /**
- * A coordination group without a network: one state that all engines made of it share, over the time
- * of a host that tests move. A node can be cut off, and learns of it as it would: by its clock.
+ * An in-memory coordination group for tests, on a manual clock. A partitioned node learns of it as
+ * a real one does: its lease expires.
  */
 import {
   CoordinationState,
@@ -21,7 +21,7 @@ import type { FakeHost } from "../../../core/kernel/fakes.ts";
 import { BoundedQueue } from "../../../core/kit/bounded_queue.ts";
 import { OwnLease } from "../../coordination/lease.ts";
 
-/** How long a session lives without its node, in ms. */
+/** A session's time to live, in ms. */
 export const ttlMs = 10_000;
 
 interface Watcher {
@@ -31,7 +31,7 @@ interface Watcher {
   readonly node: FakeCoordination;
 }
 
-/** The group. */
+/** The state that the fake engines share. */
 export class FakeGroup {
   readonly state: CoordinationState = new CoordinationState();
   readonly watchers = new Set<Watcher>();
@@ -41,7 +41,7 @@ export class FakeGroup {
     this.host = host;
   }
 
-  /** The engine of one node. */
+  /** Creates a node's engine. */
   node(owner: string): FakeCoordination {
     return new FakeCoordination(this, owner);
   }
@@ -136,7 +136,7 @@ export class FakeCoordination implements Coordination {
     return Promise.resolve({ leader: "a", voters: ["a"], learners: [], spare: 0, term: 1 });
   }
 
-  /** Cuts the node off: its lease runs out by its own clock, and later for the others. */
+  /** Partitions the node. Its lease expires first by its own clock, then for the group. */
   cut(): void {
     this.isCut = true;
     const lease = this.#lease;
@@ -146,13 +146,13 @@ export class FakeCoordination implements Coordination {
     host.after(ttlMs, () => this.end());
   }
 
-  /** It gives up its session, of which the group has yet to hear. */
+  /** Ends the lease locally, without telling the group. */
   forget(): void {
     this.#lease?.end("the group was not reached in time");
     this.#lease = undefined;
   }
 
-  /** The group ends its session. */
+  /** Ends the node's session in the group. */
   end(): void {
     const lease = this.#lease;
     this.#lease = undefined;

@@ -1,8 +1,8 @@
 /**
- * Whether this node is in touch with the majority of its cluster.
+ * Tracks whether this node can reach a quorum, by holding a lease.
  *
- * That is what a lease means: it ends when the node has not reached the group for as long as that waits
- * for it. So a side of a split cluster that cannot decide anything knows it by then, by its own clock.
+ * The lease expires when the node cannot renew it, so the minority side of a partition finds out by
+ * its own clock.
  */
 import type { Coordination, Lease } from "../../../core/contracts/coordination.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -10,13 +10,13 @@ import { backOff } from "../../../core/kit/time.ts";
 
 const pauses = { initial: 200, cap: 2000, least: 0.5 };
 
-/** Keeps a lease for as long as the group can be reached, and begins another when it can be again. */
+/** Holds a lease, and acquires a new one whenever it is lost. */
 export class KeptLease implements AsyncDisposable {
   readonly #closing = new AbortController();
   readonly #work: Promise<void>;
   #lease: Lease | undefined;
 
-  /** @param changed is told when there is a lease, and when it was lost; it must not throw. */
+  /** @param changed is called when the lease is acquired or lost. It must not throw. */
   constructor(
     host: Host,
     engine: Coordination,
@@ -25,7 +25,7 @@ export class KeptLease implements AsyncDisposable {
     this.#work = this.#keep(host, engine, changed);
   }
 
-  /** True while this node is in touch for certain. */
+  /** True while the lease is certain to be valid. */
   get held(): boolean {
     return this.#lease?.held ?? false;
   }

@@ -1,9 +1,9 @@
 /**
- * The verbs of a shared store over latent spores: a key is a spore, and the last write wins.
+ * A store engine over latent spores: each key is a spore, and the last write wins.
  *
- * Everything is answered from this node's table, so nothing waits for the network, and revisions and
- * comparisons are this node's alone. A deletion is an empty spore that stays for a while, so that those
- * who were away do not bring the value back.
+ * Operations use only this node's table, so they never wait for the network, and revisions and
+ * comparisons are local. A deletion is a tombstone (an empty spore), which keeps a returning node
+ * from restoring the value.
  */
 import { inRange, selectEntries } from "@mycnet/protocols/coordination";
 import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
@@ -23,12 +23,12 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { orAborted } from "../../../core/kit/within.ts";
 
 const kind = "store";
-/** How long a deletion is remembered, in ms: of a value that lasts, and of a bound one. */
+/** The lifetime of a tombstone in ms, for ordinary and for bound values. */
 export const deletionMs = { lasting: 7 * 86_400_000, bound: 3 * 3_600_000 };
-/** Changes that wait for a reader; beyond them it gets the whole table. */
+/** The maximum number of unread changes. Beyond it, the watcher gets a snapshot. */
 const maxUnread = 1000;
 
-/** What the keys of a table's spores begin with. A slash in a store's name must not read as its end. */
+/** Returns the key prefix of a table's spores. Slashes in the store's name are escaped. */
 function prefixOf(table: string): string {
   return `${kind}/${table.slice(kind.length + 1).replace(/[%/]/g, encodeURIComponent)}/`;
 }
@@ -41,7 +41,7 @@ export class LatentTables implements StoreEngine {
   readonly #spores: Spores;
   readonly #bound: boolean;
 
-  /** @param bound true: what is written ends a while after this node. */
+  /** @param bound true if values expire some time after this node is gone. */
   constructor(host: Host, spores: Spores, bound: boolean) {
     this.#host = host;
     this.#spores = spores;
@@ -62,7 +62,7 @@ export class LatentTables implements StoreEngine {
         },
       );
     }
-    // UTF-8 cannot carry it, so it would be kept under another key than it is read by.
+    // UTF-8 cannot encode it, so it would be stored under a different key.
     if (then.some(({ key }) => !key.isWellFormed())) {
       throw new MycnetError("invalid_argument", "key: contains an unpaired surrogate");
     }
@@ -97,11 +97,11 @@ export class LatentTables implements StoreEngine {
     await loaded;
     const prefix = prefixOf(table);
     const ended = AbortSignal.any([signal, closed]);
-    /** Undefined: everything. */
+    /** The changed keys, or undefined if a snapshot is due. */
     let unread: Set<string> | undefined;
     let news = Promise.withResolvers<void>();
     using _listening = this.#host.on(sporeChanged, ({ held: { spore: { key, body } }, gone }) => {
-      // That a deletion is forgotten changes nothing.
+      // The expiry of a tombstone is not a change.
       if (!key.startsWith(prefix) || gone && body.length === 0) return;
       if (!inRange(range, key.slice(prefix.length))) return;
       if (unread?.add(key.slice(prefix.length)).size === maxUnread) unread = undefined;
@@ -147,7 +147,7 @@ export class LatentTables implements StoreEngine {
   }
 }
 
-/** @throws `too_large` for what fits no spore. */
+/** @throws `too_large` if the draft exceeds a spore's limits. */
 export function checkSize({ subject, body }: SporeDraft): void {
   const { subjectLength, bodyBytes } = sporeLimits;
   if (subject.length <= subjectLength && body.length <= bodyBytes) return;

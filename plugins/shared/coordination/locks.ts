@@ -1,13 +1,12 @@
 /**
- * Locks: one holder at a time in the whole cluster, in the order in which they came.
+ * Fair distributed locks.
  *
- * A lock is a table, and whoever wants it writes a record of his own there, bound to the lease of his
- * node. The oldest record holds the lock, so the first to come has it with one write, and the others
- * wait until theirs is the oldest (lock_queue.ts). A node that dies loses its lease, and its records with it.
+ * A lock is a table, in which each contender writes a record bound to its node's lease. The oldest
+ * record holds the lock, so an uncontended lock takes one write, and other contenders wait in order
+ * (lock_queue.ts). A dead node's records disappear with its lease.
  *
- * No clock can keep a holder from going on: a process may be paused between looking at `held` and
- * acting. So each holder has an *epoch*, higher than that of all before him, to be sent along with what
- * is done under the lock; whoever has seen a higher one refuses it.
+ * A process can be paused between checking `held` and acting. Each holder therefore gets an epoch,
+ * a fencing token higher than all earlier ones, for receivers to check.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { isRecord } from "@mycnet/protocols/identity";
@@ -28,26 +27,27 @@ import { anySignal, orAborted } from "../../../core/kit/within.ts";
 import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
 
-/** What locks work with. */
 export interface LockSetup {
   readonly host: Host;
   readonly engine: Coordination;
-  /** Who holds it, for others to read: the node's id. */
+  /** The node's id, which others see as the holder. */
   readonly owner: string;
-  /** What stands before the name of the table. Default `lock/`. */
+  /** The prefix of the table name. Default `lock/`. */
   readonly prefix?: string;
 }
 
-/** Waits between tries to take back a record. */
+/** The backoff between attempts to delete a record. */
 const retries = { initial: 100, cap: 5000, least: 0.5 };
 
-/** How long the group has for an answer, in ms: a short wait must not take a slow one for none. */
+/**
+ * The minimum and default coordination timeouts, in ms. A short `wait` must not fail a slow commit.
+ */
 const [leastAnswerMs, usualAnswerMs] = [2000, 10_000];
 
-/** After how long a group that hands out no locks yet is asked again, in ms. */
+/** The retry delay while a recovered group grants no locks, in ms. */
 const againMs = 500;
 
-/** Ends a wait in line. The caller is told who holds the lock instead. */
+/** Signals that the wait timed out. The caller gets an error that names the holder instead. */
 const tooLate = new Error("timed out waiting for the lock");
 
 /** The locks that this process holds, by lease and table. */
@@ -57,9 +57,9 @@ const notReentrant = "Locks are not reentrant. If the caller already holds this 
   "down instead of taking it again. Otherwise another task on this node holds it.";
 
 /**
- * Takes a lock.
- * @throws `lock_held`, naming who holds it, when the time is over; `no_quorum` when nothing can be
- * decided; `invalid_argument`; the signal's reason.
+ * Acquires a lock.
+ * @throws `lock_held`, naming the holder, if the wait times out; `no_quorum`; `invalid_argument`;
+ * the signal's reason.
  */
 export async function takeLock(
   setup: LockSetup,
@@ -73,7 +73,7 @@ export async function takeLock(
   const key = host.id();
   const mine = { table, key, value: encode({ node: owner, since: host.wallTime() }), bound: true };
   const lateMs = host.now() + waitMs;
-  /** Waits for what is left of the time. A lock that is free needs neither timer nor signal. */
+  /** Runs a wait with the remaining timeout. A free lock needs no timer or signal. */
   const inLine = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
     const late = new AbortController();
     const leftMs = Math.max(0, lateMs - host.now());
@@ -83,7 +83,7 @@ export async function takeLock(
     try {
       return await work(anySignal(signal, late.signal));
     } finally {
-      late.abort(tooLate); // A signal made of several is kept until one of them aborts.
+      late.abort(tooLate); // A combined signal is retained until one of its sources aborts.
     }
   };
   const untilMs = host.now() + (waitMs || Infinity);
@@ -95,7 +95,7 @@ export async function takeLock(
   let ownLease: Lease | undefined;
   try {
     while (true) {
-      // Without a lease nothing is written, and so nothing has to be taken back.
+      // Get the lease first: if that fails, there is no record to delete.
       ownLease = await engine.lease(inTime());
       const stood: boolean = mayStand;
       mayStand = true;
@@ -104,7 +104,7 @@ export async function takeLock(
       const isQueued = waitMs > 0 && hasWaiters(engine, table);
       const written = await engine.commit(isQueued ? { then: [mine] } : free, inTime()).catch(
         (error) => {
-          // Both come of a recovery, and pass.
+          // Both errors are transient after a recovery.
           if (waitMs === 0 || !["lock_held", "lease_lost"].includes(codeOf(error) ?? "")) {
             throw error;
           }
@@ -122,7 +122,7 @@ export async function takeLock(
       const entry = held && !isQueued
         ? { created: revision, revision }
         : await inLine((signal) => turn(setup, { table, key, revision }, lease, signal));
-      // After a pause the answer may be older than the lease.
+      // After a process pause, the lease may have expired since the response.
       if (entry === undefined || !lease.held) continue;
       const record = { table, key, revision: entry.revision };
       return new HeldLock(setup, name, entry.created, record, lease);
@@ -136,7 +136,7 @@ export async function takeLock(
 }
 
 /**
- * Checks what a lock, an election, a job or a store is called: a table's name has room for it.
+ * Checks that the name of a lock, election, job or store fits in a table name.
  * @throws `invalid_argument`.
  */
 export function checkName(name: unknown): void {
@@ -208,7 +208,7 @@ function warnIfOwn(host: Host, name: string, table: string, lease: Lease | undef
   host.log.warn("Aborted waiting for a lock that this node already holds", fields);
 }
 
-/** Deletes a record, however long that takes; its lease ends at the latest when this node does. */
+/** Deletes a record, and retries until it succeeds or the lease ends. */
 async function takeBack(
   { host, engine }: LockSetup,
   { table, key }: Pick<TableEntry, "table" | "key">,
@@ -218,9 +218,9 @@ async function takeBack(
       await engine.commit({ then: [{ table, key }] });
       return;
     } catch (error) {
-      // What was bound to a lease that is lost is deleted with it.
+      // The record is deleted with its lease.
       if (codeOf(error) === "closed" || codeOf(error) === "lease_lost") return;
-      if (codeOf(error) === "permission_denied") return; // It was not written either.
+      if (codeOf(error) === "permission_denied") return; // It was never written.
       host.log.debug("Cannot release a lock yet", { table, ...errorFields(error) });
       await backOff(host, retries, failures);
     }
@@ -229,12 +229,12 @@ async function takeBack(
 
 class HeldLock implements Lock {
   readonly name: string;
-  /** When its record was first written; that may have been written anew since, for another lease. */
+  /** The revision at which the record was created. It may have been rewritten for a new lease. */
   readonly epoch: number;
   readonly record: Required<TableComparison>;
   readonly #setup: LockSetup;
   readonly #lease: Lease;
-  /** Made for whoever asks for the signal: most holders do not. */
+  /** Created on demand, because most holders never read the signal. */
   #over: AbortController | undefined;
   readonly #lost = () => this.#end();
   #isLetGo = false;
@@ -285,7 +285,7 @@ class HeldLock implements Lock {
     this.#isLetGo = true;
     ownLocks.get(this.#lease)?.delete(this.record.table);
     this.#end();
-    // With its lease the lock ends as well.
+    // The lock also ends with its lease.
     await orAborted(takeBack(this.#setup, this.record), this.#lease.signal).catch(() => {});
   }
 
@@ -307,8 +307,8 @@ class HeldLock implements Lock {
 }
 
 /**
- * What is to be said with calls and messages that are made under a lock.
- * @throws `invalid_argument` if its name is too long for that.
+ * Returns the fencing options for calls and messages under a lock.
+ * @throws `invalid_argument` if the lock's name is too long for an affinity key.
  */
 function fenceOf(table: string, epoch: number): Fence {
   if (new TextEncoder().encode(table).length <= 64) return { affinity: table, fencingEpoch: epoch };

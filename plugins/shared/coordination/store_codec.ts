@@ -106,7 +106,7 @@ export class StoreCodec {
     });
   }
 
-  /** Rejects with the schema's complaint about the value itself, or else with `otherwise`. */
+  /** Rejects with the schema's error for the value itself, or else with `otherwise`. */
   async #refuse(key: string, value: unknown, otherwise: string): Promise<never> {
     const { issues } = await parseValue(this.#schema, value);
     const message = issues && `${this.#place(key)} was not written: ${sentenceOf(issues)}`;

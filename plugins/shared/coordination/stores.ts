@@ -48,9 +48,9 @@ export function storeTable(name: string): string {
   return `store/${name}`;
 }
 
-/** How often {@linkcode SharedStore.update} tries at once. */
+/** The number of attempts of {@linkcode SharedStore.update} before it backs off. */
 const promptUpdates = 5;
-/** Its waits after that: of all who try together, only one gets through. */
+/** The backoff after that. Of concurrent updates, only one succeeds each time. */
 const pauses = { initial: 10, cap: 1000, least: 0 };
 
 /** After a page with skipped records, at least this many are read next. */
@@ -239,7 +239,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     const then: TableWrite[] = [];
     for (const [key, value] of values) {
       checkKey(key);
-      // Awaiting a value that is no promise would cost as much as all the rest.
+      // Awaiting a plain value would double the cost of a write.
       const encoding = value === undefined ? undefined : this.#codec.encode(key, value);
       then.push({ table, key, value: encoding instanceof Promise ? await encoding : encoding });
       if (at !== undefined && value !== undefined) then.push(expiryWrite({ table, key, at }));
