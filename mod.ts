@@ -26,7 +26,7 @@ import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { catalog } from "./plugins/mod.ts";
-// What plugins of the user's own import: loaded beforehand, it takes them no permission to read it.
+// Preloaded, so that a user's plugins can import it without read permission.
 // @ts-types="./core/node/opaque.d.ts"
 import "./plugin.ts";
 
@@ -50,8 +50,8 @@ export function createNode(options: NodeOptions = {}): Promise<Node> {
 }
 
 if (import.meta.main) {
-  // Loaded here only, so that whoever imports the library does not carry it. Not awaited: a
-  // plugin that imports this module is loaded once this module has been evaluated, not before.
+  // Imported lazily, so that users of the library do not load it. Not awaited: a plugin that
+  // imports this module can load only after this module has been evaluated.
   /* @ts-types="./core/node/opaque.d.ts" */
   import("./cli/start.ts").then(({ start }) => start(import.meta.url));
 }

@@ -140,7 +140,7 @@ class MemoryCluster implements TestCluster {
   #started = 0;
   /** Some node bootstraps the Raft group, or has done so. */
   #hasFounder: boolean;
-  /** The start before the next one: a node's seeds are those who run when it starts. */
+  /** Serializes starts, because a node's seeds are the nodes that run when it starts. */
   #turn: Promise<unknown> = Promise.resolve();
 
   constructor(linkTimeoutMs: number, hasFounder: boolean) {
@@ -200,11 +200,11 @@ class MemoryCluster implements TestCluster {
     return node;
   }
 
-  /** The databases of a node, as a machine that is its own would keep them from start to start. */
+  /** Returns an adapter that gives a node in-memory databases, which survive its restarts. */
   #withDatabases(id: string): (entries: Entry[]) => Entry[] {
     let kept = this.#databases.get(id);
     if (kept === undefined) this.#databases.set(id, kept = new SimDatabases());
-    let plugin: Entry["plugin"] | undefined; // Another at each reload would restart the links.
+    let plugin: Entry["plugin"] | undefined; // A new plugin at each reload would restart the links.
     return (entries) =>
       entries.map((entry) =>
         entry.id === "databases"
@@ -245,7 +245,7 @@ class MemoryCluster implements TestCluster {
     await Promise.all(this.nodes.map((node) => this.#linkedToAll(node, late.signal)));
   }
 
-  /** Hears of every link before it looks, so that none is missed in between. */
+  /** Subscribes to events before it checks the links, so that none is missed. */
   async #linkedToAll(node: Node, late: AbortSignal): Promise<void> {
     const events = node.events({ capacity: 1, signal: late });
     try {
@@ -264,7 +264,7 @@ class MemoryCluster implements TestCluster {
     }
   }
 
-  /** Whom a node is not linked to but could be: at least one of the two listens. */
+  /** Returns the ids of the nodes that a node is not linked to, although one of the two listens. */
   #unlinked(node: Node): string[] {
     if (!this.nodes.includes(node)) return [];
     const linked = new Set(

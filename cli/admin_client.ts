@@ -1,9 +1,9 @@
 /**
- * Asking a running node.
+ * Finds a running node's admin endpoint and sends requests to it.
  *
- * The endpoint is named (`--admin`, MYCNET_ADMIN), or found: every running
- * node notes in its state folder where its endpoint listens. A crash leaves a
- * note behind, so where several notes lie, only the nodes that answer count.
+ * The endpoint is either given (`--admin`, MYCNET_ADMIN) or discovered: every running node writes
+ * its admin address to a note file in its state folder. A crash leaves the file behind, so if there
+ * are several, only nodes that respond count.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { adminNotePath, adminTokenPath, readNote } from "../plugins/shared/http/token_files.ts";
@@ -17,7 +17,7 @@ import { onAbort } from "../core/kit/within.ts";
 import { unquote } from "../core/kit/text_input.ts";
 import { errorReason } from "../core/kit/error_reason.ts";
 
-/** Options of every command that asks a node. */
+/** The options of every command that connects to a node. */
 export const adminOptions = {
   admin: { type: "string", value: "URL", description: "The URL of the node's admin endpoint." },
   token: { type: "string", value: "T", description: "The admin token. Prefer MYCNET_TOKEN." },
@@ -35,23 +35,23 @@ export const adminOptions = {
   },
 } as const satisfies OptionSpecs;
 
-/** An endpoint and what lets one in. */
+/** An admin endpoint and its token. */
 export interface AdminTarget {
   /** `http://host:port`. */
   readonly address: string;
   readonly token: string | undefined;
 }
 
-/** How long an answer may take unless the caller says otherwise, in ms. */
+/** The default timeout for a response, in ms. */
 const answerMs = 30_000;
-/** How long a node may take to show that it runs, in ms. */
+/** The timeout of a liveness probe, in ms. */
 const probeMs = 1000;
-/** How long a stream may bring no byte: three of the endpoint's heartbeats. */
+/** The idle timeout of a stream: three of the endpoint's heartbeats. */
 const maxQuietSeconds = 45;
 
 type Context = CommandContext<typeof adminOptions>;
 
-/** A node that has left a note. */
+/** A node that has a note file in the state folder. */
 interface NotedNode extends AdminTarget {
   readonly id: string;
 }
@@ -62,11 +62,11 @@ async function readToken(stateDir: string, id: string): Promise<string | undefin
     return text && unquote(text);
   } catch (error) {
     if (codeOf(error) === "state_key_missing") throw error;
-    return undefined; // The refusal that follows says what to do.
+    return undefined; // The node's 401 response explains the remedy.
   }
 }
 
-/** Every node with a note in the state folder, by id. */
+/** Lists the nodes that have a note file in the state folder. */
 async function notedNodes(stateDir: string): Promise<readonly NotedNode[]> {
   const found: NotedNode[] = [];
   for (const { name } of await entriesIn(`${stateDir}/nodes`)) {
@@ -77,7 +77,7 @@ async function notedNodes(stateDir: string): Promise<readonly NotedNode[]> {
   return found;
 }
 
-/** Fetches with a limit in time until the answer's head; the limit is an error of ours. */
+/** Fetches with a timeout for the response headers. @throws `timeout` or `node_unreachable`. */
 async function fetchWithin(
   host: Host,
   limitMs: number,
@@ -87,8 +87,8 @@ async function fetchWithin(
 ): Promise<Response> {
   signal.throwIfAborted();
   const own = new AbortController();
-  // It goes on to cancel the body. A listener would have to go once that is read, and many requests
-  // may be made of one signal.
+  // The signal must still cancel the body. A listener would have to be removed once the body is
+  // read, because many requests may share one signal.
   const ended = AbortSignal.any([signal, own.signal]);
   using _timer = host.after(limitMs, () => {
     own.abort(new MycnetError("timeout", `${url} did not answer within ${limitMs} ms`));
@@ -106,7 +106,7 @@ async function fetchWithin(
   }
 }
 
-/** True if something answers there. */
+/** Probes the endpoint. Any response counts. */
 async function answers({ runtime, signal }: Context, { address }: AdminTarget): Promise<boolean> {
   try {
     const response = await fetchWithin(runtime.host, probeMs, signal, `${address}/livez`, {});
@@ -118,14 +118,14 @@ async function answers({ runtime, signal }: Context, { address }: AdminTarget): 
   }
 }
 
-/** The origin of a URL as the user wrote it; `host:port`, as `mycnet node --admin` takes it, is one. */
+/** Returns the origin of a URL, or of a `host:port` as `mycnet node --admin` accepts it. */
 function originOf(text: string): string {
   const url = /^[\w.-]+:\d+$|^\[[\da-f:]+\]:\d+$/i.test(text) ? `http://${text}` : text;
   if (/^https?:\/\//.test(url) && URL.canParse(url)) return new URL(url).origin;
   throw new MycnetError("usage", `--admin ${JSON.stringify(text)}: expected http://host:port`);
 }
 
-/** One of the nodes with notes. */
+/** Chooses the node named by `--node`, or else the only one that is running. */
 async function choose(
   context: Context,
   nodes: readonly NotedNode[],
@@ -164,14 +164,14 @@ async function choose(
 }
 
 /**
- * Finds the endpoint to ask.
+ * Finds the admin endpoint that a command connects to.
  * @throws `node_unreachable`, `node_ambiguous` or `usage`.
  */
 export async function findAdmin(context: Context): Promise<AdminTarget> {
   const { io, options } = context;
   const given = options.admin ?? io.env("MYCNET_ADMIN");
   const token = unquote(options.token ?? io.env("MYCNET_TOKEN") ?? "") || undefined;
-  // Both given: nothing to look up, and no configuration to stumble over.
+  // With both given, skip the configuration, which might be invalid.
   if (given && token) return { address: originOf(given), token };
   const stateDir = await stateFolder(io, options);
   const nodes = await notedNodes(stateDir);
@@ -183,7 +183,7 @@ export async function findAdmin(context: Context): Promise<AdminTarget> {
   return { address, token: token || own };
 }
 
-/** What a problem document says, as an error of ours with what the document has beside it. */
+/** Converts a problem document to a `MycnetError`, keeping its extension fields. */
 export function errorOf(document: unknown, otherwise: string): MycnetError {
   const { code, reason, detail, remedy, mayHaveRun, error, data } = (document ?? {}) as Partial<
     Record<string, unknown>
@@ -202,10 +202,10 @@ export function errorOf(document: unknown, otherwise: string): MycnetError {
   );
 }
 
-/** What a node said no with. */
+/** Converts an error response to a `MycnetError`. */
 async function refusal(response: Response, url: string): Promise<MycnetError> {
   const { status, headers } = response;
-  // Where it is not ours, the status has to do.
+  // If the body is no problem document, only the status is reported.
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
   if (errorReason(error) === "no_route") {
@@ -214,7 +214,8 @@ async function refusal(response: Response, url: string): Promise<MycnetError> {
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",
     });
   }
-  // The endpoint itself asks for a token; a service that answers `unauthenticated` means something else.
+  // Only the endpoint's own challenge is about the admin token. A service may also answer
+  // `unauthenticated`.
   if (status !== 401 || !headers.has("www-authenticate")) return error;
   return new MycnetError("unauthenticated", error.message, {
     remedy: "Pass the node's admin token with --token or MYCNET_TOKEN. It is in " +
@@ -241,11 +242,11 @@ export interface AskOptions {
   readonly method?: "GET" | "POST" | "PUT" | "DELETE";
   readonly body?: BodyInit;
   readonly headers?: Readonly<Record<string, string>>;
-  /** How long until the answer's head, in ms. Default 30 s. */
+  /** The timeout for the response headers, in ms. Default 30 s. */
   readonly limitMs?: number;
 }
 
-/** A client of one node's endpoint. Every method throws the node's problems as errors with their code and remedy. */
+/** A client of one node's admin endpoint. Error responses are thrown with their code and remedy. */
 export class AdminClient {
   /** `http://host:port`. */
   readonly address: string;
@@ -253,7 +254,7 @@ export class AdminClient {
   readonly #host: Host;
   readonly #signal: AbortSignal;
 
-  /** Asks `target` until `signal` aborts. */
+  /** `signal` cancels every request of the client. */
   constructor(target: AdminTarget, host: Host, signal: AbortSignal) {
     this.address = target.address;
     this.#target = target;
@@ -261,12 +262,12 @@ export class AdminClient {
     this.#signal = signal;
   }
 
-  /** Finds the node that a command is about. */
+  /** Creates a client for the node that the command's options select. */
   static async open(context: Context): Promise<AdminClient> {
     return new AdminClient(await findAdmin(context), context.runtime.host, context.signal);
   }
 
-  /** An answer that is no problem, its body unread. */
+  /** Sends a request and returns a successful response with its body unread. */
   async ask(path: string, options: AskOptions = {}): Promise<Response> {
     const { method = "GET", body, headers, limitMs = answerMs } = options;
     const { token } = this.#target;
@@ -284,14 +285,14 @@ export class AdminClient {
     throw await refusal(response, url);
   }
 
-  /** A JSON answer. The shape is the endpoint's promise. */
+  /** Gets a JSON response. Its shape is not validated. */
   async get<T>(path: string, limitMs?: number): Promise<T> {
     return await (await this.ask(path, { limitMs })).json() as T;
   }
 
   /**
-   * The items of a stream that has no end of its own, until the signal aborts.
-   * They fail with `node_unreachable` when the node stops, or falls silent.
+   * Yields the items of an endless event stream until the signal aborts. Iteration throws
+   * `node_unreachable` if the node stops or the stream is idle for too long.
    */
   async follow<T>(path: string): Promise<AsyncIterable<T>> {
     const { body } = await this.ask(path, { headers: { accept: "text/event-stream" } });
@@ -300,7 +301,7 @@ export class AdminClient {
 
   async *#items<T>(body: ReadableStream<Uint8Array>): AsyncGenerator<T> {
     const silent = new AbortController();
-    // Counted in beats, so that the time in which a pager holds us up is not taken for silence.
+    // Counted in timer ticks, so that time spent blocked on a pager does not count as idle.
     let quietSeconds = 0;
     using _watch = this.#host.every(1000, () => {
       if (++quietSeconds > maxQuietSeconds) silent.abort();
@@ -330,7 +331,7 @@ export class AdminClient {
     });
   }
 
-  /** A JSON answer to a JSON body. */
+  /** Posts a JSON body and returns the JSON response. */
   async post<T>(path: string, body: unknown, limitMs?: number): Promise<T> {
     const response = await this.ask(path, {
       method: "POST",
@@ -342,37 +343,36 @@ export class AdminClient {
   }
 }
 
-// Reading server-sent events (WHATWG HTML, 9.2.6), as far as our own endpoint sends them.
+// A parser for server-sent events (WHATWG HTML, 9.2.6), limited to what the admin endpoint sends.
 //
-// Each character is looked at once, however the bytes are cut: a line that is
-// not whole yet waits as the pieces it came in, and an event that is not whole
-// yet as the lines of it that matter. What waits is bounded.
+// Each character is scanned once, however the bytes are chunked: an incomplete line is buffered as
+// its chunks, and an incomplete event as its data lines. The buffers are bounded.
 
-/** One event. */
+/** A server-sent event. */
 export interface ServerEvent {
-  /** `message` where it has no name. */
+  /** `message` for an unnamed event. */
   readonly name: string;
   readonly data: string;
 }
 
-/** The longest event that is taken, in characters; more is no endpoint of ours. */
+/** The maximum length of an event, in characters. The admin endpoint sends none longer. */
 export const maxEventLength: number = 32 * 1024 * 1024;
 
-/** What a line costs beside its characters, so that empty ones are not free. */
+/** The overhead charged for each line, so that empty lines count towards the limit. */
 const lineCost = 16;
 
-/** The event that is arriving. */
+/** An event whose lines are still arriving. */
 class PartialEvent {
   #name = "message";
   #data: string[] = [];
   #length = 0;
 
-  /** Characters held, with the cost of each line. */
+  /** The buffered characters, including the overhead of each line. */
   get length(): number {
     return this.#length;
   }
 
-  /** A whole line of it. */
+  /** Adds a complete line. */
   line(line: string): void {
     const colon = line.indexOf(":");
     const field = colon < 0 ? line : line.slice(0, colon);
@@ -384,7 +384,7 @@ class PartialEvent {
     }
   }
 
-  /** An empty line ends it; undefined if it carries no data. */
+  /** Returns the event, or undefined if it has no data, and resets. Call it at an empty line. */
   take(): ServerEvent | undefined {
     const name = this.#name;
     const data = this.#data;
@@ -396,7 +396,7 @@ class PartialEvent {
 }
 
 /**
- * The events of a body, until it ends; an event that is torn off by the end is none.
+ * Yields the events of a response body. A truncated last event is dropped.
  * @throws `too_large` for an event longer than {@linkcode maxEventLength}.
  */
 export async function* readEvents(body: ReadableStream<Uint8Array>): AsyncGenerator<ServerEvent> {
@@ -406,7 +406,7 @@ export async function* readEvents(body: ReadableStream<Uint8Array>): AsyncGenera
   let waiting = 0;
   for await (const chunk of body) {
     const lines = decoder.decode(chunk, { stream: true }).replaceAll("\r", "").split("\n");
-    // What stands behind the last line break waits for its own.
+    // The text after the last line break is an incomplete line.
     const rest = lines.pop()!;
     for (const end of lines) {
       const line = pieces.length === 0 ? end : pieces.join("") + end;

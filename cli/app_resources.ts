@@ -9,9 +9,9 @@
 import type { Host } from "../core/kernel/host.ts";
 import { resourceOf } from "./module.ts";
 
-/** How long open connections have from the start of the node's stop, in ms. */
+/** The grace period for open connections, from the start of the node's shutdown, in ms. */
 const drainMs = 5000;
-/** How long they have at least after the node has stopped, in ms. */
+/** The minimum grace period after the node has stopped, in ms. */
 const leastMs = 1000;
 
 /** The resources of one application. Create it before the module is loaded. */

@@ -1,6 +1,6 @@
 /**
- * What a command is: its options as data, and `run`. Help, parsing and
- * the errors about both are made from the data, for all commands alike.
+ * The definition of a command: its options as data, and a `run` function. Help, argument parsing
+ * and usage errors are derived from that data.
  */
 import { parseArgs } from "node:util";
 import { MycnetError } from "../core/kernel/errors.ts";
@@ -11,14 +11,14 @@ import type { CliRuntime } from "./runtime.ts";
 
 export { exitCodes } from "./output.ts";
 
-/** One option, in the terms of node:util's parseArgs, with what help says of it. */
+/** An option as node:util's `parseArgs` takes it, with its help text. */
 export interface OptionSpec {
   readonly type: "string" | "boolean";
   /** One letter. */
   readonly short?: string;
   /** May be given several times. */
   readonly multiple?: boolean;
-  /** What stands for the value in help, e.g. `"URL"`. */
+  /** The placeholder for the value in help, e.g. `"URL"`. */
   readonly value?: string;
   readonly description: string;
 }
@@ -26,15 +26,15 @@ export interface OptionSpec {
 /** Options by their long names. */
 export type OptionSpecs = Readonly<Record<string, OptionSpec>>;
 
-/** What was given for an option. */
+/** The parsed value of an option. */
 type OptionValue<S extends OptionSpec> = S["type"] extends "boolean" ? boolean
   : S["multiple"] extends true ? readonly string[]
   : string | undefined;
 
-/** What was given for all options; those not given are false, empty or undefined. */
+/** The parsed values of all options. An absent option is false, empty or undefined. */
 export type OptionValues<O extends OptionSpecs> = { readonly [K in keyof O]: OptionValue<O[K]> };
 
-/** What a command works with. */
+/** The arguments and dependencies of a running command. */
 export interface CommandContext<O extends OptionSpecs = OptionSpecs> {
   readonly io: CliIo;
   readonly out: Output;
@@ -42,9 +42,8 @@ export interface CommandContext<O extends OptionSpecs = OptionSpecs> {
   /** All commands of the program. */
   readonly commands: Commands;
   readonly options: OptionValues<O>;
-  /** What stands on the line besides options. */
   readonly positionals: readonly string[];
-  /** Aborts at the first signal, with code `cancelled`; never for a command that handles signals itself. */
+  /** Aborts at the first signal, with code `cancelled`. Never aborts if `handlesSignals` is set. */
   readonly signal: AbortSignal;
 }
 
@@ -56,16 +55,16 @@ export interface Command {
   readonly usage: readonly string[];
   /** Paragraphs for the command's own help. */
   readonly details?: string;
-  /** How many positionals it takes at most. Default 0. */
+  /** The maximum number of positional arguments. Default 0. */
   readonly maxPositionals?: number;
   readonly options: OptionSpecs;
-  /** True: it deals with signals itself. Default false. */
+  /** Whether the command handles process signals itself. Default false. */
   readonly handlesSignals?: boolean;
-  /** Does it; the answer is the exit code. An error thrown is printed with its remedy. */
+  /** Runs the command and returns the exit code. A thrown error is printed with its remedy. */
   run(context: CommandContext): Promise<number>;
 }
 
-/** Commands by name, each loaded when it is wanted. */
+/** Commands by name, each loaded on demand. */
 export type Commands = Readonly<Record<string, () => Promise<Command>>>;
 
 /** A command with the types of its options. */
@@ -78,7 +77,7 @@ export interface CommandDefinition<O extends OptionSpecs> extends Omit<Command, 
 export function defineCommand<const O extends OptionSpecs>(
   definition: CommandDefinition<O>,
 ): Command {
-  // The parser fills `options` from the very specs that O is made of.
+  // The parser fills `options` from the same specs that define O.
   return definition as unknown as Command;
 }
 
@@ -88,7 +87,7 @@ export const commonOptions = {
   help: { type: "boolean", short: "h", description: "Show this help." },
 } as const satisfies OptionSpecs;
 
-/** A line taken apart. */
+/** A parsed command line. */
 export interface ParsedLine {
   readonly options: OptionValues<OptionSpecs>;
   readonly positionals: readonly string[];
@@ -104,7 +103,7 @@ function usage(message: string): MycnetError {
   return new MycnetError("usage", message);
 }
 
-/** `--name` as the user wrote it. */
+/** Validates an option token and returns its spec. @throws `usage`. */
 function checkToken(
   token: { readonly name: string; readonly rawName: string; readonly value?: string },
   specs: OptionSpecs,
@@ -127,7 +126,7 @@ function checkToken(
 }
 
 /**
- * Takes the arguments after the command's name apart.
+ * Parses the arguments after the command's name.
  * @throws `usage`.
  */
 export function parseLine(name: string, command: Command, args: readonly string[]): ParsedLine {
@@ -140,7 +139,8 @@ export function parseLine(name: string, command: Command, args: readonly string[
         { type, multiple: true, ...(short === undefined ? {} : { short }) },
       ]),
     ),
-    strict: false, // Our own errors below name the nearest option.
+    // The errors below suggest the closest option, which those of strict mode do not.
+    strict: false,
     allowPositionals: true,
     tokens: true,
   });
@@ -174,7 +174,7 @@ export function keyValue(text: string, option: string): readonly [string, string
   return [text.slice(0, at), text.slice(at + 1)];
 }
 
-/** The tags that `--tag name=value` named, each time it was given. @throws `usage`. */
+/** Parses the values of a repeated `--tag name=value`. @throws `usage`. */
 export function tagsIn(given: readonly string[]): Readonly<Record<string, string>> {
   return Object.fromEntries(given.map((it) => keyValue(it, "--tag")));
 }

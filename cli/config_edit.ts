@@ -1,7 +1,4 @@
-/**
- * Writing into the `mycnet` key of a deno.json without disturbing the rest:
- * comments, order and indentation stay as their author left them.
- */
+/** Edits the `mycnet` key of a deno.json, preserving comments, order and indentation. */
 import { applyEdits, modify, parse } from "jsonc-parser";
 import { dirname, join, resolve } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
@@ -12,7 +9,7 @@ import { configOf } from "./state_folder.ts";
 import { unlessMissing } from "../plugins/shared/state_files.ts";
 import { readText } from "../core/kit/text_input.ts";
 
-/** A file that declares a node, or will. */
+/** A configuration file, which need not exist yet. */
 export interface EditableConfig {
   /** Absolute. */
   readonly path: string;
@@ -42,8 +39,8 @@ async function loadIfThere(path: string): Promise<EditableConfig | undefined> {
 }
 
 /**
- * The file to write to: the one named, else the nearest that has a `mycnet`
- * key, else the deno.json of the working directory, which need not exist.
+ * Returns the file to edit: the given one, or the nearest with a `mycnet` key, or the working
+ * directory's deno.json, which need not exist.
  */
 export async function editableConfig(
   io: CliIo,
@@ -64,18 +61,18 @@ export async function editableConfig(
   return { path: resolve(io.cwd, candidates[0]), text: undefined, value: undefined };
 }
 
-/** Spaces or a tab, by the first indented line. */
+/** Detects spaces or tabs from the first indented line. */
 function indentation(text: string): { readonly insertSpaces: boolean; readonly tabSize: number } {
   const indent = /^([ \t]+)\S/m.exec(text)?.[1] ?? "  ";
   return { insertSpaces: !indent.startsWith("\t"), tabSize: Math.min(indent.length, 8) };
 }
 
-/** The text with the settings made; what is already so is not touched. */
+/** Applies settings to a file's text. Values that are already equal are not touched. */
 export function withSettings(text: string, settings: readonly Setting[]): string {
   return withKeys(text, settings.map(({ path, value }) => ({ path: ["mycnet", ...path], value })));
 }
 
-/** The same for settings whose paths start at the top of the file. */
+/** Like `withSettings`, for paths that start at the top of the file. */
 export function withKeys(text: string, settings: readonly Setting[]): string {
   const start = text.trim() === "" ? "{}\n" : text;
   const formattingOptions = {
@@ -90,12 +87,12 @@ export function withKeys(text: string, settings: readonly Setting[]): string {
   }, start);
 }
 
-/** Writes a configuration whole or not at all, keeping its mode. */
+/** Writes a configuration file atomically, keeping its mode. */
 export async function writeConfig(path: string, text: string): Promise<void> {
   // A Latin-1 comment was read as U+FFFD. Refuse the file rather than write that back.
   if (text.includes("\ufffd")) await readText(path).catch(unlessMissing);
   await Deno.mkdir(dirname(path), { recursive: true });
-  // A link is followed, so that what it points to is written and not replaced.
+  // Follow a symbolic link, so that its target is written and the link survives.
   const target = await Deno.realPath(path).catch(() => path);
   const mode = await Deno.stat(target).then((it) => it.mode ?? undefined, () => undefined);
   const draft = join(dirname(target), `.${Deno.pid}.mycnet.tmp`);

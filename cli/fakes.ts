@@ -1,4 +1,4 @@
-/** A terminal, and a runtime, for the tests of the command line. */
+/** A fake terminal and runtime for the tests of the command line. */
 import { createHost } from "../core/kernel/real_host.ts";
 import type { CliIo, CliSignal, CliWriter } from "./io.ts";
 import { runCli } from "./mod.ts";
@@ -15,7 +15,7 @@ export class FakeWriter implements CliWriter {
   }
 }
 
-/** The outside, in memory. */
+/** An in-memory `CliIo`. */
 export class FakeIo implements CliIo {
   readonly stdout = new FakeWriter();
   readonly stderr = new FakeWriter();
@@ -23,7 +23,7 @@ export class FakeIo implements CliIo {
   readonly #handlers = new Set<(signal: CliSignal) => void>();
   stdin: ReadableStream<Uint8Array> = input("");
   cwd = "/nonexistent";
-  /** Told of each handler that comes. */
+  /** Called when a signal handler is added. */
   onHandler: () => void = () => {};
 
   env(name: string): string | undefined {
@@ -36,19 +36,19 @@ export class FakeIo implements CliIo {
     return { [Symbol.dispose]: () => void this.#handlers.delete(handler) };
   }
 
-  /** Sends a signal; tells whether anybody listened. */
+  /** Sends a signal, and returns whether it had a handler. */
   signal(signal: CliSignal): boolean {
     for (const handler of [...this.#handlers]) handler(signal);
     return this.#handlers.size > 0;
   }
 }
 
-/** Standard input that holds a text. */
+/** Creates standard input from a string. */
 export function input(text: string): ReadableStream<Uint8Array> {
   return new Blob([text]).stream();
 }
 
-/** A node that only remembers. */
+/** A node that only records its stops. */
 export class FakeRunningNode implements RunningNode {
   readonly id = "a";
   readonly addresses = ["tls://127.0.0.1:7000"];
@@ -57,7 +57,7 @@ export class FakeRunningNode implements RunningNode {
   readonly stops: string[] = [];
   restarting = false;
   readonly #closed = Promise.withResolvers<void>();
-  /** What stopping waits for. */
+  /** `stop` waits for this promise. */
   drain: Promise<void> = Promise.resolve();
 
   plugins() {
@@ -75,7 +75,7 @@ export class FakeRunningNode implements RunningNode {
   }
 }
 
-/** A runtime that starts what it is given. */
+/** A runtime that records its start options and returns the result of `start`. */
 export class FakeRuntime implements CliRuntime {
   readonly version = "0.1.0";
   readonly host = createHost();
@@ -102,7 +102,7 @@ export class FakeRuntime implements CliRuntime {
   }
 }
 
-/** What a command line did. */
+/** The exit code and output of a command line. */
 export interface Ran {
   readonly code: number;
   readonly out: string;
@@ -120,7 +120,7 @@ export async function cli(
   return { code, out: io.stdout.text, err: io.stderr.text };
 }
 
-/** Runs a test in a folder of its own. */
+/** Runs a test in a temporary folder. */
 export async function inFolder(test: (folder: string) => Promise<void>): Promise<void> {
   const folder = await Deno.realPath(await Deno.makeTempDir());
   try {

@@ -1,9 +1,9 @@
 /**
- * Following a node for longer than one connection lasts.
+ * Follows a node's event stream across reconnects.
  *
- * Once a stream has begun, only Ctrl-C or a refused token ends it: the node is looked for again each
- * second, since it may come back with another port or token. A node that has started anew knows no
- * place in its former streams, so it is asked for all that it has, and what was shown is left out here.
+ * Once the stream has started, only Ctrl-C or a rejected token ends it. The node is looked up again
+ * every second, because it may return with another port or token. A restarted node cannot resume an
+ * earlier stream, so its whole history is requested, and duplicates are filtered out here.
  */
 import { codeOf, MycnetError } from "../core/kernel/errors.ts";
 import { AdminClient, type adminOptions } from "./admin_client.ts";
@@ -12,17 +12,19 @@ import { printable } from "./output.ts";
 
 const pauseMs = 1000;
 
-/** Who hears how the connection does. */
+/** Callbacks for connection outages. */
 export interface Outages {
-  /** Items have stopped, and will begin from the start. Once for each outage, with a line to show. */
+  /**
+   * Called once for each outage, with a line to show. The items will restart from the beginning.
+   */
   lost(notice: string): void;
-  /** The first item after that follows. */
+  /** Called before the first item after an outage. */
   back?(): void;
 }
 
 /**
- * The items at `path`, until the command's signal aborts.
- * @throws what the first request fails with; later only `unauthenticated`.
+ * Yields the items at `path` until the command's signal aborts.
+ * @throws any error of the first request; later only `unauthenticated`.
  */
 export async function* following<T>(
   context: CommandContext<typeof adminOptions>,
@@ -57,17 +59,24 @@ export async function* following<T>(
   }
 }
 
-/** How far the history of each node is known, by that node's own clock. */
+/**
+ * Deduplicates replayed history by tracking the latest entry of each node, on that node's clock.
+ */
 export class Bookmarks {
-  /** The latest time, how many entries have it, and how many of those are yet to come again. */
+  /**
+   * The latest time, the number of entries with that time, and how many of those are still to be
+   * replayed.
+   */
   readonly #marks = new Map<string, { at: number; count: number; due: number }>();
 
-  /** What is known may come once more. */
+  /** Prepares for a replay of the known entries. */
   rewind(): void {
     for (const mark of this.#marks.values()) mark.due = mark.count;
   }
 
-  /** Takes a node's next entry. Past the mark all are new, even if its clock is set back. */
+  /**
+   * Records a node's next entry. After the mark every entry is new, even if the clock is set back.
+   */
   isNew(node: string, at: number): boolean {
     const mark = this.#marks.get(node);
     if (mark === undefined || at > mark.at) this.#marks.set(node, { at, count: 1, due: 0 });

@@ -1,37 +1,36 @@
 /**
- * The outside of the command line: writers, input, environment, signals. All
- * commands go through it, so that tests can stand in for a terminal.
+ * The command line's I/O: output, input, environment and signals. All commands use it, so that
+ * tests can replace the terminal.
  */
 import { codeOf } from "../core/kernel/errors.ts";
 import { readEnvIfAllowed, readTextStream } from "../core/kit/text_input.ts";
 
-/** A way out. Writing never throws: a pipe may break and a terminal close at any moment. */
+/** An output stream. Writing never throws, because a pipe or terminal may close at any moment. */
 export interface CliWriter {
   write(text: string): void;
-  /** True when a person reads it. */
   readonly isTerminal: boolean;
-  /** How many lines its terminal has now, if that is known. */
+  /** The current height of the terminal, if known. */
   readonly rows?: number | undefined;
-  /** True once a write has failed; nothing more gets out. */
+  /** True once a write has failed. Later writes are dropped. */
   readonly broken: boolean;
-  /** True if that was for lack of space, and not because the reader has gone. */
+  /** True if the write failed for lack of space, and not because the reader has exited. */
   readonly isDiskFull?: boolean;
 }
 
 /** The signals that end a program. */
 export type CliSignal = "SIGINT" | "SIGTERM" | "SIGHUP";
 
-/** What the command line touches besides files and the network. */
+/** The command line's interface to its process, apart from files and the network. */
 export interface CliIo {
   readonly stdout: CliWriter;
   readonly stderr: CliWriter;
-  /** Standard input; locked by whoever reads it. */
+  /** Reading locks the stream. */
   readonly stdin: ReadableStream<Uint8Array>;
   /** An environment variable; undefined if it is unset, empty or not permitted. */
   env(name: string): string | undefined;
   /** The working directory, absolute. */
   readonly cwd: string;
-  /** Runs the handler at each signal until disposed. While a handler stands, signals do not end the process. */
+  /** Calls the handler for each signal until disposed. Meanwhile signals do not end the process. */
   onSignal(handler: (signal: CliSignal) => void): Disposable;
 }
 
@@ -87,7 +86,7 @@ export function safeWriter(output: RawOutput): CliWriter {
 
 const signals: readonly CliSignal[] = ["SIGINT", "SIGTERM", "SIGHUP"];
 
-/** The real outside. */
+/** Returns the I/O of the current Deno process. */
 export function denoIo(): CliIo {
   return {
     stdout: safeWriter(Deno.stdout),

@@ -1,7 +1,8 @@
 /**
- * Logging of a node that the command line runs: LogTape, configured here and
- * nowhere else, so that libraries which log through LogTape land in the same
- * stream. Lines go to standard error, as text for people or JSON for programs.
+ * Logging for a node that the command line runs.
+ *
+ * LogTape is configured only here, so that libraries which use it log to the same stream. Lines go
+ * to standard error, as text or JSON.
  */
 import {
   configure,
@@ -14,7 +15,7 @@ import type { LogFields, LogLevel, LogSink } from "../core/kernel/host.ts";
 import type { CliWriter } from "./io.ts";
 import { printable } from "./output.ts";
 
-/** How lines look. */
+/** The format of log lines. */
 export type LogFormat = "text" | "json";
 
 /** All formats. */
@@ -23,7 +24,7 @@ export const logFormats: readonly LogFormat[] = ["text", "json"];
 /** All levels, lowest first. */
 export const logLevels: readonly LogLevel[] = ["debug", "info", "warn", "error"];
 
-/** Where a node's log lines go until disposed. */
+/** A log sink that is open until disposed. */
 export interface OpenLog extends AsyncDisposable {
   readonly sink: LogSink;
 }
@@ -31,7 +32,7 @@ export interface OpenLog extends AsyncDisposable {
 /** LogTape's names where they differ from ours. */
 const tapeLevel = { debug: "debug", info: "info", warn: "warning", error: "error" } as const;
 
-/** A value that reads well bare is left bare; everything else is JSON. */
+/** Formats a field's value: bare if it is simple, and otherwise as JSON. */
 function fieldText(value: unknown): string {
   if (typeof value === "string" && /^[\w.:/@+-]+$/.test(value)) return value;
   if (typeof value === "number" && Math.abs(value) >= 1) return `${Number(value.toFixed(3))}`;
@@ -57,10 +58,10 @@ export function textLine({ timestamp, level, message, properties }: LogRecord): 
   return `${head}\n${stack.split("\n").map((it) => `    ${printable(it)}`).join("\n")}\n`;
 }
 
-/** What a line of JSON holds besides the fields. */
+/** The reserved keys of a JSON log line. */
 const ownNames = new Set(["@timestamp", "level", "message", "logger"]);
 
-/** Fields beside the line's own; one that is called like one of those gets `_` at its end. */
+/** Appends `_` to field names that collide with a reserved key. */
 function properties(fields: LogFields): Record<string, unknown> {
   const entries = Object.entries(fields);
   return Object.fromEntries(
@@ -68,7 +69,7 @@ function properties(fields: LogFields): Record<string, unknown> {
   );
 }
 
-/** Configures LogTape and gives the sink for a host's log. `level` is that of libraries. */
+/** Configures LogTape and returns the sink for a host's log. `level` applies to libraries. */
 export async function openLog(
   stderr: CliWriter,
   wallTime: () => number,
@@ -82,7 +83,7 @@ export async function openLog(
     sinks: { stderr: (record) => stderr.write(line(record)) },
     loggers: [
       { category: [], lowestLevel: tapeLevel[level], sinks: ["stderr"] },
-      // The node minds its level itself, which operators change while it runs.
+      // The node filters by its own level, which operators can change at run time.
       { category: ["mycnet"], lowestLevel: "debug", sinks: ["stderr"], parentSinks: "override" },
       { category: ["logtape", "meta"], lowestLevel: "error", sinks: ["stderr"] },
     ],
@@ -90,7 +91,7 @@ export async function openLog(
   const logger = getLogger(["mycnet"]);
   return {
     sink(level, message, fields) {
-      // Emitted as it is: a message of ours is a sentence, never a template.
+      // Emitted verbatim, because our messages are not LogTape templates.
       logger.emit({
         level: tapeLevel[level],
         message: [message],

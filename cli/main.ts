@@ -1,6 +1,6 @@
 /**
- * The command line as a program: arguments, exit code, and the runtime that
- * the commands work with. mod.ts loads it when it is run instead of imported.
+ * The command line's main function, and the runtime that the commands use. mod.ts loads this module
+ * when it is run rather than imported.
  */
 import { dirname, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -26,7 +26,7 @@ import { type CliProgram, denoIo, Output, runCli } from "./mod.ts";
 import type { Invocation } from "./program.ts";
 import type { DialToJoin, StartOptions } from "./runtime.ts";
 
-/** What a configuration file declares with `use`: plugins of the user's own, mostly. */
+/** Loads the plugin instances that a configuration file names with `use`, mostly the user's own. */
 async function instancesOf(builtIns: BuiltIns, path: string): Promise<Record<string, UsedPlugin>> {
   const { value } = await readConfig(path);
   const uses = new Map<string, string>();
@@ -53,7 +53,7 @@ async function schemaOf(
   return composeSchema({ settings: { node, profiles }, plugins, instances });
 }
 
-/** What the commands work with. */
+/** Creates the runtime that the commands use. */
 export function cliRuntime(
   { app, catalog }: Application,
   invocation: Invocation,
@@ -124,14 +124,16 @@ export async function main(
   Deno.exit(await runCli(Deno.args, io, runtime));
 }
 
-// What a command line says of a node beside its configuration file, laid over
-// that at the start and at every reload, whatever form the file declares the
-// plugins in.
+// Command-line overrides of the configuration file. They are applied at start-up and at every
+// reload, whichever form the file uses for its plugins.
 
-/** What can be laid over. */
+/** The options that override plugin settings. */
 export type Overlay = Pick<StartOptions, "adminAddress" | "seeds">;
 
-/** Changes what a declaration resolved to. @throws `usage` if the plugin that an option is about is switched off. */
+/**
+ * Returns a function that applies the overrides to the resolved plugin entries. @throws `usage` if
+ * an option's plugin is disabled.
+ */
 export function overlay({ adminAddress, seeds = [] }: Overlay): (entries: Entry[]) => Entry[] {
   return (entries) => {
     let changed = entries;
@@ -146,7 +148,7 @@ export function overlay({ adminAddress, seeds = [] }: Overlay): (entries: Entry[
         ...config,
         seeds: Array.isArray(config.seeds) || config.seeds === undefined
           ? [...config.seeds ?? [], ...seeds]
-          : config.seeds, // Not ours to mend: the plugin says what is wrong with it.
+          : config.seeds, // Left invalid for the plugin to report.
       }));
     }
     return changed;
@@ -172,15 +174,14 @@ function configure(
   return entries.with(at, { ...entry, config: change(config as Record<string, unknown>) });
 }
 
-// What a node must be granted: what its plugins say that they touch, and what
-// reading the declaration itself takes.
+// The permissions that a node needs: those that its plugins declare, and those for reading the
+// configuration.
 //
-// Paths come out absolute, since a plugin names a file as the configuration
-// does, relative to that, and a flag is relative to wherever one stands. For a
-// plugin of the user's own it is the folder of its module: Deno asks for leave
-// to load that and whatever it imports.
+// Paths are made absolute, because a plugin's are relative to the configuration file, whereas a
+// flag is relative to the working directory. A user's plugin needs read access to its module's
+// folder, for Deno to load the module and its imports.
 
-/** Stands in for the node's control, which others need and which touches nothing. */
+/** A stub of the node's control plugin, which others depend on and which needs no permissions. */
 const control = controlPlugin({
   runtimeVersion,
   startedAt: 0,
@@ -199,8 +200,9 @@ const control = controlPlugin({
 });
 
 /**
- * What a node with this configuration file (undefined: the nearest, else defaults) must be granted.
- * @param module the specifier of the module that it is to load.
+ * Returns the permissions that a node needs.
+ * @param path the configuration file. Default: the nearest one, or else the default settings.
+ * @param module the specifier of the application module.
  */
 export async function permissionsOf(
   { catalog }: Application,

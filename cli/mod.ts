@@ -1,12 +1,10 @@
 /**
- * The command line: `runCli` takes arguments and the outside, and answers with
- * an exit code. It ends no process and reads no global state, so tests call it
- * as mod.ts does.
+ * The command line. `runCli` takes arguments and a `CliIo`, and returns an exit code. It never
+ * exits the process and reads no global state, so tests can call it directly.
  *
- * A line goes: find the command, take its options apart, run it. Whatever is
- * thrown on the way is printed once, with what helps, and decides the code.
- * While a command runs, the first signal aborts it and the second gives up on
- * it, unless the command deals with signals itself.
+ * It finds the command, parses its options and runs it. A thrown error is printed once, with its
+ * remedy, and determines the exit code. The first signal aborts a running command and the second
+ * abandons it, unless the command handles signals itself.
  * @module
  */
 import { textOf } from "@mycnet/protocols/text";
@@ -40,12 +38,12 @@ export {
 export { Output, printable, type Style } from "./output.ts";
 export type { CliRuntime, RunningNode, StartOptions } from "./runtime.ts";
 
-/** What mod.ts hands over: a runtime, and commands besides the built-in ones. */
+/** A runtime, with optional commands besides the built-in ones. */
 export interface CliProgram extends CliRuntime {
   readonly commands?: Commands;
 }
 
-/** Loads a command. @throws `usage` naming the nearest. */
+/** Loads a command. @throws `usage`, suggesting the closest name. */
 async function find(commands: Commands, name: string): Promise<Command> {
   if (Object.hasOwn(commands, name)) return await commands[name]!();
   const what = name.startsWith("-") ? "option" : "command";
@@ -56,7 +54,7 @@ async function find(commands: Commands, name: string): Promise<Command> {
   );
 }
 
-/** An error about the line of a command, with that command's help where nothing better is said to help. */
+/** Points a usage error at the command's help, unless it has a specific remedy. */
 function helpedBy(command: string, error: unknown): unknown {
   if (codeOf(error) !== "usage" || partsOf(error, "remedy").remedy !== errorCodes.usage) {
     return error;
@@ -65,7 +63,7 @@ function helpedBy(command: string, error: unknown): unknown {
   return new MycnetError("usage", textOf(error), { cause: error, remedy });
 }
 
-/** Runs a command that leaves signals to us. */
+/** Runs a command with the default signal handling, unless it has its own. */
 async function runInterruptible(
   command: Command,
   io: CliIo,
@@ -107,7 +105,7 @@ export async function runCli(
   runtime: CliProgram,
 ): Promise<number> {
   const commands = { ...builtInCommands, ...runtime.commands };
-  // Known before parsing, so that even an error about the line comes in the form asked for.
+  // Checked before parsing, so that usage errors are printed as JSON too.
   const out = new Output(io, args.includes("--json"));
   let named: string | undefined;
   try {
@@ -129,7 +127,7 @@ export async function runCli(
       io,
       (signal) => command.run({ io, out, runtime, commands, options, positionals, signal }),
     );
-    // A node's result is its work, not its output.
+    // A node has succeeded even if its output was lost.
     if (code !== exitCodes.ok || command.handlesSignals || !io.stdout.isDiskFull) return code;
     throw new MycnetError("internal", "the output is incomplete: the disk is full", {
       remedy: "Free some space, or write it elsewhere.",

@@ -13,7 +13,7 @@ import { didYouMean } from "../core/kernel/nearest.ts";
 import { importModule } from "../core/kernel/real_host.ts";
 import type { App } from "./runtime.ts";
 
-/** The names in a folder; none where it cannot be read. */
+/** Lists the names in a folder. Returns none if it cannot be read. */
 async function namesIn(folder: string): Promise<string[]> {
   try {
     return (await Array.fromAsync(Deno.readDir(folder))).map(({ name }) => name);
@@ -23,9 +23,9 @@ async function namesIn(folder: string): Promise<string[]> {
 }
 
 /**
- * Its specifier, to be imported.
- * @param module a path, from `cwd`, or a specifier.
- * @throws `usage` for a path where there is no file, with the nearest name.
+ * Returns the import specifier of a module.
+ * @param module a path relative to `cwd`, or a specifier.
+ * @throws `usage` if the file does not exist, suggesting the closest name.
  */
 export async function moduleSpecifier(module: string, cwd: string): Promise<string> {
   if (/^(file|npm|jsr|https?):/.test(module)) return module;
@@ -43,7 +43,7 @@ export async function moduleSpecifier(module: string, cwd: string): Promise<stri
   });
 }
 
-/** How Deno words an import that the configuration in force does not provide. */
+/** Matches Deno's messages for an import that the active configuration cannot resolve. */
 const unresolvedImport =
   /not a dependency|not prefixed with|lockfile is out of date|Could not (find|resolve)/;
 
@@ -89,7 +89,7 @@ export function refuseSecondApp(module: string, builtIn: App | undefined): void 
   });
 }
 
-/** What an application returned, if it can be disposed of. */
+/** Returns an application's result if it is disposable. */
 export function resourceOf(given: unknown): AsyncDisposable | Disposable | undefined {
   if (typeof given !== "object" || given === null) return undefined;
   const disposes = Symbol.asyncDispose in given || Symbol.dispose in given;

@@ -1,18 +1,18 @@
 /**
- * What commands print: lines, tables, JSON and errors, in colour only where a
- * person looks at it and has not asked for none (https://no-color.org).
+ * Prints lines, tables, JSON and errors. Colour is used only on a terminal, and not with NO_COLOR
+ * (https://no-color.org).
  */
 import { textOf } from "@mycnet/protocols/text";
 import { styleText } from "node:util";
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../core/kernel/errors.ts";
 import type { CliIo, CliWriter } from "./io.ts";
 
-/** Styles in use. */
+/** A text style. */
 export type Style = "bold" | "dim" | "red" | "green" | "yellow" | "cyan";
 
 /**
- * Characters that would move the cursor, hide what follows, or turn it round; names and reasons
- * come from other nodes.
+ * Control characters that could move the cursor, or hide or reverse text. Names and reasons come
+ * from other nodes, and are untrusted.
  */
 const controls =
   // deno-lint-ignore no-control-regex -- control characters are what it is for.
@@ -20,30 +20,29 @@ const controls =
 /** The longest cell of a table, in UTF-16 code units: all the tags of a member fit. */
 const maxCell = 600;
 
-/** Text fit for one line of a terminal, whoever wrote it. */
+/** Sanitizes untrusted text for one terminal line. */
 export function printable(text: string): string {
   return text.replace(controls, "\ufffd").replaceAll(/[\t\n]/g, " ");
 }
 
-/** JSON with those controls escaped too that it allows as they are. */
+/** Serializes to JSON, and also escapes the control characters that JSON allows. */
 export function printableJson(value: unknown, indent?: number): string {
   const escaped = (it: string) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`;
   return (JSON.stringify(value, undefined, indent) ?? "").replace(controls, escaped);
 }
 
-/** What stands in a table: a text that anybody may have written, or one with a style. */
+/** A table cell: untrusted text, optionally with a style. */
 export type Cell = string | readonly [style: Style, text: string];
 
 type Outside = Pick<CliIo, "stdout" | "stderr" | "env">;
 
 /** The output of one command. */
 export class Output {
-  /** True: JSON was asked for. */
+  /** Whether `--json` was given. */
   readonly json: boolean;
   readonly #io: Outside;
   readonly #colour: boolean;
 
-  /** Writes to `io`; `json` as asked for. */
   constructor(io: Outside, json: boolean) {
     this.#io = io;
     this.json = json;
@@ -51,23 +50,23 @@ export class Output {
     this.#colour = !json && (refused === undefined || refused === "") && io.env("TERM") !== "dumb";
   }
 
-  /** Styles a text for standard output. */
+  /** Styles text for standard output. */
   style(style: Style, text: string): string {
     return this.#styled(this.#io.stdout, style, text);
   }
 
-  /** One line. What it holds must be our own text or {@linkcode printable}. */
+  /** Prints a line. Untrusted text must go through {@linkcode printable} first. */
   line(text = ""): void {
     this.#io.stdout.write(`${text}\n`);
   }
 
-  /** One value as JSON: on one line when asked for by `--json` or piped, spread out for a person. */
+  /** Prints a value as JSON: indented on a terminal, and on one line with `--json` or in a pipe. */
   value(value: unknown): void {
     const wide = !this.json && this.#io.stdout.isTerminal;
     this.line(printableJson(value, wide ? 2 : undefined));
   }
 
-  /** A table with a head; columns as wide as they need to be. */
+  /** Prints a table with a header and aligned columns. */
   table(head: readonly string[], rows: readonly (readonly Cell[])[]): void {
     const texts = rows.map((row) => row.map((it) => cell(typeof it === "string" ? it : it[1])));
     const widths = head.map((title, at) =>
@@ -87,15 +86,15 @@ export class Output {
     }
   }
 
-  /** A remark beside the result, on standard error. */
+  /** Prints a remark on standard error. */
   note(text: string): void {
     this.#io.stderr.write(`${text}\n`);
   }
 
-  /** Prints an error and tells the exit code that it means. */
+  /** Prints an error and returns its exit code. */
   fail(error: unknown): number {
     const { code, message, remedy } = describe(error);
-    // What the error of a call that was made says beside its code.
+    // The extra fields of a failed call's error.
     const { mayHaveRun, errorName: name, data } = partsOf(error, "mayHaveRun", "errorName", "data");
     if (this.json) {
       const shown = { code, message, remedy, mayHaveRun, name, data };
@@ -108,7 +107,7 @@ export class Output {
         stderr.write(`  ${this.#styled(stderr, "dim", printable(remedy))}\n`);
       }
     }
-    // A service answered: whatever it said, this node refused nothing.
+    // A service's error code must not be read as a refusal by this node.
     return mayHaveRun === undefined ? exitOf(code) : exitCodes.failed;
   }
 
@@ -122,12 +121,12 @@ function cell(text: string): string {
   return printable(text.length > maxCell ? `${text.slice(0, maxCell - 1)}…` : text);
 }
 
-/** A message that may have several lines; those behind the first are set off, so that none passes for one of ours. */
+/** Sanitizes a message and indents its continuation lines, so that none can pose as our output. */
 function lines(message: string): string {
   return message.split("\n").map(printable).join("\n  ");
 }
 
-/** What to say of an error: the remedy of a problem document goes before that of the table. */
+/** Returns an error's code, message and remedy. Its own remedy overrides that of its code. */
 function describe(error: unknown): { code: string; message: string; remedy: string | undefined } {
   const code = codeOf(error) ?? "internal";
   const message = textOf(error);
@@ -158,17 +157,17 @@ export function exitOf(code: string): number {
 
 /** Exit codes of every command. */
 export const exitCodes = {
-  /** It worked. */
+  /** Success. */
   ok: 0,
-  /** It did not; the error says why. */
+  /** The command failed. */
   failed: 1,
-  /** The command line makes no sense. */
+  /** Invalid arguments. */
   usage: 2,
-  /** No node answers. */
+  /** No node is reachable. */
   unreachable: 3,
-  /** The node refuses: the token, or what it may do. */
+  /** The token is invalid or lacks permission. */
   refused: 4,
-  /** A node is to be started again: EX_TEMPFAIL of sysexits.h. */
+  /** The node asks to be restarted: EX_TEMPFAIL of sysexits.h. */
   restart: 75,
   /** Ended by a signal. */
   interrupted: 130,

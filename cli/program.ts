@@ -57,7 +57,7 @@ function hasAllPermissions(): boolean {
 }
 
 function projectEntry(io: Pick<CliIo, "env" | "cwd">): readonly string[] | undefined {
-  // Without leave to read everywhere, looking through the folders above would prompt for each.
+  // Without full read permission, searching the parent folders would prompt for each.
   if (Deno.permissions.querySync({ name: "read" }).state !== "granted") return undefined;
   return findProject(Deno.args, io.cwd, io.env("MYCNET_CONFIG"))?.entry;
 }

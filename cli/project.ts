@@ -22,7 +22,9 @@ export const unstableFlags: readonly string[] = ["--unstable-net", "--unstable-n
 export interface Project {
   /** The folder with its deno.json or package.json. */
   readonly folder: string;
-  /** What follows `deno run <permissions>`; undefined until its dependencies are installed. */
+  /**
+   * The arguments after `deno run <permissions>`; undefined until the dependencies are installed.
+   */
   readonly entry: readonly string[] | undefined;
 }
 

@@ -1,33 +1,31 @@
-/**
- * What the command line needs of the rest of the project, handed to it by
- * mod.ts. The command line itself knows no plugin and starts nothing unasked.
- */
+/** The command line's interface to the rest of the runtime, implemented in main.ts. */
 import type { NodeControl } from "../core/contracts/node.ts";
 import type { Connection } from "../core/contracts/transport.ts";
 import type { Host, LogLevel, LogSink } from "../core/kernel/host.ts";
 import type { Invocation } from "./program.ts";
 
-/** How a node is started. */
+/** Options for starting a node. */
 export interface StartOptions {
-  /** A configuration file, absolute; undefined: defaults. The node takes over its changes by itself. */
+  /**
+   * The absolute path of a configuration file, which is reloaded on change; undefined for defaults.
+   */
   readonly config: string | undefined;
-  /** What is laid over `mycnet.node`, at the start and at every reload. */
+  /** Overrides of `mycnet.node`, applied at start-up and at every reload. */
   readonly node?: { readonly id?: string; readonly bindAddress?: string };
-  /** Where the admin endpoint listens, in place of where the configuration says. */
+  /** Overrides the admin endpoint's bind address. */
   readonly adminAddress?: string;
-  /** Where nodes may be found, besides the seeds of the configuration. */
+  /** Seeds in addition to the configured ones. */
   readonly seeds?: readonly string[];
   /** The working directory, absolute. */
   readonly cwd: string;
-  /** Where log lines go. */
   readonly log: LogSink;
-  /** From which level on. */
+  /** The minimum log level. */
   readonly logLevel?: LogLevel;
-  /** Whether this process is started again when it exits with 75, where the configuration does not say. */
+  /** Whether the process is restarted after exit code 75. The configuration takes precedence. */
   readonly supervised?: boolean;
-  /** Resolves when the application has started. Absent: there is none. */
+  /** Resolves when the application has started. Absent without an application. */
   readonly readyAfter?: Promise<void>;
-  /** Ends a wait for keys. */
+  /** Cancels a wait for keys. */
   readonly signal?: AbortSignal;
 }
 
@@ -38,13 +36,13 @@ export interface RunningNode {
   readonly addresses: readonly string[];
   /** `http://host:port`; undefined without the admin plugin. */
   readonly adminAddress: string | undefined;
-  /** `host:port`; undefined where it does not gossip. */
+  /** `host:port`; undefined without gossip. */
   readonly gossipAddress: string | undefined;
-  /** What runs, in start order. */
+  /** The running plugins, in start order. */
   plugins(): ReturnType<NodeControl["plugins"]>;
-  /** Drains and stops. Resolves once everything is undone; called twice, it is the same stop. */
+  /** Drains and stops the node, and resolves when it has stopped. Idempotent. */
   stop(reason: string): Promise<void>;
-  /** True once it was told to restart. */
+  /** True once a restart has been requested. */
   readonly restarting: boolean;
   /** Resolves when the node has stopped, for whatever reason. */
   readonly closed: Promise<void>;
@@ -53,24 +51,26 @@ export interface RunningNode {
 /** An application: it is given the running node, and may return something to dispose of after the node has stopped. */
 export type App = (node: RunningNode) => unknown;
 
-/** How a machine that has no certificate yet connects to a node, in order to join. */
+/** Connects a machine that has no certificate yet to a node, in order to join. */
 export type DialToJoin = (options: {
   readonly host: Host;
   /** `host:port`. */
   readonly address: string;
   readonly signal: AbortSignal;
   readonly timeoutMs: number;
-  /** The authorities by which the other end has to be proved, PEM. Default: none, so it is `rejected`. */
+  /**
+   * The PEM CA certificates that verify the peer. Without them, its authentication is `rejected`.
+   */
   readonly authorities?: string;
 }) => Promise<Connection>;
 
-/** What mod.ts hands to the command line. */
+/** The runtime that the commands use. */
 export interface CliRuntime {
   /** The version of the runtime, as in deno.json. */
   readonly version: string;
   /** Time and randomness for the commands themselves. */
   readonly host: Host;
-  /** Starts a node. Rejects when it cannot boot; nothing is left running then. */
+  /** Starts a node. Rejects if it cannot start, leaving nothing running. */
   startNode(options: StartOptions): Promise<RunningNode>;
   /**
    * The JSON Schema of the `mycnet` key, composed from every built-in plugin and those that a
@@ -79,9 +79,9 @@ export interface CliRuntime {
    */
   schema(config?: string): Promise<Readonly<Record<string, unknown>>>;
   /**
-   * What a node with this configuration file must be granted, as an entry of deno.json's `permissions`.
-   * @param config a file, absolute; undefined: defaults.
-   * @param module the specifier of the module that the node is to load.
+   * Returns the permissions that a node needs, as an entry of deno.json's `permissions`.
+   * @param config the absolute path of a configuration file; undefined for defaults.
+   * @param module the specifier of the application module.
    */
   permissions(
     config: string | undefined,
@@ -89,7 +89,7 @@ export interface CliRuntime {
   ): Promise<Readonly<Record<string, unknown>>>;
   /** Connects to a node in order to join it. Rejects as `Transport.dial`. */
   readonly dialToJoin: DialToJoin;
-  /** The command line that runs this program as a node, without the command itself: what a service is to run. */
+  /** Returns the command line that starts this program for a node, up to the command's name. */
   program(): Promise<readonly string[]>;
   /** How this program was started. */
   readonly invocation: Invocation;

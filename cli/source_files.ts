@@ -9,7 +9,7 @@ const sourceFile = /^[^.].*\.[cm]?[jt]sx?$|^package\.json$/;
 const denoConfig = /^deno\.jsonc?$/;
 const skippedFolder = /^(\.|(node_modules|dist|coverage)$)/;
 
-/** The entries of a folder that count; none if it is no folder, or is gone. */
+/** Lists a folder's entries, without skipped subfolders. Returns none if it cannot be read. */
 function entriesOf(folder: string): Deno.DirEntry[] {
   try {
     return Array.from(Deno.readDirSync(folder))
@@ -19,14 +19,14 @@ function entriesOf(folder: string): Deno.DirEntry[] {
   }
 }
 
-/** What Deno reads of the deno.json in a folder. The node reloads the `mycnet` key by itself. */
+/** Returns a folder's deno.json without the `mycnet` key, which the node reloads by itself. */
 function denoSettings(folder: string): string {
   const files = entriesOf(folder).filter(({ name }) => denoConfig.test(name));
   try {
     const texts = files.map(({ name }) => readTextSync(join(folder, name), { lossy: true }));
     return JSON.stringify(texts.map((it) => ({ ...parse(it), mycnet: undefined })));
   } catch {
-    return ""; // It is being replaced.
+    return ""; // The file is being replaced.
   }
 }
 
@@ -71,7 +71,7 @@ export function watchSources(
       if (added.length > 0) read(Deno.watchFs(added)).catch(reject);
     } catch (error) {
       if (!(error instanceof Deno.errors.NotFound)) throw error;
-      // One of them is gone again. That is an event too, upon which the others are watched.
+      // A folder was removed again. That causes another event, which retries the others.
       for (const folder of added) watched.delete(folder);
     }
   };

@@ -1,4 +1,4 @@
-/** Where the state of the nodes that a command is about lies. */
+/** Locates a command's configuration file and state folder. */
 import { dirname, resolve } from "node:path";
 import type { NodeConfig } from "../core/node/config/declaration.ts";
 import { type ConfigFile, findConfig } from "../core/node/config/file.ts";
@@ -15,19 +15,21 @@ export async function configOf(
   return await findConfig(given ?? io.env("MYCNET_CONFIG"), io.cwd);
 }
 
-/** What an unchecked `mycnet` key says of its node, as far as that is text. */
+/** Returns the string-valued node settings of an unvalidated `mycnet` key. */
 export function declaredNode(value: unknown): { readonly [K in keyof NodeConfig]?: string } {
   const node = (value as { node?: unknown } | null | undefined)?.node;
   const settings = typeof node === "object" && node !== null ? Object.entries(node) : [];
   return Object.fromEntries(settings.filter(([, it]) => typeof it === "string"));
 }
 
-/** The state folder that a configuration file names, or the usual one beside it, absolute. */
+/** Returns the absolute state folder of a configuration file. The default is next to the file. */
 export function stateDirOf({ path, value }: Pick<ConfigFile, "path" | "value">): string {
   return resolve(dirname(path), declaredNode(value).stateDir ?? defaultStateDir);
 }
 
-/** The state folder, absolute: by the option, by the configuration, or the usual one in the working directory. */
+/**
+ * Returns the absolute state folder: from the option, the configuration or the working directory.
+ */
 export async function stateFolder(
   io: CliIo,
   options: { readonly "state-dir"?: string; readonly config?: string },

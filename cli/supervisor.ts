@@ -1,13 +1,15 @@
 /**
- * `mycnet node --supervise`: a small parent that runs the same command as a child and starts it again,
- * where neither systemd nor Kubernetes does.
+ * `mycnet node --supervise`: a small parent process that restarts the node, for use without systemd
+ * or Kubernetes.
  *
- * At once after exit code 75, by which a node asks for it; after a crash with a pause that grows. A
- * node that cannot live, as one with a mistake in its configuration, is given up after a few starts,
- * and one that stopped in good order stays stopped. Whoever asks the parent to stop asks the child,
- * once each time: the child has a process group of its own, since Ctrl-C would reach it twice
- * otherwise, which means at once. The child's standard input is a pipe that the parent never writes
- * to. It ends with the parent, even if that was killed, and upon that the child stops.
+ * - Exit code 75 restarts the node at once, and a crash restarts it with exponential backoff. A
+ *   clean stop is final.
+ * - A node that keeps failing at start-up, as with an invalid configuration, is given up after a
+ *   few attempts.
+ * - Each stop request is forwarded once. The child has its own process group, because Ctrl-C would
+ *   otherwise reach it twice, which means "exit immediately".
+ * - The child's standard input is a pipe that the parent never writes to. It closes even if the
+ *   parent is killed, and the child then stops.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../core/kernel/errors.ts";
@@ -16,39 +18,40 @@ import { backoffMs } from "../core/kit/time.ts";
 import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
 
-/** Set for the child, so that it knows. */
+/** Tells the child that it is supervised. */
 const variable = "MYCNET_SUPERVISED";
-/** A node that lives shorter than this did not come up properly, in ms. */
+/** A run shorter than this counts as a failed start, in ms. */
 const shortMs = 10_000;
-/** So many short lives in a row are the last. */
+/** The number of consecutive failed starts after which the supervisor gives up. */
 const mostShort = 5;
 /** How long a child has to exit after a second request to stop, in ms. */
 const killMs = 1500;
 const pause = { initial: 1000, cap: 30_000, least: 0.5 };
-/** What no start mends, or what somebody wanted. */
+/** Exit codes that cause no restart: an intended stop, or an error that would recur. */
 const final: readonly number[] = [exitCodes.ok, exitCodes.usage, exitCodes.interrupted];
 
 /**
- * Whether somebody starts this process again when it exits with code 75.
- * @param pid of this process.
+ * Whether a supervisor restarts this process after exit code 75.
+ * @param pid the id of this process.
  */
 export function isSupervised(env: CliIo["env"], pid: number): boolean {
   const said = env(variable);
   if (said !== undefined) return said !== "" && said !== "0";
   if (env("KUBERNETES_SERVICE_HOST") !== undefined) return true;
-  // systemd marks all that its units start, terminals too; newer ones say which process is the unit's.
+  // All descendants of a systemd unit inherit INVOCATION_ID, including terminals. Newer versions
+  // also name the unit's main process.
   const own = env("SYSTEMD_EXEC_PID");
   return env("INVOCATION_ID") !== undefined && (own === undefined || own === `${pid}`);
 }
 
-/** What a supervisor works with. */
+/** The dependencies of a supervisor. */
 export interface Supervision {
-  /** What it runs, as long as it must: it is to stop when its standard input ends. */
+  /** The child's command line. It must stop when its standard input ends. */
   readonly command: readonly string[];
   readonly host: Pick<Host, "now" | "sleep" | "random">;
   /** Resolves at the next request to stop. */
   readonly asked: () => Promise<unknown>;
-  /** Tells people what happens. */
+  /** Prints a status message. */
   readonly note: (text: string) => void;
 }
 
@@ -74,7 +77,10 @@ export function passOnStops(
   return { [Symbol.dispose]: () => done.abort() };
 }
 
-/** Runs a command until it ends for good, and tells its exit code. @throws `internal` when it gives up. */
+/**
+ * Runs and restarts a command, and returns its final exit code. @throws `internal` when it gives
+ * up.
+ */
 export async function supervise({ command, host, asked, note }: Supervision): Promise<number> {
   const stopping = new AbortController();
   let child: Deno.ChildProcess | undefined;
@@ -104,7 +110,7 @@ export async function supervise({ command, host, asked, note }: Supervision): Pr
   return exitCodes.interrupted;
 }
 
-/** Runs a command once, and tells how that ended, in words too. */
+/** Runs a command once, and returns its exit status with a description. */
 export async function live(
   command: readonly string[],
   started: (child: Deno.ChildProcess) => void,
@@ -114,7 +120,7 @@ export async function live(
     child = start(command);
   } catch (error) {
     if (error instanceof MycnetError) throw error;
-    // The program is being replaced, or the machine is short of memory: that passes.
+    // Transient: the program is being replaced, or the machine is short of memory.
     return { code: exitCodes.failed, signal: null, how: textOf(error) };
   }
   started(child);
@@ -151,6 +157,6 @@ export function end(child: Deno.ChildProcess | undefined, signal: Deno.Signal = 
   try {
     child?.kill(signal);
   } catch {
-    // It has ended already.
+    // The child has already exited.
   }
 }

@@ -14,7 +14,7 @@ const settleMs = 100;
 /** How long a node has to stop before a restart kills it, in ms. */
 const stopTimeoutMs = 10_000;
 
-/** What the watcher works with. */
+/** The options of {@linkcode watch}. */
 export interface WatchOptions extends Supervision {
   readonly host: Supervision["host"] & Pick<Host, "after">;
   /** The project's folder. Its source files are watched, and those of its workspace. */
@@ -52,7 +52,7 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
   }
 }
 
-/** Ends what the application started and left behind. The child leads a process group of its own. */
+/** Terminates processes that the application left behind, in the child's process group. */
 function endGroup(child: Deno.ChildProcess | undefined): void {
   try {
     if (child !== undefined) Deno.kill(-child.pid, "SIGTERM");

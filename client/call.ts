@@ -8,13 +8,13 @@ import { decode, encode, events, type Items, uploadBody } from "./wire.ts";
 const defaultTimeoutMs = 30_000;
 /** A call without a timeout that takes this long asks whether its method declares a longer one. */
 const slowMs = 20_000;
-/** Timers take what is beyond 32 bits for no time at all. */
+/** A timer with a delay beyond 32 bits fires immediately. */
 const longestTimeoutMs = 2e9;
 const firstPauseMs = 200;
 const longestPauseMs = 5000;
-/** A stream is taken for lost after so long without a byte; the gateway sends one every 15 s. */
+/** The idle timeout of a stream. The gateway sends a heartbeat every 15 s. */
 const silenceMs = 45_000;
-/** Statuses of failures that may pass; undefined where no answer came. */
+/** The statuses of transient failures; undefined stands for no response. */
 const passing = [undefined, 429, 502, 503, 504];
 
 /** True for a failure that a retry may overcome. */
@@ -43,7 +43,7 @@ export function checkOptions(method: string, options: object): void {
   });
 }
 
-/** The items of an answer. A generator alone would hear of `return` only with its next item. */
+/** Iterates a streamed response. A plain generator would notice `return` only at its next item. */
 export function iterate(answer: Promise<unknown>, cancel: () => void): AsyncIterator<unknown> {
   let isLeft = false;
   const items = (async function* () {
@@ -66,7 +66,7 @@ export function iterate(answer: Promise<unknown>, cancel: () => void): AsyncIter
 /** One call with all its attempts. */
 export class Call {
   readonly #gateways: Gateways;
-  /** Of the latest attempt. */
+  /** The URL of the latest attempt. */
   #url = "";
   readonly #method: string;
   readonly #options: ClientOptions & CallOptions;
@@ -92,7 +92,7 @@ export class Call {
       Math.min(options.timeout ?? defaultTimeoutMs, longestTimeoutMs);
   }
 
-  /** The answer, or the items. */
+  /** Makes the call, and returns its result or its stream of items. */
   async make(
     input: unknown,
     items: Items | undefined,
@@ -163,7 +163,7 @@ export class Call {
         const { problem, mayHaveRun, cause } = this.#failure(error);
         const { code, status } = problem;
         if (code !== "aborted" && (status ?? 502) >= 502) gateways.failed(this.#url);
-        // That the question is refused says nothing of the call.
+        // A failed request for the description says nothing about the call.
         if (isAsking && !passing.includes(status)) break;
         failure = new CallError(
           { ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun || !!pinned },
@@ -213,7 +213,7 @@ export class Call {
     return answer;
   }
 
-  /** What the gateway says of the method. */
+  /** Fetches the method's description from the gateway. */
   async #describe(): Promise<{ idempotent?: boolean; timeoutMs?: number }> {
     const { service } = await (await this.#request("", {}, {})).json();
     return service.methods.find((it: { name: string }) => it.name === this.#method) ?? {};
@@ -244,7 +244,7 @@ export class Call {
     if (response.ok && isAnswer) return response;
     const text = await response.text();
     if (hasType(response, "application/problem+json")) throw new CallError(decode(text) as Problem);
-    const { ok, status } = response; // Of a proxy, or of a site that has a page for every path.
+    const { ok, status } = response; // From a proxy, or a site that serves a page for every path.
     const type = response.headers.get("content-type") ?? "no content type";
     const detail = `${this.#url} is not a mycnet gateway: it responded ${status} with ${type}`;
     throw new CallError({ code: "unavailable", detail, status, mayHaveRun: ok || status >= 500 });

@@ -13,7 +13,7 @@ export class Gateways {
     this.urls = urls.map((it) => `${it}`.replace(/\/$/, ""));
   }
 
-  /** Where calls go now. */
+  /** The gateway that currently receives calls. */
   get current(): string {
     return this.urls[this.#at];
   }

@@ -97,7 +97,7 @@ function merged(options: ClientOptions, own: CallOptions): ClientOptions & CallO
 function withMethods<T extends object>(method: (name: string) => unknown): T {
   const methods: Record<string, unknown> = {};
   return new Proxy({} as T, {
-    // What awaits or prints a client must not call the service by that.
+    // Awaiting or printing a client must not call the service.
     get: (plain, name) =>
       typeof name === "symbol" || name in plain || name === "then" || name === "toJSON"
         ? Reflect.get(plain, name)

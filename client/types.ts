@@ -1,4 +1,7 @@
-/** The types of a client, read off the shape of a service's definition, so that nothing of the runtime is needed. */
+/**
+ * The client's types. They are inferred structurally from a service definition, without the
+ * runtime.
+ */
 
 /** Options of a call. They take precedence over the client's options. */
 export interface CallOptions {

@@ -1,6 +1,9 @@
 /**
- * What travels: JSON in which bytes, big integers, dates, maps, sets, odd numbers and undefined are objects of
- * one key, such as `{"$bigint": "1"}`; lines of it for uploads; server-sent events for streams.
+ * The wire format: JSON, with newline-delimited JSON for uploads and server-sent events for
+ * streams.
+ *
+ * Bytes, bigints, dates, maps, sets, special numbers and undefined are encoded as objects with one
+ * key, such as `{"$bigint": "1"}`.
  */
 
 const readers: Readonly<Record<string, (inner: never) => unknown>> = {
@@ -52,16 +55,16 @@ function write(value: unknown): unknown {
   return wrapperOf(plain) ? { $plain: plain } : plain;
 }
 
-/** A value as one line. */
+/** Encodes a value as one line. */
 export const encode = (value: unknown): string => `${JSON.stringify(write(value))}\n`;
 
-/** The value of a text. */
+/** Decodes a value. */
 export const decode = (text: string): unknown => read(JSON.parse(text));
 
-/** What is uploaded. */
+/** The items of an upload. */
 export type Items = Iterable<unknown> | AsyncIterable<unknown>;
 
-/** The body of an upload. Items that are at hand go as one text, which every browser can send. */
+/** Returns an upload's body. Synchronous items become one string, which every browser can send. */
 export function uploadBody(
   input: unknown,
   items: Items,
@@ -78,7 +81,7 @@ export function uploadBody(
         const { done, value } = await source.next();
         if (!done) line = bytes(value);
       } catch (error) {
-        failed(error); // Through `fetch` it would look like a failure of the network.
+        failed(error); // `fetch` would report it as a network failure.
         await source.return?.();
         throw error;
       }
@@ -89,7 +92,7 @@ export function uploadBody(
   });
 }
 
-/** The events of a gateway, each of which has a name and one line of data. */
+/** Parses a gateway's server-sent events, each of which has a name and one line of data. */
 export async function* events(
   next: () => Promise<ReadableStreamReadResult<Uint8Array>>,
 ): AsyncGenerator<[name: string, value: unknown]> {

@@ -11,7 +11,7 @@ import { thirdPartyLicenses } from "./licenses.ts";
 import { nodeStub } from "./node_stubs.ts";
 import { deno, entryPoints, readJson, root, write } from "./workspace.ts";
 
-/** What the build reads of a package.json. */
+/** The fields of package.json that the build reads. */
 interface Manifest {
   readonly version: string;
   readonly license: string;

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { deno } from "./workspace.ts";
 
-/** What is read of `deno info --json`. */
+/** The relevant part of `deno info --json`. */
 interface ModuleGraph {
   readonly modules: readonly { readonly npmPackage?: string }[];
   readonly npmPackages: Readonly<

@@ -1,6 +1,7 @@
 /**
- * What Node loads in place of an entry point that needs Deno. It has the same export names, so an
- * import succeeds: service definitions work, and everything else fails with one line when called.
+ * Stubs that Node loads instead of the entry points that need Deno. They have the same export
+ * names, so an import succeeds: service definitions work, and every other export throws a one-line
+ * error when called.
  */
 
 const message = "mycnet nodes run on Deno, not on Node. Start your program with " +

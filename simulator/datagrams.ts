@@ -1,10 +1,9 @@
 /**
  * Simulated datagram sockets: best effort, like UDP.
  *
- * A datagram is lost, doubled, held back or overtaken as the conditions say.
- * A process that is paused misses what its socket's buffer does not hold. The
- * bytes that a handler sees are overwritten when it returns, so that code which
- * keeps the view instead of a copy is found out.
+ * Datagrams are lost, duplicated, delayed and reordered according to the link conditions. A paused
+ * process loses those that overflow its socket's buffer. A handler's bytes are overwritten when it
+ * returns, which exposes code that keeps the view instead of a copy.
  */
 import { crc32 } from "node:zlib";
 import { type Settings, settings } from "../core/contracts/node.ts";
@@ -34,7 +33,7 @@ export const maxDatagramBytes = 1400;
 /** How many datagrams a socket holds for a process that is paused or slow. */
 export const socketBuffer = 256;
 
-/** Resolved addresses are remembered, up to so many. */
+/** The maximum number of cached addresses. */
 const maxAddresses = 65_536;
 
 /** A bound socket. Disposing it unbinds it. */
@@ -171,7 +170,7 @@ function deliver({ network, source, from, target, bytes }: Packet): void {
   target.machine.sockets.get(target.port)?.arrive(bytes, source);
 }
 
-/** Who receives what arrives at a socket: nobody, or one at a time. */
+/** Holds the single subscriber of a socket, if any. */
 class Receiver {
   #handler: ((bytes: Uint8Array, from: string) => void) | undefined;
 
@@ -190,7 +189,10 @@ class Receiver {
   };
 }
 
-/** The plugin at a place. Without an original, its configuration is `{ bindAddress?: "host:port" }`. */
+/**
+ * Returns the simulated datagrams plugin. Without `original`, its configuration is
+ * `{ bindAddress?: "host:port" }`.
+ */
 export function simulatedDatagrams(place: Place, original?: Plugin<unknown>): Plugin<Datagrams> {
   const { network, machine, loop } = place;
   return {
@@ -219,11 +221,11 @@ export function simulatedDatagrams(place: Place, original?: Plugin<unknown>): Pl
   };
 }
 
-// The sockets plugin of a simulated node: datagrams and streams at one port,
-// under the machine's IP address, since protocols on ports of their own write
-// addresses as bytes. Streams know nobody, as plain TCP does.
+// The sockets plugin of a simulated node: datagrams and streams on one port. It uses the machine's
+// IP address, because protocols with their own port encode addresses as bytes. Streams are
+// unauthenticated, like plain TCP.
 
-/** The plugin at a place, standing in for `original`. */
+/** Returns the simulated replacement of a sockets plugin. */
 export function simulatedSockets(place: Place, original: Plugin<unknown>): Plugin<Sockets> {
   return {
     ...original,
@@ -239,7 +241,7 @@ export function simulatedSockets(place: Place, original: Plugin<unknown>): Plugi
       return {
         id,
         async bind(options) {
-          await Promise.resolve(); // It throws as the real one does: by rejecting.
+          await Promise.resolve(); // Fail by rejecting, like the real plugin.
           const port = bind(id, place, options, () => ports.delete(port));
           ports.add(port);
           return port;
@@ -253,7 +255,7 @@ function bind(id: string, place: Place, options: PortOptions, closed: () => void
   const { network, machine, loop } = place;
   const wanted = parseAddress(options.bindAddress).port;
   const number = wanted === 0 ? machine.freePort() : wanted;
-  const transport = `${id}:${number}`; // Tells the streams of one port from those of another.
+  const transport = `${id}:${number}`; // Distinguishes the streams of different ports.
   const facts: StreamFacts = { transport, scheme: "gossip" };
   const acceptQueue = new AcceptQueue(loop, facts);
   const stopping = new AbortController();
@@ -270,7 +272,7 @@ function bind(id: string, place: Place, options: PortOptions, closed: () => void
     machine.ip,
   );
   machine.listeners.set(number, acceptQueue);
-  /** An address as the simulated network knows it: by the machine's name. */
+  /** Converts an address to the form `<machine name>:<port>`. */
   const known = (address: string): string => {
     const { host, port } = parseAddress(resolveHost(address, machine));
     return `${network.find(host)?.name ?? host}:${port}`;

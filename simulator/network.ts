@@ -1,20 +1,17 @@
 /**
- * A network that delays, loses, duplicates, reorders, splits and heals.
+ * A simulated network that delays, loses, duplicates and reorders packets, and can be partitioned.
  *
- * It knows machines by name and the conditions of each direction between two
- * of them, and answers three questions: may anything pass now, how long does a
- * packet take, is this one lost. Datagram sockets (datagrams.ts) and streams
- * (stream.ts) ask; so do bare protocol machines, which need no more than a
- * scheduler. A pair of machines costs nothing until its conditions differ from
- * the default or it is cut. Draws belong to the machine that sends, so traffic
- * of one sender does not change the fate of another's.
+ * It holds the machines and the conditions of each direction between two of them. From those it
+ * decides whether a path is blocked, how long a packet takes and whether it is lost. Datagram
+ * sockets (datagrams.ts), streams (stream.ts) and bare protocol state machines build on it.
  *
- * Crossing a partition is judged when a packet leaves and again when it
- * arrives: what was under way when the cut came is lost. Traffic within one
- * machine meets no faults.
- *
- * A machine outlives its processes. What lives on it is known here by the little that the
- * network and a crash need of it.
+ * - A pair of machines uses no memory until its conditions differ from the default or it is cut.
+ * - Random draws come from the sending machine's stream, so one sender's traffic does not affect
+ *   another's.
+ * - Partitions are checked when a packet leaves and again when it arrives, so packets in flight are
+ *   lost too. Traffic within one machine has no faults.
+ * - A machine outlives its processes. Their sockets and connections are known here only through the
+ *   small interfaces that the network and a crash need.
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Connection } from "../core/contracts/transport.ts";
@@ -137,10 +134,10 @@ export class Machine {
 
 // The clocks of one simulated machine.
 //
-// Both run on virtual time. The monotonic clock starts somewhere of its own on
-// every machine, so that code which compares two machines' monotonic times is
-// found out. The wall clock may be off, may jump, and both may drift: a machine
-// at +100 ppm counts 1000.1 ms where 1000 ms pass. Timers follow the drift.
+// Both run on virtual time. Each machine's monotonic clock starts at a different value, which
+// exposes code that compares the monotonic times of two machines. The wall clock may be skewed or
+// stepped, and both clocks may drift: a machine at +100 ppm counts 1000.1 ms in 1000 ms. Timers
+// follow the drift.
 
 /** A machine's wall and monotonic clocks, which a script can step, skew and drift. */
 export class MachineClock {
@@ -171,7 +168,7 @@ export class MachineClock {
   /** Monotonic time in ms. */
   get monotonic(): number {
     const passed = this.#scheduler.now - this.#baseVirtual;
-    // At the true rate no rounding happens: both terms are whole ticks.
+    // Without drift, both terms are whole ticks and need no rounding.
     return this.#baseMonotonic + (this.#rate === 1 ? passed : floorTicks(passed * this.#rate));
   }
 
@@ -218,7 +215,7 @@ export const lanConditions: LinkConditions = {
   queueMs: 200,
 };
 
-/** Within one machine. */
+/** The conditions within one machine. */
 const loopback: LinkConditions = { ...lanConditions, delay: { kind: "constant", ms: 0.03 } };
 
 /** Options of a {@linkcode Network}. */
@@ -423,7 +420,7 @@ export class Network {
   }
 }
 
-/** A partition. Several may cut one path; it opens when the last is healed. */
+/** A partition. A path that several partitions cut opens when the last one is healed. */
 class Cut implements Disposable {
   readonly #paths: readonly Path[];
   readonly #healed: () => void;

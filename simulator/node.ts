@@ -1,11 +1,9 @@
 /**
- * A simulated node: a machine (its clock, its disk, its name on the network)
- * and on it one process after another.
+ * A simulated node: a machine (clock, disk and host name) that runs one process after another.
  *
- * Each start makes a new incarnation: a new event loop, a new Host and a new
- * stream of randomness. A crash kills the loop and tells nobody inside: what
- * the old incarnation still holds can run no more, and its connections end as
- * the operating system or the lack of power would end them.
+ * Each start creates an incarnation with a new event loop, Host and random stream. A crash kills
+ * the loop without notifying the process: none of its code runs again, and its connections end as
+ * they would after a kill or a power loss.
  */
 import {
   type Datagrams,
@@ -124,7 +122,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
 
   readonly #world: WithOptional<NodeWorld, "roles">;
   readonly #start: StartNode<T>;
-  /** They survive crashes. */
+  /** Databases survive crashes. */
   readonly #databases = new SimDatabases();
   #state: NodeState = "new";
   #incarnation = 0;
@@ -203,7 +201,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     });
     const crashed = new Promise<never>((_resolve, reject) => this.#crashed = reject);
     const started = runOnLoop(loop, () => this.#start(host, this.#context(loop)));
-    started.catch(() => {}); // Nobody hears of it if the crash comes first.
+    started.catch(() => {}); // Prevents an unhandled rejection if the crash comes first.
     try {
       const start = this.#world.track(`start of node "${label}"`, started);
       const value = await Promise.race([start, crashed]);
@@ -286,7 +284,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     const stand = (plugin: Plugin<unknown>): Plugin<unknown> => {
       switch (plugin.provides.id) {
         case transportCapability.id:
-          if (plugin.name === "relay") return plugin; // It stands on links, not on sockets.
+          if (plugin.name === "relay") return plugin; // It uses links, not sockets.
           return simulatedTransport(plugin, place, transport);
         case datagramsCapability.id:
           return simulatedDatagrams(place, plugin);
@@ -327,7 +325,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
   }
 }
 
-/** The plugin with its set-up named while it is awaited. */
+/** Wraps a plugin so that its pending setup is listed in hang reports. */
 function named(
   id: string,
   plugin: Plugin<unknown>,

@@ -76,7 +76,7 @@ export function runAs<T>(process: SimProcess, work: () => T): T {
 const handleFactories: ReadonlySet<PropertyKey> = new Set(["client", "session", "store"]);
 
 /**
- * Makes the methods of a node run in the current process, whoever calls them. A local call or a
+ * Makes the methods of a node run in the current process, for every caller. A local call or a
  * transaction passes through no event loop, so its handler would otherwise run as the scenario.
  */
 export function bindNode(node: Node): void {
@@ -111,7 +111,7 @@ function bindMethods(
   }
 }
 
-/** Lists own and inherited keys that may be methods. Those of `freeMethods` have a setter. */
+/** Lists own and inherited keys that may be methods. Lazily bound methods have a setter. */
 function methodKeys(target: object): Set<PropertyKey> {
   const keys = new Set<PropertyKey>();
   for (let it = target; it !== null && it !== Object.prototype; it = Object.getPrototypeOf(it)) {

@@ -1,16 +1,14 @@
 /**
  * Seeded randomness.
  *
- * One seed makes a whole run, so its draws must not disturb each other: if a
- * plugin draws one number more, the network must still lose the same packets.
- * Every consumer therefore gets a stream of its own, made by {@linkcode
- * Random.fork} from the seed and the consumer's name. A fork depends on names
- * alone, never on how much was drawn before it.
+ * One seed determines a whole run, so consumers must not disturb each other: if a plugin draws one
+ * more number, the network must still lose the same packets. Every consumer therefore gets its own
+ * stream from {@linkcode Random.fork}. A fork depends only on the seed and the names, never on
+ * earlier draws.
  *
- * The generator is sfc32 (Chris Doty-Humphrey, PractRand): 128 bits of state, a
- * counter that guarantees a period of at least 2^32, and about 2 ns a number.
- * Names are hashed by four differently keyed lanes of FNV-1a, finished by
- * murmur3's mixer. Nothing here is fit for secrets.
+ * The generator is sfc32 (Chris Doty-Humphrey, PractRand): 128 bits of state, a counter that
+ * guarantees a period of at least 2^32, and about 2 ns a number. Names are hashed by differently
+ * keyed lanes of FNV-1a, finished by murmur3's mixer. It is not cryptographically secure.
  */
 import { freeMethods } from "../core/kit/free_methods.ts";
 
@@ -118,13 +116,15 @@ export const maxDelayMs = 60_000;
 
 /** A delay or a distribution of delays, in milliseconds. */
 export type Delay =
-  /** Always the same. */
+  /** A constant delay. */
   | { readonly kind: "constant"; readonly ms: number }
-  /** Anything between the two, equally likely. */
+  /** Uniformly distributed between the two bounds. */
   | { readonly kind: "uniform"; readonly minMs: number; readonly maxMs: number }
-  /** At least `minMs`, `meanMs` on average, with an exponential tail: queues on the way. */
+  /** At least `minMs` and `meanMs` on average, with an exponential tail. Models queueing. */
   | { readonly kind: "exponential"; readonly minMs: number; readonly meanMs: number }
-  /** Half below `medianMs`; `sigma` (say 0.1 to 1) sets the tail: the internet. */
+  /**
+   * Log-normal with median `medianMs`; `sigma` (say 0.1 to 1) sets the tail. Models the internet.
+   */
   | { readonly kind: "lognormal"; readonly medianMs: number; readonly sigma: number };
 
 /** Draws one delay in ms. */
@@ -133,7 +133,7 @@ export function sample(delay: Delay, random: Random): number {
   return Math.min(maxDelayMs, Math.max(0, ms));
 }
 
-/** The delay that half of the samples exceed, in ms: what a sender expects. */
+/** Returns the median of a delay distribution, in ms. */
 export function medianOf(delay: Delay): number {
   switch (delay.kind) {
     case "constant":
@@ -156,7 +156,7 @@ function draw(delay: Delay, random: Random): number {
     case "exponential":
       return delay.minMs - Math.max(0, delay.meanMs - delay.minMs) * Math.log(1 - random.float());
     case "lognormal": {
-      // Box and Muller: two uniform draws make one normal draw.
+      // The Box-Muller transform: two uniform draws give one normal draw.
       const radius = Math.sqrt(-2 * Math.log(1 - random.float()));
       return delay.medianMs *
         Math.exp(delay.sigma * radius * Math.cos(2 * Math.PI * random.float()));

@@ -1,14 +1,13 @@
 /**
- * Virtual time for anything: whole nodes, or 10,000 bare protocol machines.
+ * Virtual time, for whole nodes or for 10,000 bare protocol state machines.
  *
- * A scheduler is a clock and an {@linkcode EventQueue}. Time stands still while
- * code runs and jumps to the next event when it is done. Firing is synchronous
- * here, which is all that a pure machine needs; `Simulation` adds the crossing
- * of the event loop between two events that asynchronous plugins need.
+ * A scheduler is a clock and an {@linkcode EventQueue}. Time does not advance while code runs, and
+ * then jumps to the next event. Events fire synchronously, which suffices for a pure state machine.
+ * For asynchronous plugins, `Simulation` adds a turn of the real event loop between two events.
  *
- * Time is counted in ticks of 1/1024 ms, and delays are rounded up to them.
- * Ticks are exact in a double, so `now + delay` never lands a rounding error
- * short of the deadline that a machine computed for itself.
+ * Time is counted in ticks of 1/1024 ms, and delays are rounded up to them. Ticks are exact in a
+ * double, so `now + delay` never falls a rounding error short of a deadline that a state machine
+ * computed.
  */
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Timer } from "../core/kernel/host.ts";
@@ -27,7 +26,7 @@ export function floorTicks(ms: number): number {
   return Math.floor(ms * ticksPerMs) / ticksPerMs;
 }
 
-/** An event that waits. Disposing it cancels it. */
+/** A pending event. Disposing of it cancels it. */
 class ScheduledEvent implements QueueEntry, Timer {
   sequence = 0;
   index = -1;
@@ -143,14 +142,13 @@ export class Scheduler {
   }
 }
 
-// What happens next: a binary heap ordered by (time, sequence).
+// The event queue: a binary heap ordered by (time, sequence).
 //
-// The sequence number is given on arrival, so of two events at one time the
-// one scheduled first fires first, and the order is total: that is half of
-// determinism. Events know their place in the heap, so cancelling one removes
-// it at once, in O(log n); a protocol that re-arms a far timer a million times
-// leaves nothing behind. The queue is bounded: a run that schedules without
-// end fails with an error instead of eating the memory.
+// Sequence numbers are assigned on insertion, so simultaneous events fire in the order in which
+// they were scheduled. Determinism depends on this total order. Each event stores its heap index,
+// so cancelling removes it at once in O(log n), and a timer that is re-armed a million times leaves
+// no garbage. The queue is bounded, so a runaway simulation fails with an error instead of
+// exhausting memory.
 
 /** A scheduled event. */
 export interface QueueEntry {
@@ -333,7 +331,7 @@ export class Loop {
       return;
     }
     const run = this.#waiting[this.#head++]!;
-    // The next one is an event of its own, so that work started by this one ends before it.
+    // The next entry gets its own event, so that work started by this one finishes first.
     if (this.waiting > 0) this.#scheduler.after(0, () => this.#drain());
     runOnLoop(this, run);
     if (this.#head >= 1024 || this.waiting === 0) {

@@ -1,15 +1,13 @@
 /**
- * The other Host: everything impure, out of virtual time and one seed.
+ * A Host whose time is virtual and whose randomness comes from the seed.
  *
- * It belongs to one incarnation of one node and enters it through that
- * incarnation's {@linkcode Loop}, so after a crash nothing that was set in
- * motion here has any effect: timers do not fire, sleeps do not end, events are
- * not told and lines are not logged. What a node does is written to the trace,
- * which is how two runs of one seed are compared.
+ * It belongs to one incarnation of one node, and calls into it through that incarnation's
+ * {@linkcode Loop}. After a crash, timers do not fire, sleeps do not end, and events and log lines
+ * are dropped. The node's activity is written to the trace, by which two runs of one seed are
+ * compared.
  *
- * `barrier()` is an event at the present time, behind all that is due now. A
- * real crossing of the event loop would let virtual time overtake the code
- * that awaits it.
+ * `barrier()` is an event at the current time, after all events that are already due. A turn of the
+ * real event loop would let virtual time overtake the code that awaits it.
  */
 import { freeMethods } from "../core/kit/free_methods.ts";
 import {
@@ -60,7 +58,7 @@ export interface SimLogLine {
   readonly fields: LogFields;
 }
 
-/** A `setInterval` of 0 fires every millisecond; so does this. */
+/** Like `setInterval`, a period of 0 fires every millisecond. */
 const minPeriodMs = 1;
 
 /** A Host in virtual time. */
@@ -149,7 +147,7 @@ export class SimHost implements Host {
       event = scheduler.after(clock.toVirtual(due - clock.monotonic), arrive);
     };
     const arrive = () => {
-      if (clock.monotonic < due) schedule(); // The clock was slowed since.
+      if (clock.monotonic < due) schedule(); // The clock has been slowed since the timer was armed.
       else loop.enter(fire);
     };
     const fire = () => {
@@ -163,7 +161,7 @@ export class SimHost implements Host {
       }
       if (periodMs === undefined || ended) return;
       due += periodMs;
-      if (due < clock.monotonic) due = clock.monotonic + periodMs; // Missed beats are not made up for.
+      if (due < clock.monotonic) due = clock.monotonic + periodMs; // Missed periods are skipped.
       schedule();
     };
     if (!ended) schedule();
@@ -184,7 +182,9 @@ export class SimHost implements Host {
   }
 }
 
-/** Fields as text. Stacks are left out: what stands in them is not the node's doing. */
+/**
+ * Serializes fields for the trace. Stacks are omitted, because they depend on more than the node.
+ */
 function render(fields: LogFields): string {
   try {
     return JSON.stringify(fields, (key, value) => {

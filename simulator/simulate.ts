@@ -1,12 +1,11 @@
 /**
- * Running a simulation: the driver, the double run, the report of a failure.
+ * Runs a simulation: the driver, the determinism check and the failure report.
  *
- * The driver fires one event, crosses the event loop once (`setImmediate`, 1 to
- * 4 µs), looks whether the script or the run is over, and goes on. Promises are
- * deterministic by themselves, so between two crossings everything that an
- * event caused has been done, in an order that the seed determines. What would
- * break that (real timers, clocks, I/O) is simulated or trapped, and what slips
- * past is found by running twice and comparing the traces line by line.
+ * The driver fires one event, yields to the real event loop once (`setImmediate`, 1 to 4 µs),
+ * checks whether the run is over, and repeats. Promises are deterministic, so all effects of an
+ * event complete within that turn, in an order that the seed determines. Real timers, clocks and
+ * I/O would break this, and are simulated or trapped. Remaining nondeterminism is found by running
+ * twice and comparing the traces.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, type ErrorCode, MycnetError } from "../core/kernel/errors.ts";
@@ -210,7 +209,9 @@ function diverged({ line, first, second }: Divergence): MycnetError {
   );
 }
 
-/** The error that a failing run throws: what, when, which seed, and the end of the trace. */
+/**
+ * Builds the error of a failed run, with the cause, the time, the seed and the end of the trace.
+ */
 function report(sim: Simulation, trace: Trace, error: unknown): MycnetError {
   const message = textOf(error);
   const code = codeOf(error) ?? "";

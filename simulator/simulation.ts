@@ -1,11 +1,9 @@
 /**
- * A simulation as its script sees it: nodes, faults, and the passing of time.
+ * The API of a simulation script: nodes, faults and virtual time.
  *
- * The script is an async function. While it awaits anything, whether `run()`,
- * `until()` or the answer of a node, events fire one at a time, and after each
- * the real event loop is crossed once, so that all work which the event set in
- * motion is done before virtual time moves on. The driver of that is in
- * simulate.ts; here are the script's verbs.
+ * The script is an async function. While it awaits anything, such as `run()`, `until()` or a node's
+ * response, events fire one at a time. Each is followed by a turn of the real event loop, so that
+ * the work it started completes before virtual time advances. The driver is in simulate.ts.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../core/kernel/errors.ts";
@@ -41,7 +39,7 @@ export interface SimulationOptions {
 const maxLogLines = 10_000;
 /** 2026-01-01T00:00:00Z. */
 export const defaultWallTime = 1_767_225_600_000;
-/** How long `until` waits unless told. */
+/** The default timeout of `until`. */
 const defaultUntilMs = 60_000;
 
 interface Watcher {
@@ -135,7 +133,7 @@ export class Simulation {
         `node ${name} already exists; restart it instead`,
       );
     }
-    this.network.machine(name); // Throws if the name will not do.
+    this.network.machine(name); // Throws for an invalid name.
     const random = this.#root.fork(`machine/${name}`);
     const startMonotonic = 1000 * (1 + random.below(1_000_000));
     const clock = new MachineClock(this.scheduler, this.#startWallTime, startMonotonic);
@@ -318,20 +316,19 @@ export class Simulation {
   }
 }
 
-// What is awaited, by name, so that a run with nothing left to happen can say
-// who waits for ever.
+// Labelled waits, so that a hung run can report the promises that never settled.
 
-/** The folder of this module and the root module that wraps it: not where a script's calls stand. */
+/** The URL prefixes of the simulator's own stack frames. */
 const own = [
   new URL("./", import.meta.url).href,
   new URL("../simulation.ts", import.meta.url).href,
 ];
 
-/** A register of awaits. */
+/** A registry of pending promises. */
 export class Waits {
   readonly #open = new Set<{ readonly what: string; readonly sinceMs: number }>();
 
-  /** Names a promise until it settles, and returns it. */
+  /** Labels a promise until it settles, and returns it. */
   track<T>(what: string, sinceMs: number, work: Promise<T>): Promise<T> {
     const entry = { what, sinceMs };
     this.#open.add(entry);
@@ -340,7 +337,7 @@ export class Waits {
     return work;
   }
 
-  /** One line each, in the order in which they began. */
+  /** Describes each pending promise in one line, oldest first. */
   describe(): string[] {
     return [...this.#open].map(({ what, sinceMs }) => `${what}, since ${sinceMs.toFixed(3)} ms`);
   }

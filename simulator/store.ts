@@ -1,13 +1,14 @@
 /**
- * What a simulated machine keeps: its disk, with the store plugin over it, and its databases.
+ * The persistent state of a simulated machine: its disk, the store plugin on it, and its databases.
  *
- * The disk outlives crashes and restarts of its machine. Operations take
- * virtual time and run one after the other. A crash may lose what was appended
- * and not synced: a random prefix of it survives, so a reader meets torn
- * records; and a replacement that was under way has happened or has not. Of a
- * write in place that was under way, or that the disk failed, any sectors are on
- * disk: the others read as written until the machine loses its memory, unless they
- * are written again. A later sync does not help them, as on Linux.
+ * The disk survives crashes and restarts. Operations take virtual time and run one at a time. After
+ * a crash:
+ *
+ * - A random prefix of the unsynced appended bytes survives, so readers see torn records.
+ * - A file replacement that was in flight has happened completely or not at all.
+ * - A random subset of the sectors of an interrupted or failed in-place write is on disk. The
+ *   others read as written until the machine loses its page cache, unless they are written again. A
+ *   later sync does not save them, as on Linux.
  */
 import { DatabaseSync } from "node:sqlite";
 import {
@@ -28,25 +29,25 @@ import type { Loop, Scheduler } from "./scheduler.ts";
 /** How long operations take, in ms. */
 const quickMs = 0.05;
 const durableMs = 2;
-/** All files of a disk together. */
+/** The capacity of a disk. */
 export const maxDiskBytes: number = 256 * 1024 * 1024;
-/** Operations that wait at once. */
+/** The maximum number of queued operations. */
 const maxWaiting = 4096;
-/** What a disk writes whole or not at all. */
+/** The unit that a disk writes atomically. */
 const sectorBytes = 512;
 
 interface File {
   bytes: Uint8Array;
-  /** How much of it survives any crash. */
+  /** The number of bytes that survive any crash. */
   synced: number;
-  /** Sectors that may not be on disk, by their offset, with what is there then. */
+  /** Sectors that may not be on disk, by offset, with their previous contents. */
   readonly unsure: Map<number, Uint8Array>;
 }
 
-/** What is on a disk, and what is only on its way there. */
+/** The files of a disk, with their synced and unsynced contents. */
 class Files {
   readonly #files = new Map<string, File>();
-  /** There is no room for more. */
+  /** True while the disk is full. */
   full = false;
 
   get names(): string[] {
@@ -92,7 +93,7 @@ class Files {
     this.#files.delete(name);
   }
 
-  /** Writes in place. Of what is not durable, a crash leaves any sectors. */
+  /** Writes in place. Unless `durable`, a crash keeps a random subset of the sectors. */
   overwrite(name: string, offset: number, bytes: Uint8Array, durable: boolean): void {
     const file = this.#files.get(name);
     if (file === undefined) return; // Removed while it was open.
@@ -104,7 +105,7 @@ class Files {
     file.bytes.set(bytes, offset);
   }
 
-  /** The machine loses its memory, and with it what was not on disk. */
+  /** Simulates the loss of the page cache. */
   crash(random: Random, note: (line: string) => void): void {
     for (const [name, file] of this.#files) {
       for (const [at, before] of file.unsure) {
@@ -135,17 +136,17 @@ class Files {
 interface Operation {
   readonly run: () => void;
   readonly takesMs: number;
-  /** What a crash may leave of it. Must not throw. */
+  /** Applies the partial effect of the operation at a crash. Must not throw. */
   readonly torn: () => void;
 }
 
-/** What an operation of a store does. */
+/** The effect of a store operation. */
 interface Effect<T> {
   readonly takesMs: number;
   readonly run: () => T;
-  /** What may be left of a change that did not come to its end. */
+  /** Applies the partial effect of an interrupted operation. */
   readonly torn?: () => void;
-  /** It changes nothing, so a disk that fails does not keep it from being done. */
+  /** True for a read, which succeeds even while the disk is failing. */
   readonly reads?: boolean;
 }
 
@@ -240,10 +241,10 @@ export class SimDisk {
   }
 }
 
-/** Has an operation done. @throws `closed`, `overloaded`. */
+/** Queues a disk operation. @throws `closed`, `overloaded`. */
 type Do = <T>(what: string, effect: Effect<T>) => Promise<T>;
 
-/** Opens the store for one incarnation. */
+/** The store of one incarnation. */
 class SimStore implements Store {
   readonly id: string;
   readonly #files: Files;
@@ -272,7 +273,7 @@ class SimStore implements Store {
       try {
         run();
       } catch {
-        // There was no room for it.
+        // The disk was full.
       }
     };
     await this.#named(`write ${copy.length} as`, name, { takesMs: durableMs, run, torn });
@@ -368,19 +369,19 @@ export function simulatedStore(
   };
 }
 
-// The databases of a simulated machine: in memory, outliving its processes.
+// The databases of a simulated machine, which are kept in memory and outlive its processes.
 //
-// A commit of SQLite with `synchronous=FULL` survives any crash, and its code is
-// synchronous and deterministic, so real SQLite runs here; what a crash undoes is
-// the transaction that was open. Commits take no virtual time.
+// They are real SQLite, whose code is synchronous and deterministic. A commit with
+// `synchronous=FULL` survives any crash, so a crash only rolls back the open transaction. Commits
+// take no virtual time.
 
-/** A machine's simulated disk. */
+/** A machine's in-memory SQLite databases. */
 export class SimDatabases implements Databases {
   readonly unavailable: string | undefined = undefined;
-  /** By name. */
+  /** The databases by name. */
   protected readonly files: Map<string, DatabaseSync> = new Map<string, DatabaseSync>();
 
-  /** Opens one as the present process of the machine finds it. */
+  /** Opens a database, rolling back a transaction that an earlier process left open. */
   open(name: string) {
     let database = this.files.get(name);
     if (database === undefined) this.files.set(name, database = new DatabaseSync(":memory:"));
@@ -388,7 +389,7 @@ export class SimDatabases implements Databases {
     return { database, path: `:memory:/${name}`, [Symbol.dispose]: () => {} };
   }
 
-  /** True if it was opened before. */
+  /** Whether a database has been created. */
   exists(name: string): boolean {
     return this.files.has(name);
   }
@@ -406,14 +407,14 @@ export class SimDatabases implements Databases {
     this.files.delete(name);
   }
 
-  /** The machine is taken away. */
+  /** Closes and discards all databases. */
   [Symbol.dispose](): void {
     for (const database of this.files.values()) database.close();
     this.files.clear();
   }
 }
 
-/** The databases plugin over a machine's. */
+/** Returns a databases plugin that provides `kept`. */
 export function simulatedDatabases(
   kept: SimDatabases,
   original: Plugin<unknown>,

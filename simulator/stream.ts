@@ -1,15 +1,15 @@
 /**
- * Simulated connections: what a transport gives to a link, over two pipes.
+ * Simulated connections, each made of two one-way pipes.
  *
- * An end belongs to one incarnation of a process and obeys the contract of
- * core/contracts/transport.ts to the letter, and where the contract leaves
- * room it is as unkind as sockets are: bytes arrive cut and joined at random
- * places, `written` waits for the window, what a handler sees is overwritten
- * when it returns, and a write's bytes are read only while the write is
- * outstanding. A connection dies by goodbye (close), by reset (destroy, a
- * process that crashed, an end that no longer exists), by giving up (the
- * sender's retransmissions), or not at all: if the other machine lost power,
- * or the network is cut, an idle end hears nothing for ever.
+ * An end belongs to one incarnation of a process. It follows the contract in
+ * core/contracts/transport.ts, and uses every freedom that real sockets have:
+ *
+ * - Bytes are split and coalesced at random offsets, and `written` waits for the window.
+ * - A handler's bytes are overwritten when it returns, and a write's bytes are read only while the
+ *   write is pending.
+ * - A connection ends by a graceful close, by a reset (destroy, a crashed process, an end that no
+ *   longer exists), or when the sender's retransmissions time out. An idle end never learns of a
+ *   partition or of the peer's power loss.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { crc32 } from "node:zlib";
@@ -19,13 +19,13 @@ import type { Timer } from "../core/kernel/host.ts";
 import { type End, type Machine, type Network, parseAddress, type StreamFacts } from "./network.ts";
 import type { Loop } from "./scheduler.ts";
 
-/** How many connections wait for a process that does not take them. */
+/** The listen backlog: the number of connections that may wait to be accepted. */
 export const backlog = 128;
-/** How long the other side may take to answer a goodbye. */
+/** How long the peer has to answer a graceful close. */
 export const closeTimeoutMs = 2000;
-/** At most so much is sent or delivered in one piece. */
+/** The maximum size of one segment or delivery. */
 const maxPieceBytes = 65_536;
-/** One segment in so many is cut in two at a random place. */
+/** One in this many segments is split at a random offset. */
 const cutEvery = 16;
 /** The last day of the year 9999: simulated certificates do not expire. */
 const neverExpires = 253_402_214_400_000;
@@ -36,7 +36,7 @@ interface PendingWrite {
   offset: number;
 }
 
-/** What both ends are made of. */
+/** The dependencies of one end. */
 interface EndParts {
   readonly network: Network;
   readonly machine: Machine;
@@ -60,7 +60,7 @@ export class StreamEnd implements End {
   #reading = false;
   #closing = false;
   #finished = false;
-  /** The connection no longer exists here. */
+  /** True once this end is closed. */
   #gone = false;
   #error: Error | undefined;
   #told = false;
@@ -72,7 +72,7 @@ export class StreamEnd implements End {
     parts.machine.ends.add(this);
   }
 
-  /** Makes both ends. Nothing arrives at the second before `secondOpensAt`. */
+  /** Creates both ends. Nothing arrives at the second before `secondOpensAt`. */
   static pair(first: EndParts, second: EndParts, secondOpensAt: number): [StreamEnd, StreamEnd] {
     const { network } = first;
     const a = new StreamEnd(first, authenticate(first.facts, second.facts));
@@ -107,12 +107,12 @@ export class StreamEnd implements End {
     return this.authentication.kind === "fiat" ? "none" : "standard";
   }
 
-  /** Which process it belongs to. */
+  /** The event loop of the owning process. */
   get loop(): Loop {
     return this.#parts.loop;
   }
 
-  /** True once the connection no longer exists here, told or not. */
+  /** True once this end is closed, whether or not its process has been notified. */
   get gone(): boolean {
     return this.#gone;
   }
@@ -155,7 +155,7 @@ export class StreamEnd implements End {
     this.#end(undefined);
   }
 
-  /** What the operating system does for a process that is gone: the other side hears "reset". */
+  /** Sends a reset to the peer, as the operating system does for a dead process. */
   reset(): void {
     const { network, machine } = this.#parts;
     const other = this.#other;
@@ -167,7 +167,7 @@ export class StreamEnd implements End {
     this.abandon();
   }
 
-  /** Ends the outgoing direction behind what was sent. */
+  /** Closes the outgoing direction after the data already sent. */
   finish(): void {
     if (this.#finished || this.#gone) return;
     this.#finished = true;
@@ -175,28 +175,28 @@ export class StreamEnd implements End {
     this.#out.push(undefined);
   }
 
-  /** Forgets the connection without a word to anybody: lost power. */
+  /** Drops this end without notifying either side, as on a power loss. */
   abandon(): void {
     this.#gone = true;
     this.#out.kill();
     this.#forget();
   }
 
-  /** Forgets it, but what was sent still travels: what becomes of a killed process's sockets. */
+  /** Drops this end but still delivers the data already sent, as for a killed process. */
   orphan(): void {
     this.finish();
     this.#gone = true;
     this.#forget();
   }
 
-  /** The connection broke. */
+  /** Fails this end with `link_lost`. */
   fail(reason: string): void {
     if (this.#gone) return;
     this.abandon();
     this.#end(new MycnetError("link_lost", `${this.remoteAddress}: ${reason}`));
   }
 
-  /** Bytes, or the end, have come. */
+  /** Receives a segment, or undefined for the end of the stream. */
   arrived(bytes: Uint8Array | undefined): void {
     const { network } = this.#parts;
     if (network.traced) {
@@ -207,7 +207,7 @@ export class StreamEnd implements End {
     this.pump();
   }
 
-  /** Moves the outstanding write into the pipe as far as there is room. */
+  /** Moves as much of the pending write into the pipe as the window allows. */
   flush(): void {
     const pending = this.#pending;
     const { loop, machine } = this.#parts;
@@ -230,7 +230,7 @@ export class StreamEnd implements End {
     });
   }
 
-  /** Lets the process read, if it wants to and there is something. One entry waits at a time. */
+  /** Delivers unread data unless reading is paused. At most one delivery is queued on the loop. */
   pump(): void {
     if (this.#reading || this.#unread.length === 0 || !this.#wantsData()) return;
     this.#reading = true;
@@ -267,7 +267,7 @@ export class StreamEnd implements End {
     bytes.fill(0xdb); // The view was valid during the call only.
   }
 
-  /** The connection is gone; its process hears of it in an event of its own. */
+  /** Closes this end, and notifies its process in a separate event. */
   #end(error: Error | undefined): void {
     this.#error = error;
     this.#forget();
@@ -275,7 +275,7 @@ export class StreamEnd implements End {
   }
 
   #tell(): void {
-    if (this.#handlers === undefined) return; // open() will ask.
+    if (this.#handlers === undefined) return; // `open()` calls this again.
     this.#parts.network.scheduler.after(0, () => {
       this.#parts.loop.enter(() => {
         if (this.#told) return;
@@ -300,7 +300,7 @@ export class StreamEnd implements End {
 const flush = (end: StreamEnd) => end.flush();
 const pump = (end: StreamEnd) => end.pump();
 
-/** The ends of the pipe from `sender` to `receiver`. */
+/** Returns the callbacks for the pipe from `sender` to `receiver`. */
 function ends(sender: StreamEnd, receiver: StreamEnd) {
   return {
     arrived: (bytes: Uint8Array | undefined) => receiver.arrived(bytes),
@@ -318,18 +318,18 @@ function authenticate(mine: StreamFacts, theirs: StreamFacts): PeerAuthenticatio
   return { kind: "verified", principal: theirs.principal, expiresAt: neverExpires };
 }
 
-/** Sent and not yet consumed, at most. */
+/** The window: the maximum number of bytes sent and not yet consumed. */
 export const windowBytes = 262_144;
-/** What the smallest segment counts. */
+/** The minimum charge of a segment against the window. */
 const minCost = 256;
 const packetBytes = 1460;
 const minRetransmitMs = 200;
 const maxRetransmitMs = 120_000;
-/** How long the sender tries before it calls the connection broken. */
+/** How long the sender retransmits before it fails the connection. */
 export const giveUpMs = 924_600;
-/** How often a sender without room asks whether the receiver still exists. */
+/** The interval at which a sender with a full window probes the receiver. */
 const probeMs = 5000;
-/** Acknowledgements under way; more are merged. */
+/** The maximum number of acknowledgements in flight. Further ones are merged. */
 const maxAcks = 64;
 
 /** Bytes, or `undefined` for the end of the stream. */
@@ -348,20 +348,18 @@ export interface PipeEnds {
 }
 
 /**
- * One direction of a simulated stream: ordered and exact, like TCP's.
+ * One direction of a simulated stream: reliable and ordered, like TCP.
  *
- * Segments arrive one after the other. When the first in line meets a cut or is
- * lost, it is sent again: after a round trip if at least three follow it (fast
- * retransmit), else after a time-out of 200 ms or two round trips, doubled at
- * every failure up to 120 s (RFC 6298; Linux's bounds). So bytes flow again
- * some time after a partition heals, not at once. After 924.6 s without success
- * (Linux's 15 retransmissions) the sender gives up. The receiver is told
- * nothing in all that time: silence is how it finds out.
+ * Segments arrive in order. If the first one is lost or meets a partition, it is retransmitted:
+ * after a round trip if at least three follow it (fast retransmit), and otherwise after a timeout
+ * of 200 ms or two round trips, doubled at every failure up to 120 s (RFC 6298; Linux's bounds). So
+ * data resumes some time after a partition heals, not at once. After 924.6 s without success
+ * (Linux's 15 retransmissions) the sender gives up. The receiver is never notified.
  *
- * What has been sent but not consumed is bounded by a window; the receiver's
- * consuming opens it, one transit later, if the way back is not cut. A segment
- * counts at least 256 bytes, so a flood of tiny writes is bounded as well. A
- * sender whose bytes arrive while the way back is cut waits, and never gives up.
+ * A window bounds the data that is sent but not consumed. Consuming opens it one transit time
+ * later, unless the return path is cut. A segment counts as at least 256 bytes, so a flood of tiny
+ * writes is bounded too. If data arrives but the return path is cut, the sender waits and never
+ * gives up.
  */
 export class Pipe {
   readonly #network: Network;
@@ -409,7 +407,7 @@ export class Pipe {
     if (this.#segments.length === 1) this.#expect(at);
   }
 
-  /** The receiver has consumed a segment: room for the sender, one transit later. */
+  /** Acknowledges a consumed segment, which opens the window one transit time later. */
   consumed(bytes: Uint8Array | undefined): void {
     const at = this.#network.scheduler.now + this.#network.transitMs(this.#to, this.#from);
     const cost = costOf(bytes);
@@ -423,14 +421,14 @@ export class Pipe {
     if (this.#waiting !== undefined) this.#checkRoom();
   }
 
-  /** Runs `run` once there is room. One waits at a time. */
+  /** Calls `run` once the window has space. There is at most one waiter. */
   awaitRoom(run: () => void): void {
     this.#waiting = run;
     this.#checkMs = minRetransmitMs;
     this.#checkRoom();
   }
 
-  /** Nothing more happens here. */
+  /** Discards all segments and timers. */
   kill(): void {
     this.#dead = true;
     this.#segments = [];
@@ -444,7 +442,7 @@ export class Pipe {
     this.#arrival = this.#network.scheduler.at(at, arrive, this);
   }
 
-  /** The first segment in line should be there by now. */
+  /** Delivers or retransmits the first segment, at its arrival time. */
   arrive(): void {
     const segment = this.#segments[0];
     if (segment === undefined) return;
@@ -500,18 +498,18 @@ export class Pipe {
       this.#check = scheduler.after(probeMs, probe, this);
     } else if (ack.at > scheduler.now) {
       this.#check = scheduler.at(ack.at, checkRoom, this);
-    } else { // The way back is cut.
+    } else { // The return path is cut.
       this.#check = scheduler.after(this.#checkMs, checkRoom, this);
       this.#checkMs = Math.min(maxRetransmitMs, this.#checkMs * 2);
     }
   }
 
-  /** Looks again whether the sender may go on. */
+  /** Checks the window again. */
   look(): void {
     this.#checkRoom();
   }
 
-  /** Asks whether the receiver is still there. */
+  /** Probes whether the receiving end still exists. */
   probe(): void {
     const reached = !this.#network.blocked(this.#from, this.#to);
     if (reached && this.#ends.receiverGone()) this.#ends.refuse();
@@ -532,16 +530,16 @@ function packetsOf(bytes: Uint8Array | undefined): number {
   return Math.max(1, Math.ceil((bytes?.length ?? 0) / packetBytes));
 }
 
-// Connecting: TCP's handshake as far as a dialler can tell.
+// Connecting: the TCP handshake as a dialler sees it.
 //
-// A request that meets a cut, a machine without power or a loss is repeated
-// after 1 s, 2 s, 4 s and so on (RFC 6298) until the time is over: `timeout`. A
-// machine that is up answers, one round trip later: with a connection, or, if
-// nothing listens or the backlog is full, with a refusal: `unreachable`.
+// A request that is lost, or meets a partition or a powered-off machine, is repeated after 1 s, 2
+// s, 4 s and so on (RFC 6298) until the dial fails with `timeout`. A running machine answers after
+// one round trip, with a connection or, if nothing listens, with `unreachable`. A full backlog
+// resets the new connection.
 
 const firstRetryMs = 1000;
 
-/** Who dials whom. */
+/** The options of {@linkcode dial}. */
 export interface DialOptions {
   readonly network: Network;
   readonly machine: Machine;
@@ -584,7 +582,7 @@ class Attempt {
     this.#timer = network.scheduler.after(timeoutMs, () => {
       this.#fail("timeout", `${address} did not respond within ${timeoutMs} ms`);
     });
-    const { host, port } = parseAddress(address); // Throws inside the promise: it rejects.
+    const { host, port } = parseAddress(address); // Runs inside the promise, so a throw rejects it.
     const target = network.find(host);
     if (target === undefined) {
       this.#next = network.scheduler.after(0, () => {
@@ -607,7 +605,7 @@ class Attempt {
     this.#next = network.scheduler.after(transit, () => this.#answer(target, port));
   }
 
-  /** The request is at the target. */
+  /** Handles the request's arrival at the target. */
   #answer(target: Machine, port: number): void {
     const { network, machine } = this.#options;
     if (network.blocked(machine, target)) return this.#again(target, port);
@@ -618,7 +616,7 @@ class Attempt {
     this.#next = network.scheduler.after(transit, () => this.#establish(target, port));
   }
 
-  /** The answer is back. */
+  /** Handles the response's arrival at the dialler. */
   #establish(target: Machine, port: number): void {
     const { network, machine, loop, facts, address } = this.#options;
     const listener = target.up ? target.listeners.get(port) : undefined;

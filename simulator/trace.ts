@@ -1,11 +1,10 @@
 /**
- * What happened, line by line, and a hash over all of it.
+ * The trace of a run: one line for each event, with a running hash.
  *
- * Two runs of one seed must leave the same trace. The second run is given the
- * first as its reference and compares as it goes, so it can stop at the first
- * line that differs and show both. Hashes of all lines are kept up to a bound
- * (4 bytes a line), text of the first lines (for comparing and for reading)
- * and of the last few (for the report of a failure).
+ * Two runs of one seed must produce the same trace. The second run compares each line with the
+ * first run's, so it can stop at the first difference and show both lines. A trace keeps a bounded
+ * number of line hashes (4 bytes each), the text of its first lines (to compare and read), and the
+ * text of its last few (for a failure report).
  */
 
 /** Lines whose text is kept from the start. */
@@ -14,7 +13,7 @@ const maxTextLines = 200_000;
 const maxHashes = 1 << 24;
 /** Lines kept from the end. */
 const tailLines = 40;
-/** Longer lines are cut, so that one log line cannot eat the memory. */
+/** Longer lines are truncated, to bound memory. */
 const maxLineLength = 1000;
 
 /** The first difference between two runs of one seed. */

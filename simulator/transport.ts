@@ -1,11 +1,10 @@
 /**
  * The transport plugin of a simulated node.
  *
- * It stands in for any transport: it keeps the original's name, configuration
- * and scheme, so a declaration written for real sockets is checked as it would
- * be there, and listens at the machine's name instead of the configured host.
- * Who is at the other end is known by fiat: both sides say who they are, and
- * the network does not let them lie.
+ * It replaces any transport, and keeps the original's name, configuration and scheme, so a
+ * configuration for real sockets is validated in the same way. It listens at the machine's name
+ * instead of the configured host. There is no cryptography: the simulator passes each side's
+ * identity to the other.
  */
 import { type Connection, type Transport, transport } from "../core/contracts/transport.ts";
 import { type Identity, identity } from "../core/contracts/identity.ts";
@@ -24,7 +23,7 @@ import {
   type StreamListener,
 } from "./network.ts";
 
-/** Where a simulated plugin lives. */
+/** The network, machine and process that a simulated plugin runs in. */
 export interface Place {
   readonly network: Network;
   readonly machine: Machine;
@@ -39,7 +38,7 @@ export interface SimTransportOptions {
 
 const needs = { simulatedSettings: maybe(settings), simulatedIdentity: maybe(identity) };
 
-/** The plugin that stands in for `original` at a place. */
+/** Returns the simulated replacement of a transport plugin. */
 export function simulatedTransport(
   original: Plugin<unknown>,
   place: Place,
@@ -54,7 +53,7 @@ export function simulatedTransport(
   };
 }
 
-/** A transport to declare where there is no original: `{ bindAddress?: "host:port" | false }`. */
+/** A placeholder for nodes that configure no transport: `{ bindAddress?: "host:port" | false }`. */
 export const plainTransport: Plugin<unknown> = {
   name: "simulated",
   summary: "Simulated connections.",
@@ -89,17 +88,20 @@ export function parseBindAddress(config: unknown): ParsedConfig {
   return { ok: true, value: config };
 }
 
-/** The port to bind to: the plugin's own address, else the node's; undefined for nowhere. */
+/**
+ * Returns the port of the plugin's bind address, or else the node's; undefined if it does not
+ * listen.
+ */
 export function portOf(config: unknown, node: Settings | undefined): number | undefined {
   const own = (config as { bindAddress?: string | false } | undefined)?.bindAddress;
   const address = own ?? (node === undefined ? "0.0.0.0:7000" : node.bindAddress);
   return typeof address === "string" ? parseAddress(address).port : undefined;
 }
 
-/** Addresses of one's own machine, whatever they are called. */
+/** Host names that mean the local machine. */
 const ownHosts = new Set(["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"]);
 
-/** An address as the simulated network knows it. */
+/** Replaces a local host name in an address with the machine's name. */
 export function resolveHost(address: string, machine: Machine): string {
   const { host, port } = parseAddress(address);
   return ownHosts.has(host) ? `${machine.name}:${port}` : address;
@@ -164,7 +166,7 @@ function setUp(
   };
 }
 
-/** Inbound connections, held until somebody takes them. */
+/** Queues inbound connections until there is a subscriber. */
 export class AcceptQueue implements StreamListener {
   readonly loop: Loop;
   readonly facts: StreamFacts;

@@ -23,12 +23,12 @@ const mark = Symbol.for("mycnet.simulation.trap");
 const files = "access files outside of the run, or use the store capability";
 const sockets = "use the transport or the datagrams capability";
 
-/** Runs `run` when all that the event loop holds, and every promise that is ready, has been dealt with. */
+/** Calls `run` in the next turn of the real event loop, after all ready promises. */
 export function nextTurn(run: () => void): void {
   setImmediate(run);
 }
 
-/** The functions of `Deno` that reach out of the process, by what to use instead. */
+/** The I/O functions of `Deno`, by the advice that their error gives. */
 const denoTraps: Readonly<Record<string, readonly string[]>> = {
   [files]: [
     "chmod,chown,copyFile,create,link,lstat,makeTempDir,makeTempFile,mkdir,open,readDir,readFile",
@@ -117,7 +117,7 @@ function traps(spring: Spring, owner: string, advice: Record<string, string>): R
   const path = owner === "" ? [] : owner.split(".");
   const target = path.reduce<object>((it, key) => Reflect.get(it, key), globalThis);
   return Object.keys(advice).filter((key) => key in target).map((key) =>
-    // Not an arrow function, so that `new` springs it as well.
+    // Not an arrow function, so that `new` triggers it as well.
     replace(target, key, function () {
       spring([...path, key].join("."), advice[key]);
     })
@@ -168,7 +168,7 @@ function sameAdvice(names: readonly string[], instead: string): Record<string, s
   return Object.fromEntries(names.map((name) => [name, instead]));
 }
 
-/** `Date` that still parses and formats, but does not tell the time. */
+/** Returns a `Date` that parses and formats, but throws when asked for the current time. */
 function trappedDate(spring: Spring): DateConstructor {
   const now = () => spring("Date.now", "use host.wallTime()");
   return new Proxy(Date, {

@@ -1,6 +1,4 @@
-/**
- * `mycnet call`: one call to a service, by way of a running node's gateway.
- */
+/** `mycnet call`: calls a service method through a running node's gateway. */
 import { textOf } from "@mycnet/protocols/text";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -55,12 +53,12 @@ const options = {
   },
 } as const;
 
-/** The most that an input, or an item of an upload, may have, in bytes; the endpoint takes no more. */
+/** The endpoint's size limit for an input or an upload item, in bytes. */
 const maxInputBytes = 1024 * 1024;
-/** What a node is allowed beyond the call's own time before it counts as unreachable, in ms. */
+/** The time beyond the call's timeout after which the node counts as unreachable, in ms. */
 const marginMs = 5000;
 
-/** The items of an upload, a line each, behind the input. What is no JSON the node refuses by its line. */
+/** Yields the input and then the upload items, one a line. The node rejects invalid JSON lines. */
 async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array> {
   const encoder = new TextEncoder();
   yield encoder.encode(`${input === "" ? "null" : input}\n`);
@@ -78,14 +76,14 @@ async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array
     rest = lines.pop()!;
     if (lines.length > 0) yield encoder.encode(`${lines.map(exact).join("\n")}\n`);
     if (rest.length > maxInputBytes) {
-      yield encoder.encode(rest); // The node says which line is too long.
+      yield encoder.encode(rest); // The node reports which line is too long.
       rest = "";
     }
   }
   yield encoder.encode(exact(rest + decoder.decode()));
 }
 
-/** JSON as the gateway takes it, on one line. */
+/** Validates JSON and returns it on one line, in the gateway's encoding. */
 function checkJson(text: string, what: string): string {
   try {
     return JSON.stringify(readExact(text));
@@ -149,7 +147,7 @@ async function printStream(
       if (name === "end") return exitCodes.ok;
       if (name === "error") throw errorOf(JSON.parse(data), "the stream failed");
       if (name === "item") out.line(printableJson(showExact(data)));
-      if (io.stdout.broken) return exitCodes.ok; // Nobody reads on, as with `| head`.
+      if (io.stdout.broken) return exitCodes.ok; // The reader has exited, as with `| head`.
     }
   } catch (error) {
     if (signal.aborted) throw signal.reason;
@@ -158,7 +156,6 @@ async function printStream(
   throw new MycnetError("link_lost", "the node closed the stream before it ended");
 }
 
-/** `mycnet call`. */
 export const call: Command = defineCommand({
   summary: "Call a service method and print the result.",
   usage: [
@@ -213,7 +210,7 @@ export const call: Command = defineCommand({
   },
 });
 
-/** A text as the header has it, which holds no other characters than those of ASCII. */
+/** Quotes a key for the `Idempotency-Key` header, which allows only printable ASCII. */
 function quoted(key: string | undefined): string | undefined {
   if (key === undefined) return undefined;
   if (/^[ -~]+$/.test(key)) return `"${key.replace(/["\\]/g, "\\$&")}"`;
@@ -229,15 +226,14 @@ function timeoutOf(text: string): number {
 }
 
 /**
- * JSON between people and the gateway, without losing a digit.
+ * Converts between the user's JSON and the gateway's without losing precision.
  *
- * JavaScript reads the integers of JSON as numbers, which are exact up to 2^53. The
- * gateway has a form for larger ones, `{"$bigint": "…"}`; here they are written as
- * anybody would write them.
+ * JavaScript parses JSON integers as numbers, which are exact only up to 2^53. The gateway encodes
+ * larger integers as `{"$bigint": "…"}`, whereas users read and write plain digits.
  */
 const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown };
 
-/** A value that somebody wrote, as the gateway takes it. @throws {SyntaxError} */
+/** Parses the user's JSON into the gateway's encoding. @throws {SyntaxError} */
 export function readExact(text: string): unknown {
   return parseJsonInput(text, (_key, value, context) => {
     const source = context?.source ?? "";
@@ -247,11 +243,11 @@ export function readExact(text: string): unknown {
   });
 }
 
-/** A value that the gateway wrote, to be printed by `JSON.stringify`. @throws {SyntaxError} */
+/** Parses the gateway's JSON into a value for `JSON.stringify`. @throws {SyntaxError} */
 export function showExact(text: string): unknown {
   return JSON.parse(text, (key, value) => {
     const digits = value?.$bigint;
-    // Below `$plain` stands an object that only looks like a wrapper.
+    // `$plain` escapes an object that only looks like a wrapper.
     const wrapped = key !== "$plain" && typeof digits === "string" && /^-?\d+$/.test(digits) &&
       Object.keys(value).length === 1;
     return wrapped ? rawJSON(digits) : value;

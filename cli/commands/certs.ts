@@ -1,4 +1,7 @@
-/** `mycnet certs`: certificates, until when they last, and what a person has to do about them. */
+/**
+ * `mycnet certs`: lists certificates with their expiry and any manual steps, and renews
+ * intermediate CAs.
+ */
 import { resolve } from "node:path";
 import { type Principal } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -29,7 +32,7 @@ import { readText } from "../../core/kit/text_input.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 
-/** The part of a life that is left when it should have been renewed long ago. */
+/** Renewal is overdue when less than this fraction of the lifetime is left. */
 const worryingShare = 0.25;
 
 /** The nodes of a state folder. */
@@ -42,13 +45,13 @@ async function nodesOf(stateDir: string): Promise<readonly Principal[]> {
   return nodes;
 }
 
-/** The certificate in a file, with those behind it; undefined if there is no such file. */
+/** Describes the certificate chain in a file. Returns undefined if the file does not exist. */
 async function reportFile(path: string): Promise<CertificateReport | undefined> {
   const text = await readIfThere(path);
   return text === undefined ? undefined : reportOf(parsePem(text, path).map(({ raw }) => raw));
 }
 
-/** What a running node tells of the others; where none runs, why there is no word of them. */
+/** Fetches the cluster's certificates from a running node, or returns why none can be reached. */
 async function askNode(context: Context): Promise<NetworkCertificates | string> {
   try {
     const client = await AdminClient.open(context);
@@ -59,7 +62,7 @@ async function askNode(context: Context): Promise<NetworkCertificates | string> 
   }
 }
 
-/** What a person should do about a certificate that nobody renewed. */
+/** Returns the remedy for a certificate that was not renewed. */
 function adviceFor({ what, node }: CertificateReport, hasRoot: boolean): string {
   if (what === "root") {
     return "Root CA: run `mycnet init --renew-authority` on the machine with ca.key, then copy " +
@@ -140,7 +143,7 @@ async function list(context: Context): Promise<number> {
   return code;
 }
 
-/** Prints what the root is to sign. */
+/** Prints a signing request for a full node's intermediate CA. */
 async function request({ io, out, runtime, options }: Context): Promise<number> {
   const stateDir = await stateFolder(io, options);
   const full = (await nodesOf(stateDir)).filter(({ type }) => type === "sclerotia");
@@ -161,7 +164,7 @@ async function request({ io, out, runtime, options }: Context): Promise<number> 
   return exitCodes.ok;
 }
 
-/** Signs it, where the root is. */
+/** Signs a request with the root key, which must be on this machine. */
 async function sign({ io, out, runtime, options }: Context, file?: string): Promise<number> {
   if (file === undefined) throw new MycnetError("usage", "certs sign: name the file to sign");
   const text = await readText(resolve(io.cwd, file), { lossy: true });
@@ -172,7 +175,6 @@ async function sign({ io, out, runtime, options }: Context, file?: string): Prom
   return exitCodes.ok;
 }
 
-/** `mycnet certs`. */
 export const certs: Command = defineCommand({
   summary: "Show certificates and their expiry, or renew an intermediate CA.",
   usage: [

@@ -1,20 +1,22 @@
 /**
- * `mycnet completions`: a script for a shell, made of the table of commands. It holds all words
- * itself, so that a Tab starts no program.
+ * `mycnet completions`: generates a shell completion script from the command table. The script
+ * contains every word, so completion starts no process.
  */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { allOptions, type Command, defineCommand, exitCodes } from "../command.ts";
 
 type Table = readonly (readonly [name: string, command: Command])[];
 
-/** The fixed words that follow a command's name in its lines of usage. */
+/** Extracts a command's subcommands from its usage lines. */
 function verbsOf({ usage }: Command): string[] {
   return [
     ...new Set(usage.flatMap((it) => /^\S+ ([a-z][a-z|-]*)( |$)/.exec(it)?.[1].split("|") ?? [])),
   ];
 }
 
-/** A `case` for bash and zsh that sets `offer`, by `name`, `word`, and `at` which counts from 1. */
+/**
+ * A `case` statement for bash and zsh that sets `offer` from `name`, `word` and the 1-based `at`.
+ */
 function choice(table: Table): string {
   const names = table.map(([name]) => name).join(" ");
   const branches = table.flatMap(([name, command]) => {
@@ -65,7 +67,6 @@ function fish(table: Table): string {
 
 const scripts = new Map(Object.entries({ bash, zsh, fish }));
 
-/** The command. */
 export const completions: Command = defineCommand({
   summary: "Print a shell completion script.",
   usage: ["completions bash|zsh|fish"],

@@ -1,4 +1,4 @@
-/** `mycnet config`: reads, changes and compares what running nodes are configured with. */
+/** `mycnet config`: reads, changes and compares the configuration of running nodes. */
 import { textOf } from "@mycnet/protocols/text";
 import type { ClusterView, ConfigView } from "../../core/contracts/views.ts";
 import { isRecord } from "../../core/kernel/declaration.ts";
@@ -45,7 +45,6 @@ function printDiff(out: Output, titles: readonly string[], from: unknown, to: un
   );
 }
 
-/** The command. */
 export const config: Command = defineCommand({
   summary: "Read, change or compare the configuration of running nodes.",
   usage: [
@@ -93,7 +92,8 @@ export const config: Command = defineCommand({
     }
     const [key] = words;
     const live = nodes.filter((it) => it.type !== "hyphae" && !["dead", "left"].includes(it.state));
-    // The node that is asked comes last: a change may restart what it reaches the others by.
+    // The connected node comes last: a change may restart the plugins through which it reaches the
+    // others.
     const others = all ? live.map((it) => it.id).filter((it) => it !== node) : [];
     for (const id of [...others, node]) {
       await client.post(`${pathOf(id)}/actions`, { do: "config", key, value });

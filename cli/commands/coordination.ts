@@ -1,4 +1,4 @@
-/** `mycnet coordination` and `mycnet cron`: what the cluster agrees by, and the jobs that it runs once. */
+/** `mycnet coordination` and `mycnet cron`: the cluster's Raft group and its cron jobs. */
 import type { CoordinationStatus } from "../../core/contracts/coordination.ts";
 import type { CronRecord, CronRun } from "../../core/contracts/cron.ts";
 import { isManual } from "../../plugins/shared/coordination/cron_requests.ts";
@@ -14,7 +14,7 @@ import { cronOptions, runJob } from "./cron_run.ts";
 import { tellLoss } from "./spores.ts";
 import { spanText } from "./status.ts";
 
-/** How long all that was agreed may take on its way, in ms. */
+/** The timeout for transferring the coordination state, in ms. */
 const stateMs = 600_000;
 const path = "/api/v1/coordination";
 
@@ -88,7 +88,6 @@ async function bootstrap(client: AdminClient, out: Output, yes: boolean): Promis
   return exitCodes.ok;
 }
 
-/** `mycnet coordination`. */
 export const coordination: Command = defineCommand({
   summary: "Show the Raft voters and failure tolerance; back up or restore the Raft state.",
   usage: [
@@ -167,7 +166,7 @@ export const coordination: Command = defineCommand({
   },
 });
 
-/** How a run went, for a table. */
+/** Formats the result of a run as a table cell. */
 function stateOf(run: CronRun): Cell {
   const { state, error } = run;
   const label = isManual(run) ? `${state} (manual)` : state;
@@ -176,7 +175,6 @@ function stateOf(run: CronRun): Cell {
   return ["red", error === undefined ? label : `${label}: ${error}`];
 }
 
-/** `mycnet cron`. */
 export const cron: Command = defineCommand({
   summary: "Show the cluster's cron jobs and their runs, or run one now.",
   usage: ["cron [job] [options]", "cron run <job> [options]"],
@@ -195,7 +193,7 @@ export const cron: Command = defineCommand({
     const { jobs } = await client.get<{ jobs: CronRecord[] }>("/api/v1/coordination/jobs");
     const shown = jobs.filter((it) => name === undefined || it.name === name);
     if (name !== undefined && shown.length === 0) {
-      if (name === "run") throw misuse; // Only now: a job may be named "run".
+      if (name === "run") throw misuse; // Checked this late because a job may be named "run".
       const hint = didYouMean(name, jobs.map((it) => it.name));
       throw new MycnetError("not_found", `there is no job ${JSON.stringify(name)}${hint}`, {
         remedy: "`mycnet cron` lists the jobs.",

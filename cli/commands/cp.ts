@@ -1,6 +1,4 @@
-/**
- * `mycnet cp`: a file or a folder to a node or from it, by way of a node that runs here.
- */
+/** `mycnet cp`: copies a file or folder to or from a node, through a node's admin endpoint. */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
@@ -49,14 +47,13 @@ async function run(
   }
   const { from, to, keep } = copy;
   if (from === undefined) return await uploadStream(copying, stdin(), to);
-  // Without it the file itself is refused if it is a folder.
+  // Without --recursive, `uploadFile` rejects a folder.
   if (recursive && (await Deno.stat(from).catch(() => undefined))?.isDirectory) {
     return await uploadTree(copying, from, to, keep);
   }
   return await uploadFile(copying, from, to);
 }
 
-/** `mycnet cp`. */
 export const cp: Command = defineCommand({
   summary: "Copy files and folders to or from a node.",
   usage: [

@@ -1,15 +1,14 @@
-/** `mycnet dashboard`: an address at which one browser signs in to the dashboard. */
+/** `mycnet dashboard`: prints a single-use sign-in URL for the dashboard. */
 import type { AdminScope } from "../../core/contracts/admin.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
 
-/** The address. Its code stands behind the `#`, which browsers send to no server and no log. */
+/** Creates a sign-in URL. The code is in the fragment, so it reaches no server and no log. */
 export async function dashboardAddress(client: AdminClient, scope?: AdminScope): Promise<string> {
   const { code } = await client.post<{ code: string }>("/api/v1/session/code", { scope });
   return `${client.address}/#code=${code}`;
 }
 
-/** The command. */
 export const dashboard: Command = defineCommand({
   summary: "Print a sign-in URL for the cluster's web dashboard.",
   usage: ["dashboard [--read-only] [options]"],

@@ -1,15 +1,14 @@
-/** `mycnet drain`: has a node take no new work and finish what it has. */
+/** `mycnet drain`: makes a node refuse new work and finish its work in flight. */
 import type { NodeReport } from "../../core/contracts/node.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
 import { printable } from "../output.ts";
 
-/** Where nodes are looked after. */
+/** The base path of the maintenance routes. */
 export const upkeepPath = "/api/v1/network/upkeep";
-/** How often a node is looked at, in ms. */
+/** The interval at which a node's state is polled, in ms. */
 export const lookMs = 200;
 
-/** `mycnet drain`. */
 export const drain: Command = defineCommand({
   summary: "Stop a node from taking new work, and wait for work in flight.",
   usage: ["drain [node] [--timeout 1m]"],

@@ -1,4 +1,6 @@
-/** `mycnet failovers`: what failed nodes held, where it went and how long that took. */
+/**
+ * `mycnet failovers`: shows the work that failed nodes held, its new owners and the takeover times.
+ */
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import type { FailoverStatus, FailoversView } from "../../plugins/shared/failover_views.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
@@ -57,7 +59,6 @@ async function list(client: AdminClient): Promise<FailoversView> {
   }
 }
 
-/** The command. */
 export const failovers: Command = defineCommand({
   summary: "Show recent node failures: what each node held, and where it went.",
   usage: ["failovers", "failovers <id|node>"],

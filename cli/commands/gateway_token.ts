@@ -57,7 +57,7 @@ function recordOf(value: unknown): Entry {
   return isRecord(value) ? value : {};
 }
 
-/** @throws `config_invalid` without a gateway in the file, `usage` if it is not clear which. */
+/** @throws `config_invalid` if the file has no gateway, `usage` if the gateway is ambiguous. */
 async function openTable({ io, options: { config, gateway } }: Context): Promise<TokenTable> {
   const { path: file, text = "", value } = await editableConfig(io, config);
   const plugins = recordOf(recordOf(value).plugins);
@@ -206,7 +206,6 @@ async function list(context: Context): Promise<void> {
 
 const operations = new Map(Object.entries({ create, rotate, revoke, list }));
 
-/** The command. */
 export const gatewayToken: Command = defineCommand({
   summary: "Create, rotate and revoke tokens that every public gateway accepts.",
   usage: [

@@ -1,4 +1,6 @@
-/** The commands about gossip: who is in the cluster, Serf agents included, what reaches all of them, and its keys. */
+/**
+ * The gossip commands: members (including Serf agents), round-trip times, events, queries and keys.
+ */
 import type { KeyringReply, Member } from "../../core/contracts/membership.ts";
 import type { NodeState } from "../../core/contracts/peers.ts";
 import { type ErrorCode, errorCodes, MycnetError } from "../../core/kernel/errors.ts";
@@ -37,7 +39,6 @@ function row(member: Member & NodeRelease, detailed: boolean): readonly Cell[] {
   ];
 }
 
-/** `mycnet members`. */
 export const members: Command = defineCommand({
   summary: "List the cluster's gossip members.",
   usage: ["members [id] [options]", "members --state dead"],
@@ -80,14 +81,13 @@ export const members: Command = defineCommand({
   },
 });
 
-/** What the endpoint answers. */
+/** The response of the rtt route. */
 interface Distance {
   readonly from: string;
   readonly to: string;
   readonly distanceMs: number;
 }
 
-/** `mycnet rtt`. */
 export const rtt: Command = defineCommand({
   summary: "Estimate the round-trip time between two members.",
   usage: ["rtt <a> [b] [options]"],
@@ -109,7 +109,6 @@ export const rtt: Command = defineCommand({
   },
 });
 
-/** `mycnet event`. */
 export const event: Command = defineCommand({
   summary: "Send a user event to every member of the cluster.",
   usage: ["event <name> [payload] [options]"],
@@ -194,7 +193,6 @@ function failure(data: string): MycnetError {
   );
 }
 
-/** `mycnet query`. */
 export const query: Command = defineCommand({
   summary: "Send a query to every member, and print the responses as they arrive.",
   usage: ["query <name> [payload] [options]"],
@@ -225,7 +223,7 @@ export const query: Command = defineCommand({
           const text = reply.payload ?? `base64 ${reply.payloadBase64}`;
           out.line(`${printable(reply.from)}: ${printable(text)}`);
         }
-        if (io.stdout.broken) return exitCodes.ok; // Nobody reads on, as with `| head`.
+        if (io.stdout.broken) return exitCodes.ok; // The reader has exited, as with `| head`.
       }
     } catch (error) {
       if (signal.aborted) throw signal.reason;
@@ -265,7 +263,6 @@ function show(reply: KeyringReply, operation: string, out: Output): void {
   }
 }
 
-/** `mycnet keyring`. */
 export const keyring: Command = defineCommand({
   summary: "List, install, use or remove gossip encryption keys.",
   usage: ["keyring list", "keyring install <key>", "keyring use <key>", "keyring remove <key>"],
@@ -301,7 +298,6 @@ export const keyring: Command = defineCommand({
   },
 });
 
-/** `mycnet force-leave`. */
 export const forceLeave: Command = defineCommand({
   summary: "Mark a failed member as left, so that the others stop reconnecting to it.",
   usage: ["force-leave <id> [--prune] [options]"],

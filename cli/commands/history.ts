@@ -1,4 +1,4 @@
-/** `mycnet events` and `mycnet logs`: what happened on all nodes, and what happens, a line each. */
+/** `mycnet events` and `mycnet logs`: print past and live entries of all nodes, one a line. */
 import type { ClusterEvent, LogLine } from "../../core/contracts/views.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
@@ -18,10 +18,10 @@ type Context = CommandContext<typeof historyOptions>;
 
 const levelStyles: Readonly<Record<string, Style>> = { debug: "dim", warn: "yellow", error: "red" };
 
-/** The longest past that an endpoint gives. */
+/** The most past entries that the endpoint returns. */
 const maxTail = 2000;
 
-/** As keys, so that the compiler misses one that is added to the events of a node. */
+/** Written as keys, so that the compiler reports a node event type that is missing here. */
 const eventTypes = Object.keys(
   {
     call_retried: 0,
@@ -53,7 +53,7 @@ const eventTypes = Object.keys(
   } satisfies Record<NodeEvent["type"] | "node_started" | "config_changed" | "operator_action", 0>,
 );
 
-/** The last `--tail` of those that are wanted, and with `--follow` all that come. */
+/** Yields the last `--tail` matching entries, and with `--follow` every later one. */
 async function* read<T extends { readonly at: number }>(
   context: Context,
   name: "events" | "logs",
@@ -87,7 +87,7 @@ async function* read<T extends { readonly at: number }>(
   });
   for await (const item of items) {
     if (marks.isNew(whose(item), item.at) && isWanted(item)) yield item;
-    if (context.io.stdout.broken) return; // Nobody reads on, as with `| head`.
+    if (context.io.stdout.broken) return; // The reader has exited, as with `| head`.
   }
 }
 
@@ -110,7 +110,6 @@ function print(
   );
 }
 
-/** `mycnet events`. */
 export const events: Command = defineCommand({
   summary: "Show cluster events, with the time and the node that reported each.",
   usage: ["events [options]", "events --follow --type node_failed"],
@@ -146,10 +145,10 @@ export const events: Command = defineCommand({
       );
     }
     const isWanted = ({ type, node, seenBy }: ClusterEvent) =>
-      type === "lagged" || // What is missing may have been wanted.
+      type === "lagged" || // The dropped events might have matched the filter.
       ((types.length === 0 || types.includes(type)) &&
         (target === undefined || target === node || target === seenBy));
-    // A gap is dated when it is noticed, and so is no mark in the history of its node.
+    // A gap has the time at which it was noticed, so it must not advance its node's bookmark.
     const whose = ({ type, seenBy }: ClusterEvent) => type === "lagged" ? `${seenBy} gaps` : seenBy;
     for await (const event of read(context, "events", { after }, whose, isWanted)) {
       const { id: _, at, seenBy, type, ...fields } = event;
@@ -160,7 +159,6 @@ export const events: Command = defineCommand({
   },
 });
 
-/** `mycnet logs`. */
 export const logs: Command = defineCommand({
   summary: "Show the merged logs of all nodes.",
   usage: ["logs [options]", "logs --follow --level warn"],

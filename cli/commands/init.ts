@@ -1,6 +1,6 @@
 /**
- * `mycnet init`: a cluster's identity on this machine, and the key in deno.json
- * that declares its node. Run again, it adds nodes to the cluster.
+ * `mycnet init`: creates a cluster's identity on this machine and the `mycnet` key in deno.json.
+ * Later runs add nodes to the cluster.
  */
 import { dirname, relative, resolve } from "node:path";
 import { nodeTypes } from "@mycnet/protocols/identity";
@@ -80,7 +80,7 @@ const specs = {
 
 type Options = CommandContext<typeof specs>["options"];
 
-/** The most nodes that a count may ask for; a list may name more. */
+/** The largest count for `--nodes`. A list of ids may be longer. */
 const maxCount = 100;
 
 function usage(message: string): MycnetError {
@@ -97,15 +97,15 @@ function typeOf(text: string, option: string): NodeType {
   );
 }
 
-/** The nodes that a command line asks for, where it says nothing as the configuration declares them. */
+/** Returns the nodes that the options ask for, with defaults from the configuration. */
 function wantedNodes(
   options: Options,
   declared: ReturnType<typeof declaredNode>,
 ): readonly NewNode[] {
   const { id, type = declared.type, nodes, host } = options;
-  // Those that are renewed keep what they have, unless others are named.
+  // Renewed nodes keep their tags unless `--tag` is given.
   const tags = options.tag.length === 0 ? {} : { tags: tagsIn(options.tag) };
-  // One that is renewed stays what it is.
+  // Without a type, a renewed node keeps its own.
   const usual = type === undefined ? undefined : typeOf(type, "--type");
   if (options["renew-authority"] && id === undefined && nodes === undefined) return [];
   if (nodes === undefined) {
@@ -133,11 +133,12 @@ function wantedNodes(
 }
 
 /**
- * What the configuration must say so that `mycnet node` finds what was made. A
- * file without the key gets it, with the one node that was made for it. One that has
- * the key may be shared by many machines, so no node's id is written into it: where
- * the state folder holds several, `--id` tells them apart.
- * @param stateDir where the keys are, unless the file says so already.
+ * Returns the settings that `mycnet node` needs to find the new identity.
+ *
+ * A file without the `mycnet` key gets it, with the node's id if one node was created. A file that
+ * has the key may be shared by many machines, so no id is written to it. `--id` then chooses among
+ * the nodes of a state folder.
+ * @param stateDir the state folder, or undefined if the file already selects it.
  */
 function settingsFor(
   { nodes }: InitResult,
@@ -145,16 +146,16 @@ function settingsFor(
   stateDir: string | undefined,
 ): readonly Setting[] {
   const node = {
-    // Its type stands in its certificate.
+    // The node's type is in its certificate.
     ...(nodes.length === 1 && value === undefined ? { id: nodes[0].id } : {}),
     ...(stateDir === undefined ? {} : { stateDir }),
   };
   const settings = Object.entries(node).map(([key, it]) => ({ path: ["node", key], value: it }));
-  // Without anything to say, the key itself still has to be there.
+  // The key must exist even if there is nothing to set.
   return settings.length === 0 && value === undefined ? [{ path: ["node"], value: {} }] : settings;
 }
 
-/** How many nodes a state folder holds. */
+/** Counts the nodes in a state folder. */
 async function countNodes(stateDir: string): Promise<number> {
   let count = 0;
   for await (const { isDirectory } of Deno.readDir(clusterPaths(stateDir).nodes)) {
@@ -163,7 +164,7 @@ async function countNodes(stateDir: string): Promise<number> {
   return count;
 }
 
-/** What is left to do after the authority was renewed. */
+/** Prints the steps that follow the renewal of the root CA. */
 function tellRenewed({ cluster, caPath, caExpiresAt }: InitResult, cwd: string, out: Output): void {
   const until = new Date(caExpiresAt).toISOString().slice(0, 10);
   out.line(`Renewed the root CA of the cluster ${out.style("bold", cluster)} until ${until}.`);
@@ -173,7 +174,7 @@ function tellRenewed({ cluster, caPath, caExpiresAt }: InitResult, cwd: string, 
   );
 }
 
-/** A path as people read it from where they are. */
+/** Formats a path relative to `cwd` if it is inside it. */
 function shown(path: string, cwd: string): string {
   const near = relative(cwd, path);
   return near === "" ? "." : near.startsWith("..") ? path : near;
@@ -272,7 +273,6 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
   return exitCodes.ok;
 }
 
-/** `mycnet init`. */
 export const init: Command = defineCommand({
   summary: "Create a cluster on this machine, or add nodes to it.",
   usage: [

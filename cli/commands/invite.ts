@@ -1,4 +1,4 @@
-/** `mycnet invite`: a token with which other machines join, from the running node. */
+/** `mycnet invite`: creates, lists and revokes join tokens on a running node. */
 import { nodeTypes } from "@mycnet/protocols/identity";
 import { parseToken } from "@mycnet/protocols/joining";
 import type { Invitation } from "../../core/contracts/identity.ts";
@@ -36,7 +36,6 @@ function show(all: readonly Invitation[], nowMs: number, out: Output): void {
   );
 }
 
-/** `mycnet invite`. */
 export const invite: Command = defineCommand({
   summary: "Create a join token for another machine.",
   usage: [

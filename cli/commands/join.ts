@@ -1,8 +1,9 @@
 /**
- * `mycnet join`: makes this machine a node of a cluster, with nothing but a token.
+ * `mycnet join`: makes this machine a node of a cluster, given only a join token.
  *
- * What is said stands in joining/ask.ts, what is kept in node/identity/joined.ts. The token belongs to
- * this machine's key from the first answer on, so the same command may be run again, whatever happened.
+ * The exchange is in cli/joining/ask.ts, and `JoiningFolder` stores its result. The token is bound
+ * to this machine's key from the first response on, so the command can be run again after any
+ * failure.
  */
 import { isNodeId, type Principal } from "@mycnet/protocols/identity";
 import { type JoinToken, parseToken } from "@mycnet/protocols/joining";
@@ -58,19 +59,19 @@ const specs = {
 
 type Context = CommandContext<typeof specs>;
 
-/** Between tries while nobody answers, in ms. */
+/** The backoff while the cluster is unreachable, in ms. */
 const backoff = { initial: 500, cap: 5000, least: 0.5 };
 
-/** What is known of the node when it has joined. */
+/** The outcome of a join. */
 interface Result {
   readonly node: Principal;
-  /** Where others reach it; undefined: nowhere, or nobody has looked. */
+  /** The address at which other nodes reach this one; undefined if unreachable or not checked. */
   readonly reached: string | undefined;
   /** Settings under `mycnet`, by their paths. */
   readonly settings: readonly (readonly [path: string, value: unknown])[];
 }
 
-/** The token, and the module that is to run on the node: what the line has, behind what the environment has. */
+/** Returns the token, from the arguments or else the environment, and the application module. */
 function wordsOf({ positionals, io }: Context): readonly [JoinToken, module: string | undefined] {
   const kept = unquote(io.env("MYCNET_JOIN_TOKEN") ?? "") || undefined;
   const isGiven = kept === undefined || unquote(positionals[0] ?? "").startsWith("mycnet_");
@@ -87,7 +88,7 @@ function wordsOf({ positionals, io }: Context): readonly [JoinToken, module: str
   }
 }
 
-/** Asks until somebody answers, and says what it waits for. */
+/** Sends the join request, and retries transient failures until `--timeout`. */
 async function ask(token: JoinToken, wish: Wish, context: Context): Promise<JoinSession> {
   const { runtime, signal, out, options: { timeout = "1m" } } = context;
   const { host } = runtime;
@@ -104,7 +105,10 @@ async function ask(token: JoinToken, wish: Wish, context: Context): Promise<Join
   }
 }
 
-/** Finds a place for the node; none for a client, which listens nowhere, or where the declared one is taken or any. */
+/**
+ * Reserves the node's port. Returns undefined for a client without a bind address, and if the
+ * configured port is 0 or in use.
+ */
 async function placeFor(
   { type }: JoinToken,
   declared: string | undefined,
@@ -166,7 +170,7 @@ async function enter(
   return { node: grant, reached, settings };
 }
 
-/** Puts settings into the file, which is this one node's. */
+/** Writes the settings to a configuration file that only this node uses. */
 async function declare(
   file: EditableConfig,
   id: string,
@@ -191,7 +195,7 @@ async function declare(
   if (after !== before) await writeConfig(file.path, after);
 }
 
-/** The file with the key of the state folder, which the unit is to load; undefined if no key is named. */
+/** Returns the state key file for the systemd unit to load, or undefined if there is no key. */
 function keyOfService({ io }: Context): string | undefined {
   const path = io.env(keyPathVariable);
   if (path) return resolve(io.cwd, path);
@@ -206,7 +210,7 @@ function keyOfService({ io }: Context): string | undefined {
   );
 }
 
-/** Writes the unit and gives its name and path. */
+/** Writes the systemd unit and returns its name and path. */
 async function writeService(
   id: string,
   command: readonly string[],
@@ -257,7 +261,7 @@ async function run(context: Context): Promise<number> {
   const { node, reached, settings } = before === undefined
     ? await enter(token, folder, file.value, context)
     : { node: before, reached: undefined, settings: [] };
-  // Where one file serves several nodes, what is only one's goes on the command line.
+  // If several nodes share the file, this node's settings go on the command line.
   const isAlone = folder.others === 0;
   if (isAlone) await declare(file, node.id, settings, stateDir, context);
   if (before === undefined) await folder.finish();
@@ -298,7 +302,7 @@ async function run(context: Context): Promise<number> {
   return exitCodes.ok;
 }
 
-/** A setting as an option of `mycnet node`. */
+/** Converts a setting to options of `mycnet node`. */
 function asOption([path, value]: Result["settings"][number]): readonly string[] {
   if (path === "plugins.static.seeds") {
     return (value as readonly string[]).flatMap((it) => ["--seed", it]);
@@ -307,7 +311,6 @@ function asOption([path, value]: Result["settings"][number]): readonly string[] 
   return path === "plugins.admin.bindAddress" ? ["--admin", String(value)] : [];
 }
 
-/** `mycnet join`. */
 export const join: Command = defineCommand({
   summary: "Join this machine to a cluster with a join token.",
   usage: ["join <token> [module] [options]", "join [module] --service --json"],

@@ -1,4 +1,4 @@
-/** `mycnet leave`: takes a node out of the cluster without costing it the quorum. */
+/** `mycnet leave`: takes a node out of the cluster without losing the quorum. */
 import { textOf } from "@mycnet/protocols/text";
 import type { NodeReport } from "../../core/contracts/node.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
@@ -9,10 +9,10 @@ import { errorReason } from "../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop, in ms. */
 const stopMs = 120_000;
-/** How a request for the report of a node fails once that node has stopped. */
+/** The error codes of a report request to a node that has stopped. */
 const goneCodes = ["unknown_peer", "unreachable", "undelivered", "timeout", "deadline_exceeded"];
 
-/** Adds the remedy, which a refusal loses on its way from another node. */
+/** Restores the remedy, which is lost when another node relays the error. */
 function explainRefusal(cause: unknown): never {
   if (errorReason(cause) === "leave_blocked") {
     throw new MycnetError("unavailable", textOf(cause), {
@@ -27,7 +27,6 @@ function explainRefusal(cause: unknown): never {
   });
 }
 
-/** `mycnet leave`. */
 export const leave: Command = defineCommand({
   summary: "Hand over a node's Raft vote, then drain and stop the node.",
   usage: ["leave <node> [--force]"],

@@ -56,7 +56,6 @@ async function toYaml(documents: readonly object[]): Promise<string> {
   return documents.map((it) => stringify(it, style)).join("---\n").trimEnd();
 }
 
-/** `mycnet manifest`. */
 export const manifest: Command = defineCommand({
   summary: "Print a deployment manifest for your application's image.",
   usage: [

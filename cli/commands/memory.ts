@@ -1,4 +1,4 @@
-/** `mycnet memory`: the replicated memories of the cluster. */
+/** `mycnet memory`: shows, fails over and removes replicated memory regions. */
 import type { MemoryStatus } from "../../core/contracts/memory.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
@@ -68,7 +68,6 @@ async function list(client: AdminClient): Promise<MemoryStatus[]> {
   }
 }
 
-/** The command. */
 export const memory: Command = defineCommand({
   summary: "Show replicated memory regions, with their primary, backup and lag.",
   usage: ["memory", "memory show <name>", "memory failover <name>", "memory remove <name> --yes"],

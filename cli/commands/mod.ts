@@ -5,7 +5,7 @@
  */
 import type { Commands } from "../command.ts";
 
-/** The table. */
+/** Loaders for the built-in commands. */
 export const builtInCommands: Commands = {
   "new": () => import("./new.ts").then((it) => it.newProject),
   "init": () => import("./init.ts").then((it) => it.init),

@@ -1,4 +1,4 @@
-/** `mycnet new`: writes a project that runs at once. */
+/** `mycnet new`: creates a project that is ready to run. */
 import { textOf } from "@mycnet/protocols/text";
 import { cp } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
@@ -134,7 +134,6 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   return exitCodes.ok;
 }
 
-/** `mycnet new`. */
 export const newProject: Command = defineCommand({
   summary: "Create a project with a service, a test and a Dockerfile.",
   usage: [

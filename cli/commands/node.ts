@@ -1,17 +1,16 @@
 /**
- * `mycnet node`: a node in this process, until it is told to stop. With a module, that
- * module's services run on it (../module.ts).
+ * `mycnet node`: runs a node in this process, with the services of an optional module
+ * (../module.ts).
  *
- * The first signal drains: the node says goodbye and finishes what is under
- * way. The second does not wait. With `--exit-with-stdin` the end of standard
- * input counts as a signal, so that a supervisor's death cannot orphan it. A
- * hang-up stops a node that runs in a terminal and is ignored by one that does
- * not (nohup). What was started is stopped on every way out. A node that was told
- * to restart ends with exit code 75, and whoever supervises it does the rest.
- *
- * A handler may leave something behind that fails when nobody waits for it any more. That would
- * end the process, and with it all that others asked for, as often as somebody makes the same call.
- * So it is logged, from the moment the node runs.
+ * - The first signal drains the node: it announces that it leaves, and finishes its work in flight.
+ *   A second signal exits immediately.
+ * - With `--exit-with-stdin`, the end of standard input counts as a signal, so that the death of a
+ *   supervisor cannot orphan the node.
+ * - SIGHUP stops a node that runs in a terminal, and is ignored otherwise (nohup).
+ * - Every exit path stops what was started. A node that was asked to restart exits with code 75,
+ *   and its supervisor starts it again.
+ * - Once the node runs, uncaught errors are logged. Otherwise a handler that leaves a rejected
+ *   promise behind would end the process, and all other calls, each time it is called.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -31,7 +30,7 @@ import type { RunningNode, StartOptions } from "../runtime.ts";
 import { configOf } from "../state_folder.ts";
 import { isSupervised, supervise } from "../supervisor.ts";
 
-/** After how long a module that has not returned is remarked on, in ms. */
+/** The time after which a module that has not returned causes a warning, in ms. */
 const slowModuleMs = 10_000;
 
 const options = {
@@ -97,7 +96,7 @@ function oneOf<T extends string>(
   );
 }
 
-/** An address as it was written. @throws `usage`. */
+/** Validates an option's value with `parse`, and returns it unchanged. @throws `usage`. */
 function checked(option: string, text: string, parse: (text: string) => unknown): string {
   try {
     parse(text);
@@ -112,7 +111,7 @@ function startTimeoutOf(text = "30s"): number {
   return parseDuration(checked("--start-timeout", text, parseDuration));
 }
 
-/** What the options say of the node, over what its file says. */
+/** Returns the options that override the configuration file. */
 function overOf(
   { id, bind, admin, seed }: CommandContext<typeof options>["options"],
 ): Pick<StartOptions, "node" | "adminAddress" | "seeds"> {
@@ -129,7 +128,7 @@ function overOf(
   };
 }
 
-/** What asks the node to stop: each request in turn. */
+/** A queue of stop requests, from signals and the end of standard input. */
 class StopRequests implements Disposable {
   readonly #waiting: ((reason: string) => void)[] = [];
   readonly #came: string[] = [];
@@ -159,7 +158,7 @@ class StopRequests implements Disposable {
   #request(reason: string): void {
     const resolve = this.#waiting.shift();
     if (resolve !== undefined) resolve(reason);
-    else if (this.#came.length < 2) this.#came.push(reason); // A third says nothing new.
+    else if (this.#came.length < 2) this.#came.push(reason); // Only two requests have a meaning.
   }
 
   #watch(stdin: ReadableStream<Uint8Array>): void {
@@ -173,7 +172,7 @@ class StopRequests implements Disposable {
   }
 }
 
-/** Logs what fails with nobody to hear of it, until disposed. */
+/** Logs uncaught errors and unhandled rejections until disposed. */
 function logStrayErrors(host: Pick<Host, "now" | "log">): Disposable {
   const undo = new DisposableStack();
   const log = new RareLog(host);
@@ -276,7 +275,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
     "text";
   const over = overOf(context.options);
   const startMs = startTimeoutOf(context.options["start-timeout"]);
-  // Handlers stand before anything is started, so that no signal finds us unprepared.
+  // Install the signal handlers before anything starts, so that no signal is missed.
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
   const file = await configOf(io, context.options.config);
   await using log = await openLog(io.stderr, () => runtime.host.wallTime(), level, format);
@@ -298,8 +297,8 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
       ...over,
     }),
   }));
-  starting.catch(() => {}); // Given up on, it has nobody to report to.
-  // A signal during boot waits for boot to end, and a second one does not.
+  starting.catch(() => {}); // Prevents an unhandled rejection if the start is abandoned.
+  // One signal during start-up waits for it to finish. A second signal does not.
   const impatient = first.then(() => requests.next()).then(() => undefined);
   const started = await Promise.race([starting, impatient]).catch((error) => {
     if (!signal.aborted || error !== signal.reason) throw error;
@@ -307,7 +306,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   if (started === undefined) return exitCodes.interrupted;
   const { node, app } = started;
   using _stray = logStrayErrors({ now: () => runtime.host.now(), log: createLogger(log.sink) });
-  const { id: nodeId } = node; // A node that has stopped no longer knows who it was.
+  const { id: nodeId } = node; // A stopped node no longer has its id.
   const ending = Promise.race([first, node.closed.then(() => undefined)]);
   try {
     using _patience = runtime.host.after(slowModuleMs, () => {
@@ -344,7 +343,6 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   return node.restarting ? exitCodes.restart : exitCodes.ok;
 }
 
-/** `mycnet node`. */
 export const node: Command = defineCommand({
   summary: "Run a node.",
   usage: [
@@ -364,9 +362,9 @@ export const node: Command = defineCommand({
   run,
 });
 
-// The commands that start the nodes which `mycnet init` made, such that all of
-// them work on one machine: the first listens where the configuration says, the
-// others at the ports above it, and each finds the first.
+// Options for starting the nodes that `mycnet init` created, all on one machine. The first node
+// listens at the configured address, and the others use the next ports, with the first as their
+// seed.
 
 /** A node that is to be started. */
 export interface NodeToStart {
@@ -374,11 +372,11 @@ export interface NodeToStart {
   readonly type: NodeType;
 }
 
-/** Where nodes listen unless the configuration or the command line says otherwise. */
+/** The default listen addresses. */
 const usualBind = "0.0.0.0:7000";
 const usualAdmin = "127.0.0.1:7080";
 
-/** What is declared of addresses in an unchecked `mycnet` key. */
+/** The address settings of an unvalidated `mycnet` key. */
 interface DeclaredAddresses {
   readonly node?: { readonly bindAddress?: unknown };
   readonly plugins?: { readonly admin?: unknown };
@@ -393,27 +391,27 @@ function adminAddressOf(value: DeclaredAddresses | undefined): unknown {
   return admin?.bindAddress ?? admin?.config?.bindAddress;
 }
 
-/** The address `by` ports above another; undefined where that means nothing: no address, or any free port. */
+/** Adds `by` to an address's port. Returns undefined for an invalid address or port 0. */
 function above(address: unknown, usual: string, by: number): string | undefined {
   if (address !== undefined && typeof address !== "string") return undefined;
   try {
     const { host, port } = parseHostPort(address ?? usual);
     return port === 0 || port + by > 65_535 ? undefined : formatHostPort(host, port + by);
   } catch {
-    return undefined; // The node itself will say what is wrong with it.
+    return undefined; // The node reports the invalid address when it starts.
   }
 }
 
-/** An address as one on the same machine dials it. */
+/** Returns the address at which a local process reaches a bind address. */
 function dialled(bind: string): string {
   const { host, port } = parseHostPort(bind);
   return isWildcard(host) ? `127.0.0.1:${port}` : bind;
 }
 
 /**
- * The options that each node needs beside its `--id`.
- * @param before how many nodes there were on this machine already.
- * @param value the unchecked `mycnet` key of the configuration.
+ * Returns the options that each node needs besides `--id`.
+ * @param before the number of nodes that were already on this machine.
+ * @param value the unvalidated `mycnet` key of the configuration.
  */
 export function startOptions(
   nodes: readonly NodeToStart[],
@@ -421,7 +419,7 @@ export function startOptions(
   value: unknown,
 ): readonly (readonly string[])[] {
   const declared = value as DeclaredAddresses | undefined;
-  // A hyphae listens nowhere unless it is told to, so nobody can find it.
+  // A hyphae does not listen by default, so it cannot be a seed.
   const listens = ({ type }: NodeToStart) =>
     type !== "hyphae" || typeof declared?.node?.bindAddress === "string";
   const firstHere = before > 0 ? -1 : nodes.findIndex(listens);

@@ -1,4 +1,4 @@
-/** `mycnet outbox`: guaranteed messages that wait, and those that were set aside. */
+/** `mycnet outbox`: pending guaranteed messages and the dead letter queue. */
 import type { DeadLetter, RetriedLetter, WaitingMessages } from "../../core/contracts/messenger.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
@@ -8,16 +8,18 @@ import { spanText } from "./status.ts";
 
 const path = "/api/v1/network/outbox";
 const operations = ["list", "retry", "delete", "drop"] as const;
-/** Dead letters that are tried in one request, each of which may take its handler a while. */
+/**
+ * The number of dead letters retried in one request. Each may keep its handler busy for a while.
+ */
 const together = 20;
 
-/** What the endpoint tells. */
+/** The response of the outbox route. */
 interface Outbox {
   /** Wall-clock time of the node in ms. */
   readonly now: number;
   readonly waiting: readonly WaitingMessages[];
   readonly deadLetters: { readonly count: number; readonly letters: readonly DeadLetter[] };
-  /** What health says of delivery, unless it is healthy. */
+  /** The reason from the delivery health check, if it is not healthy. */
   readonly problem?: string;
 }
 
@@ -50,7 +52,7 @@ function show(
   if (letters.length < count) out.note(`Showing the first ${letters.length} of ${count}.`);
 }
 
-/** The numbers that were named; `all` stands for those there are. */
+/** Parses dead letter ids. `all` expands to the listed ones. */
 async function named(client: AdminClient, operation: string, texts: readonly string[]) {
   if (texts.length === 1 && texts[0] === "all") {
     return (await client.get<Outbox>(path)).deadLetters.letters.map(({ id }) => id);
@@ -78,7 +80,6 @@ async function retry(client: AdminClient, ids: readonly number[], out: Output): 
   return failed.length === 0 ? exitCodes.ok : exitCodes.failed;
 }
 
-/** `mycnet outbox`. */
 export const outbox: Command = defineCommand({
   summary: "Show pending guaranteed messages and the dead letter queue; retry or delete.",
   usage: [

@@ -1,4 +1,4 @@
-/** `mycnet policy`: whether a node may do something, by the configuration at hand. */
+/** `mycnet policy`: evaluates the access policy of the local configuration file. */
 import type { z } from "zod";
 import { isNodeId, isNodeType, nodeTypes } from "@mycnet/protocols/identity";
 import {
@@ -16,7 +16,7 @@ import { configOf } from "../state_folder.ts";
 
 const acts = ["send", "serve", "hold", "read", "call"] as const;
 
-/** The policy that a `mycnet` key declares. @throws `config_invalid`, naming the field. */
+/** Parses the policy in a `mycnet` key. @throws `config_invalid`, naming the field. */
 function readPolicy(value: unknown): z.output<typeof policyConfig> {
   const { plugins } = (value ?? {}) as { readonly plugins?: { readonly policy?: unknown } };
   const read = policyConfig.safeParse(plugins?.policy ?? {});
@@ -28,7 +28,6 @@ function readPolicy(value: unknown): z.output<typeof policyConfig> {
   );
 }
 
-/** `mycnet policy`. */
 export const policy: Command = defineCommand({
   summary: "Check whether the access policy allows a node to do something.",
   usage: [

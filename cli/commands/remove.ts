@@ -1,4 +1,4 @@
-/** `mycnet remove`: has a node refused by the whole cluster, for good. */
+/** `mycnet remove`: bans a node from the cluster permanently. */
 import type { RemovedNode } from "@mycnet/protocols/removals";
 import type { RemovalPlan, RemovalResult } from "../../core/contracts/identity.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -7,7 +7,7 @@ import { type Command, defineCommand, exitCodes } from "../command.ts";
 import { type Output, printable } from "../output.ts";
 
 const path = "/api/v1/network/removal";
-/** Nodes that are named in a sentence; of more, their number is told. */
+/** The most nodes that a message lists by name. The rest are counted. */
 const maxNamed = 20;
 
 function names(nodes: readonly string[]): string {
@@ -23,7 +23,7 @@ function list(removed: readonly RemovedNode[], out: Output): void {
   );
 }
 
-/** What removing the node comes to. */
+/** Prints the consequences of removing the node. */
 function announce({ id, type, certified }: RemovalPlan, isAll: boolean, out: Output): void {
   const who = type === undefined ? `"${id}", which this node does not know,` : `"${id}" (${type})`;
   out.line(`${who} will be banned permanently, and its links will be closed.`);
@@ -43,7 +43,6 @@ function announce({ id, type, certified }: RemovalPlan, isAll: boolean, out: Out
   );
 }
 
-/** `mycnet remove`. */
 export const remove: Command = defineCommand({
   summary: "Ban a node from the cluster permanently.",
   usage: ["remove", "remove <node>", "remove <node> --yes"],

@@ -1,6 +1,6 @@
 /**
- * `mycnet rolling-restart`. The restart runs in this process, so it goes on while the node that is
- * asked restarts or is killed.
+ * `mycnet rolling-restart`. The restart is driven by this process, so it continues while the
+ * connected node restarts or is killed.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { NodeReport, RollingRestartProgress } from "../../core/contracts/node.ts";
@@ -62,7 +62,7 @@ async function waitsInVain(
   );
 }
 
-/** Works through the admin endpoint of a full node, and notes the nodes' releases on the way. */
+/** Creates a channel over a full node's admin endpoint, which also records the nodes' releases. */
 async function adminChannel(
   context: Context,
   releases: Map<string, ReleaseChange>,
@@ -88,7 +88,7 @@ async function adminChannel(
     services: async () =>
       (await client.get<{ services: readonly ServiceListing[] }>("/api/v1/services")).services,
     async reconnect(node) {
-      // An endpoint that was named stays where it is, and its token can be found only while it runs.
+      // An explicit endpoint does not move, and its token can be found only while the node runs.
       if (context.options.admin ?? context.io.env("MYCNET_ADMIN")) return;
       const options = { ...context.options, node };
       client = await AdminClient.open({ ...context, options }).catch(() => client);
@@ -118,7 +118,7 @@ async function run(context: Context): Promise<number> {
   const releases = new Map<string, ReleaseChange>();
   const restart = new RollingRestart(await adminChannel(context, releases), runtime.host, {
     only: only?.split(",").map((it) => it.trim()).filter((it) => it !== ""),
-    type: type as NodeType | undefined, // No node has an unknown type, which is reported.
+    type: type as NodeType | undefined, // An unknown type matches no node, which is reported.
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
     signal,
@@ -140,7 +140,6 @@ async function run(context: Context): Promise<number> {
   return exitCodes.ok;
 }
 
-/** `mycnet rolling-restart`. */
 export const rollingRestart: Command = defineCommand({
   summary: "Restart nodes one at a time, without failed calls.",
   usage: ["rolling-restart [--delay 10s]", "rolling-restart --only web-1,web-2"],

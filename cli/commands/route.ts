@@ -1,4 +1,4 @@
-/** `mycnet route`: where a node's calls of a service go, why, and other rules for it. */
+/** `mycnet route`: shows, explains and changes how a node routes calls to a service. */
 import type {
   RouteCandidate,
   RouteExplanation,
@@ -108,7 +108,6 @@ function showExplanation(out: Output, found: RouteExplanation): void {
   );
 }
 
-/** `mycnet route`. */
 export const route: Command = defineCommand({
   summary: "Show or change how calls to a service are routed and balanced.",
   usage: [

@@ -1,4 +1,4 @@
-/** `mycnet schema`: what may be declared, and what a node must be granted. */
+/** `mycnet schema`: prints the configuration schema, or the permissions that a node needs. */
 import { durationPattern } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
@@ -7,7 +7,7 @@ import { moduleSpecifier } from "../module.ts";
 import { exitCodes } from "../output.ts";
 import { configOf } from "../state_folder.ts";
 
-/** As much of a JSON Schema as a table shows. */
+/** The parts of a JSON Schema that the table shows. */
 interface SchemaOutline {
   readonly $ref?: string;
   readonly type?: string;
@@ -19,14 +19,14 @@ interface SchemaOutline {
   readonly properties?: Readonly<Record<string, SchemaOutline>>;
 }
 
-/** What a value may be, in a word or two. */
+/** Returns a short name for a setting's type. */
 function typeOf({ type, enum: values, anyOf }: SchemaOutline): string {
   if (anyOf?.some(({ pattern }) => pattern === durationPattern.source)) return "duration";
   if (values !== undefined) return values.map((it) => JSON.stringify(it)).join(" | ");
   return type ?? [...new Set(anyOf?.map(typeOf))].join(" | ");
 }
 
-/** A row for each setting, those of a group under the group's name. */
+/** Returns a row for each setting. Nested settings get dotted names. */
 function rowsOf(
   settings: SchemaOutline,
   definitions: Readonly<Record<string, SchemaOutline>>,
@@ -60,7 +60,7 @@ function settingsOf(
     : definitions[`instance.${name}`] ?? definitions[`plugin.${name}`];
 }
 
-/** The lines of a page with all settings. */
+/** Yields the lines of the Markdown reference of all settings. */
 function* pageOf(definitions: Readonly<Record<string, SchemaOutline>>): Generator<string> {
   const row = (cells: string[]) =>
     `| ${cells.map((it) => it.replaceAll("|", "\\|")).join(" | ")} |`;
@@ -75,7 +75,7 @@ function* pageOf(definitions: Readonly<Record<string, SchemaOutline>>): Generato
     const rows = rowsOf(settings, definitions);
     if (rows.length > 0) yield* ["", row(columns), row(columns.map(() => "-"))];
     for (const [key, type, usual, text] of rows) {
-      // Outside of code a <placeholder> would be taken for HTML, and not be shown.
+      // Outside of code spans, a <placeholder> would be parsed as HTML and hidden.
       yield row([
         code(key),
         type,
@@ -86,7 +86,6 @@ function* pageOf(definitions: Readonly<Record<string, SchemaOutline>>): Generato
   }
 }
 
-/** `mycnet schema`. */
 export const schema: Command = defineCommand({
   summary: "Print the configuration schema, or the permissions a node needs.",
   usage: ["schema [plugin] [options]", "schema swim", "schema --permissions [module]"],

@@ -126,7 +126,6 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
   else out.note(`Accepted the loss of these shards of "${name}": ${printable(shards.join(", "))}.`);
 }
 
-/** The command. */
 export const sessions: Command = defineCommand({
   summary: "Show session types with their shards, owners, lag and hot keys.",
   usage: ["sessions", "sessions <type>", "sessions accept-loss <type> [--shard N] --yes"],

@@ -142,7 +142,6 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   return exitCodes.ok;
 }
 
-/** `mycnet sim`. */
 export const sim: Command = defineCommand({
   summary: "Run a simulation scenario with many seeds.",
   usage: ["sim <module> [options]", "sim scenario.ts --seeds 500"],

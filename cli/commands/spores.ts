@@ -1,4 +1,6 @@
-/** `mycnet spores`: the signed records that a node holds, and why one counts and not another. */
+/**
+ * `mycnet spores`: shows a node's spores (signed replicated records) and explains their conflicts.
+ */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Explanation, SessionView, SporesView } from "../../plugins/spores/routes.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
@@ -73,7 +75,7 @@ async function explain(client: AdminClient, out: Output, subject: string): Promi
   if (more > 0) out.note(`${more} more are not shown.`);
 }
 
-/** @returns true if every session went well. */
+/** Runs an exchange on every tier. @returns true if none failed and nothing was refused. */
 async function exchange(client: AdminClient, out: Output): Promise<boolean> {
   const answer = await client.ask(`${path}/exchange`, { method: "POST", limitMs: 60_000 });
   const { sessions } = await answer.json() as { sessions: SessionView[] };
@@ -96,7 +98,7 @@ async function exchange(client: AdminClient, out: Output): Promise<boolean> {
   return sessions.every((it) => !("error" in it) && it.refused.length === 0);
 }
 
-/** Says what a backup lacks, as far as a seed of its history tells. */
+/** Reports the writes that a backup lacks, according to the seed file of its history. */
 export function tellLoss(
   out: Output,
   { histories }: SporesView,
@@ -116,7 +118,6 @@ export function tellLoss(
   );
 }
 
-/** The command. */
 export const spores: Command = defineCommand({
   summary: "Show spores (signed replicated records) and how their conflicts were resolved.",
   usage: ["spores [options]", "spores explain <subject>", "spores exchange"],

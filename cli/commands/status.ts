@@ -1,4 +1,6 @@
-/** `mycnet status`, `peers`, `services`, `version`: how a running node, its links and its services are. */
+/**
+ * `mycnet status`, `peers`, `services` and `version`: the state of a node, its links and services.
+ */
 import type { NetworkHealth } from "../../plugins/admin/summaries.ts";
 import type { StallSummary } from "../../plugins/shared/loop_stalls.ts";
 import type { PeerInfo } from "../../core/contracts/peers.ts";
@@ -12,7 +14,7 @@ import type { UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
 import { currentRelease, releaseOfStats } from "../../plugins/shared/release.ts";
 import { upgradePath } from "./upgrade.ts";
 
-/** What the command reads of the endpoint's statistics. */
+/** The fields of the statistics route that this command reads. */
 interface Stats {
   readonly node: string;
   readonly type: string;
@@ -40,7 +42,7 @@ export function healthStyle(status: HealthStatus): Style {
   return status === "healthy" ? "green" : status === "degraded" ? "yellow" : "red";
 }
 
-/** `3h 12m`, the two largest units. */
+/** Formats a duration in its two largest units: `3h 12m`. */
 export function spanText(ms: number): string {
   const units: readonly (readonly [string, number])[] = [
     ["d", 86_400_000],
@@ -75,7 +77,6 @@ function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): s
     "run `mycnet upgrade finalize`";
 }
 
-/** `mycnet status`. */
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
@@ -87,7 +88,7 @@ export const status: Command = defineCommand({
     const [health, stats, upgrade] = await Promise.all([
       client.get<NetworkHealth>("/api/v1/network/health"),
       client.get<Stats>("/api/v1/network/stats"),
-      // Older nodes and those without coordination lack the route. Without a quorum it is silent.
+      // Older nodes and those without coordination lack the route. Without a quorum it times out.
       client.get<UpgradeStatus>(upgradePath, 2000)
         .catch((error) => codeOf(error) === "not_found" ? undefined : null),
     ]);
@@ -148,7 +149,6 @@ function row(peer: PeerInfo): readonly Cell[] {
   ];
 }
 
-/** `mycnet peers`. */
 export const peers: Command = defineCommand({
   summary: "List a running node's peers and its links to them.",
   usage: ["peers [id] [options]"],
@@ -191,7 +191,6 @@ function methodText({ name, kind, idempotent }: MethodDescription): string {
   return `${name}${kind === "unary" ? "" : ` (${kind})`}${idempotent ? "" : "!"}`;
 }
 
-/** `mycnet services`. */
 export const services: Command = defineCommand({
   summary: "List the cluster's services and the nodes that serve them.",
   usage: ["services [name] [options]"],

@@ -196,7 +196,6 @@ function operationOf({ positionals: [name = "", ...args], options }: Context): O
   return operation;
 }
 
-/** The command. */
 export const store: Command = defineCommand({
   summary: "List, read, write, delete and watch the values of shared stores.",
   usage: Array.from(operations, ([name, { takes }]) => `store ${name} ${takes.join(" ")}`),

@@ -10,10 +10,10 @@ type Change = Extract<WatchItem, { key: string }>;
 /** Turns the snapshots of a watch into the changes since the last one. It holds each key's revision. */
 export class ChangeFilter {
   readonly #revisions = new Map<string, number>();
-  /** Known keys that the current snapshot has not had yet. */
+  /** Known keys that have not appeared in the current snapshot yet. */
   #unseen = new Set<string>();
 
-  /** Has the next snapshot repeat every value. */
+  /** Makes the next snapshot report every value again. */
   forgetRevisions(): void {
     for (const key of this.#revisions.keys()) this.#revisions.set(key, NaN);
   }

@@ -1,4 +1,4 @@
-/** `mycnet top`: the cluster on one screen, what is wrong first. */
+/** `mycnet top`: a live overview of the cluster, with problems first. */
 import type { ClusterNode, ClusterView, MethodView } from "../../core/contracts/views.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
@@ -7,10 +7,10 @@ import { type Cell, Output, printable } from "../output.ts";
 
 const colours = { unhealthy: "red", degraded: "yellow", healthy: "green" } as const;
 const ranks = { unhealthy: 0, degraded: 1, healthy: 2 };
-/** The alternate screen, without a cursor, on which long lines are cut; and the way back. */
+/** Escape sequences that enter and leave the alternate screen, without cursor or line wrapping. */
 const enter = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const leave = "\x1b[?7h\x1b[?25h\x1b[?1049l";
-/** Lines of a screen that are no rows of its tables. */
+/** The number of screen lines that are not table rows. */
 const otherLines = 7;
 
 function figure(value: number | undefined): string {
@@ -21,7 +21,7 @@ function sum(methods: readonly MethodView[], rate: "callRate" | "errorRate"): nu
   return methods.reduce((total, it) => total + it[rate], 0);
 }
 
-/** What programs serve: the calls that nodes make among themselves would drown it. */
+/** Returns the application's methods. The nodes' internal calls would drown them out. */
 function methodsOf({ own }: ClusterNode): readonly MethodView[] {
   return own?.methods.filter((it) => !it.service.startsWith("mycnet.")) ?? [];
 }
@@ -47,7 +47,7 @@ function methodRows(nodes: readonly ClusterNode[]): Cell[][] {
       sum(b, "errorRate") - sum(a, "errorRate") || sum(b, "callRate") - sum(a, "callRate")
     )
     .map(([name, all]) => {
-      // Percentiles do not add up, so it is that of the slowest node.
+      // Percentiles cannot be summed, so show that of the slowest node.
       const p99 = all.flatMap((it) => it.p99Ms ?? []).sort((a, b) => b - a)[0];
       return [
         name,
@@ -57,7 +57,7 @@ function methodRows(nodes: readonly ClusterNode[]): Cell[][] {
     });
 }
 
-/** Prints the cluster in so many lines. Nodes get two thirds of them, and what methods leave. */
+/** Prints the cluster in `lines` lines. Nodes get two thirds, plus any that methods do not need. */
 export function draw(out: Output, view: ClusterView, lines = Infinity): void {
   const present = view.nodes.filter((it) => it.state !== "left");
   const states = [...Map.groupBy(present, (it) => it.state)].map(([state, all]) =>
@@ -87,7 +87,6 @@ export function draw(out: Output, view: ClusterView, lines = Infinity): void {
   table(["METHOD", "NODES", "CALLS/S", "ERRORS/S", "WORST P99 MS"], methods, room - forNodes);
 }
 
-/** The command. */
 export const top: Command = defineCommand({
   summary: "Show live load by node and method, unhealthy and busy ones first.",
   usage: ["top [options]"],
@@ -104,7 +103,7 @@ export const top: Command = defineCommand({
       const views = await (await AdminClient.open(context)).follow<ClusterView>(path);
       let firstAt;
       for await (const view of views) {
-        if (view.at === (firstAt ??= view.at)) continue; // A rate takes two looks.
+        if (view.at === (firstAt ??= view.at)) continue; // A rate needs two samples.
         if (out.json) out.value(view);
         else draw(out, view);
         return exitCodes.ok;
@@ -112,7 +111,7 @@ export const top: Command = defineCommand({
       return exitCodes.interrupted;
     }
     const views = following<ClusterView>(context, path, {
-      // Into the empty line below the head, which says how old the rest is.
+      // Written to the empty line below the header, whose time shows how stale the screen is.
       lost: (notice) => stdout.write(`\x1b[2H${out.style("red", notice)}`),
     });
     stdout.write(enter);

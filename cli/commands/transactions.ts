@@ -39,7 +39,6 @@ function show(out: Output, pending: readonly PendingTransaction[]): void {
   );
 }
 
-/** The command. */
 export const transactions: Command = defineCommand({
   summary: "List unfinished transactions, and resolve those in doubt.",
   usage: ["transactions", "transactions commit <id> --yes", "transactions abort <id> --yes"],

@@ -46,7 +46,7 @@ async function listNodes(client: AdminClient): Promise<ListedNode[]> {
   const [view, { blockers }] = await Promise.all([
     client.get<ClusterView>("/api/v1/cluster"),
     client.get<{ blockers: UpgradeBlocker[] }>(`${upgradePath}/blockers`, blockersMs)
-      .catch(() => ({ blockers: [] })), // The status tells why.
+      .catch(() => ({ blockers: [] })), // The status request reports the cause.
   ]);
   const nodes = new Map<string, ListedNode>();
   for (const { id, type, state, release } of view.nodes) {
@@ -95,7 +95,6 @@ async function finalize(client: AdminClient, out: Output): Promise<void> {
   else out.line(`Release ${status.format} is finalized, and cannot be rolled back.`);
 }
 
-/** `mycnet upgrade`. */
 export const upgrade: Command = defineCommand({
   summary: "Show which nodes still need an upgrade, or finalize it.",
   usage: ["upgrade [options]", "upgrade finalize [options]"],

@@ -1,4 +1,4 @@
-/** `mycnet vm`: virtual machines that go on at a second node when theirs dies. */
+/** `mycnet vm`: virtual machines that fail over to a backup node. */
 import { resolve } from "node:path";
 import type { VmOptions, VmStatus } from "../../core/contracts/vm.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
@@ -9,13 +9,13 @@ import { type Cell, exitCodes, type Output, printable } from "../output.ts";
 import { ProgressLine, shownBytes } from "./cp/progress.ts";
 
 const path = "/api/v1/vms";
-/** Between two looks at what takes a while, in ms. */
+/** The polling interval, in ms. */
 const lookMs = 200;
-/** How long the copying of a disk may take, in ms. */
+/** The timeout for copying a disk, in ms. */
 const copyMs = 86_400_000;
-/** For how long a primary may not answer before that is taken for an answer, in ms. */
+/** How long to wait for a silent primary before the status is shown without it, in ms. */
 const silenceMs = 10_000;
-/** For how long a cluster without a leader does not fail a command whose work is done, in ms. */
+/** How long `no_quorum` is tolerated once the command's work is done, in ms. */
 const electionMs = 60_000;
 
 const text = (
@@ -57,7 +57,6 @@ const operations: Readonly<Record<string, (context: Context) => Promise<number>>
   stop,
 };
 
-/** The command. */
 export const vm: Command = defineCommand({
   summary: "Run virtual machines that fail over to a backup node.",
   usage: [
@@ -143,7 +142,7 @@ async function move(context: Context, how: string, body: object): Promise<number
   return show(context.out, await watch(context, moved, (it) => it.guest !== undefined));
 }
 
-/** Shows how the backup is filled, until the work is done and the machine has settled. */
+/** Shows the backup's sync progress until the work is done and the VM has settled. */
 async function watch(
   context: Context,
   work: Promise<void>,
@@ -185,7 +184,7 @@ async function printConsole(context: Context): Promise<number> {
   const decoder = new TextDecoder();
   for (let next = 0; !io.stdout.broken; await host.sleep(lookMs, signal)) {
     const answer = await client.ask(`${pathOf(name)}/console?offset=${next}`).catch((error) => {
-      // Anything else may be a failover, which passes.
+      // Other errors may come from a failover, and are transient.
       const isFinal = ["not_found", "node_unreachable", "unauthenticated"].includes(
         codeOf(error) ?? "",
       );
@@ -197,7 +196,7 @@ async function printConsole(context: Context): Promise<number> {
     const text = decoder.decode(bytes, { stream: true });
     if (next > 0 && offset > next) out.note(`Skipped ${offset - next} bytes of console output.`);
     next = offset + bytes.length;
-    // A guest is not to command the terminal.
+    // A guest must not send control sequences to the terminal.
     if (!out.json) io.stdout.write(text.replaceAll("\r", "").split("\n").map(printable).join("\n"));
     else if (text !== "" || !follow) out.value({ offset, text });
     if (!follow) break;

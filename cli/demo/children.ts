@@ -1,8 +1,9 @@
 /**
- * The demo's processes. A child ends when its standard input does, so it
- * cannot outlive its parent, whatever happened to that one. What it prints is
- * read line by line with a bound; what it complains about is kept, for the
- * error that is shown if it fails.
+ * The demo's child processes.
+ *
+ * A child exits when its standard input ends, so it cannot outlive its parent. Its output is read
+ * in lines of bounded length. The end of its standard error is kept for the message that is shown
+ * if it fails.
  */
 
 /** How much of a child's standard error is kept, in characters. */
@@ -21,7 +22,7 @@ export class Child {
   private constructor(process: Deno.ChildProcess, heard: (report: Report) => void) {
     this.#process = process;
     this.#input = process.stdin.getWriter();
-    this.#input.closed.catch(() => {}); // The child went first.
+    this.#input.closed.catch(() => {}); // The child has already exited.
     this.#reading = Promise.allSettled([
       (async () => {
         for await (const line of process.stdout.pipeThrough(new TextLineStream())) {
@@ -43,7 +44,7 @@ export class Child {
     });
   }
 
-  /** Starts one. `command` is the program and its arguments. */
+  /** Spawns a child. `command` is the program and its arguments. */
   static start(command: readonly string[], heard: (report: Report) => void): Child {
     const [program, ...args] = command;
     const process = new Deno.Command(program, {
@@ -55,38 +56,36 @@ export class Child {
     return new Child(process, heard);
   }
 
-  /** Its process id. */
   get pid(): number {
     return this.#process.pid;
   }
 
-  /** What it wrote to standard error, the end of it. */
+  /** The end of the child's standard error. */
   get complaint(): string {
     return this.#complaint.trim();
   }
 
-  /** True until it is gone. */
   get running(): boolean {
     return !this.#ended;
   }
 
-  /** kill -9. */
+  /** Sends SIGKILL. */
   kill(): void {
     try {
       this.#process.kill("SIGKILL");
     } catch {
-      // It was gone already.
+      // The child has already exited.
     }
   }
 
-  /** Ends its standard input: it finishes what it does and exits. */
+  /** Closes the child's standard input, which makes it finish its work and exit. */
   async finish(): Promise<void> {
     await this.#input.close().catch(() => {});
   }
 }
 
-// What a demo's children tell their parent: one JSON object a line on standard
-// output. Whatever else they print (a warning of Deno's, say) is no report.
+// Reports from a child to its parent: one JSON object a line on standard output. Other output, such
+// as a warning from Deno, is ignored.
 
 /** A child is up. */
 export interface ReadyReport {
@@ -95,7 +94,7 @@ export interface ReadyReport {
   readonly admin: string | undefined;
 }
 
-/** Something happened to a link or a peer. `at` is wall-clock time in ms. */
+/** An event about a link or a peer. `at` is wall-clock time in ms. */
 export interface EventReport {
   readonly kind: "event";
   readonly at: number;
@@ -105,7 +104,7 @@ export interface EventReport {
   readonly about: string;
 }
 
-/** The client's figures since its start; sent several times a second. */
+/** The client's statistics since its start, sent several times a second. */
 export interface LoadReport {
   readonly kind: "load";
   readonly at: number;
@@ -115,7 +114,7 @@ export interface LoadReport {
   readonly failed: number;
   /** Answers within the last second. */
   readonly perSecond: number;
-  /** Of the calls of the last second, in ms. */
+  /** Latency percentiles over the last second, in ms. */
   readonly p50Ms: number;
   readonly p99Ms: number;
   /** Answers by node since the start. */
@@ -136,30 +135,30 @@ export interface LinkReport {
   readonly roundTripMs: number | undefined;
 }
 
-/** The first answer from a node after it had been lost. */
+/** The first response after a node was lost. */
 export interface AnswerReport {
   readonly kind: "answer";
   readonly at: number;
   readonly from: string;
-  /** How it came about: the first answer after losing a node, or the first from a node that is back. */
+  /** `rerouted` if another node responded, `back` if the lost node did. */
   readonly why: "rerouted" | "back";
   /** The node that was lost. */
   readonly about: string;
 }
 
-/** How a child of a drill does; the shape is that drill's own. */
+/** The state of a drill's child. Each drill defines the shape. */
 export interface StateReport {
   readonly kind: "state";
   readonly state: unknown;
 }
 
-/** The child could not go on. */
+/** The child has failed. */
 export interface FatalReport {
   readonly kind: "fatal";
   readonly message: string;
 }
 
-/** Any of them. */
+/** Any report. */
 export type Report =
   | ReadyReport
   | EventReport
@@ -168,7 +167,7 @@ export type Report =
   | StateReport
   | FatalReport;
 
-/** Reads a line, or undefined if it is none of ours. */
+/** Parses a line. Returns undefined if it is not a report. */
 export function parseReport(line: string): Report | undefined {
   if (!line.startsWith("{")) return undefined;
   try {

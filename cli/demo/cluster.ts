@@ -1,7 +1,6 @@
 /**
- * The cluster of a demo: real processes on this machine, with keys and configurations in a folder
- * of their own. Whatever ends a demo (its end, a signal, a failure), disposing of this ends every
- * child and removes the folder.
+ * The cluster of a demo: real processes on this machine, with keys and configurations in a
+ * temporary folder. Disposing of the cluster stops every child and removes the folder.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import { join } from "node:path";
@@ -24,11 +23,11 @@ export interface DemoNode {
   readonly rack?: string;
   /** The loopback addresses that it accepts links on. Default: 127.0.0.1. */
   readonly networks?: readonly string[];
-  /** What it declares beside seeds, gossip and its admin address, or in their place. */
+  /** Plugin settings that add to or replace those for seeds, gossip and the admin address. */
   readonly plugins?: Readonly<Record<string, unknown>>;
 }
 
-/** Where a demo runs. */
+/** The environment of a demo. */
 export interface DemoSetting {
   readonly host: Host;
   /** The command line of a child, to which `--config <path>` and its role are added. */
@@ -37,27 +36,27 @@ export interface DemoSetting {
   readonly signal: AbortSignal;
 }
 
-/** A demo that is told step by step. `State` is what its children tell of themselves, as JSON. */
+/** A demo that is narrated step by step. `State` is the JSON state that its children report. */
 export interface Drill<State> {
   readonly title: string;
-  /** The parent's part. Resolves with a sentence on what was shown; rejects if that did not hold. */
+  /** Runs in the parent. Resolves with a summary, or rejects if a guarantee was violated. */
   lead(setting: DemoSetting, say: (step: string) => void): Promise<string>;
-  /** The part of each child that is started with the drill's name as its role, until `signal` aborts. */
+  /** Runs until `signal` aborts in each child whose role is the drill's name. */
   work(node: Node, host: Host, tell: (state: State) => void, signal: AbortSignal): Promise<void>;
 }
 
-/** How long a child may take to end when asked to, in ms, before it is killed. */
+/** How long a child has to exit before it is killed, in ms. */
 const endMs = 5000;
-/** How long anything that a demo waits for may take, in ms. */
+/** The timeout of each step of a demo, in ms. */
 const stepMs = 90_000;
 
 /** The child processes of a demo. `State` is the type of the reports that they send. */
 export class DemoCluster<State = never> implements AsyncDisposable {
-  /** Holds everything of it. */
+  /** The temporary folder with all of the demo's files. */
   readonly folder: string;
   /** The state folder that all its nodes share. */
   readonly stateDir: string;
-  /** Hears each report of each child. */
+  /** Called for each report of each child. */
   onReport: (id: string, report: Report) => void = () => {};
   readonly #setting: DemoSetting;
   readonly #cast: readonly DemoNode[];
@@ -67,7 +66,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   readonly #ready = new Map<string, string | undefined>();
   readonly #states = new Map<string, State>();
   readonly #reports = new Condition();
-  /** The first end of a child that nobody asked for. */
+  /** Describes the first unexpected exit of a child. */
   #failure: string | undefined;
 
   private constructor(setting: DemoSetting, cast: readonly DemoNode[], folder: string) {
@@ -77,7 +76,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     this.stateDir = join(folder, "state");
   }
 
-  /** Clears what dead demos left, and makes keys and configurations. Nothing runs yet. */
+  /** Removes the folders of dead demos, and creates keys and configurations. Starts no process. */
   static async create<State = never>(
     setting: DemoSetting,
     cast: readonly DemoNode[],
@@ -115,13 +114,13 @@ export class DemoCluster<State = never> implements AsyncDisposable {
         plugins: {
           static: { seeds: others.map(({ id, address }) => ({ id, address })) },
           admin: { bindAddress: "127.0.0.1:0" },
-          // Quick enough to be watched.
+          // Short intervals, so that viewers need not wait.
           swim: own && {
             bindAddress: own.gossip,
             join: others.map((it) => it.gossip),
             probeInterval: "500ms",
             probeTimeout: "200ms",
-            leaveTimeout: "500ms", // At the end all leave at once, and nobody is there to be told.
+            leaveTimeout: "500ms", // At the end all nodes leave at once, so none is left to notify.
           },
           ...Object.fromEntries(own?.transports ?? []),
           ...plugins,
@@ -131,7 +130,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     }
   }
 
-  /** The file that declares a node. */
+  /** Returns the path of a node's configuration file. */
   configPath(id: string): string {
     return join(this.folder, `${id}.json`);
   }
@@ -154,7 +153,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     await this.until(`${ids.join(", ")} came up`, () => ids.every((id) => this.#ready.has(id)));
   }
 
-  /** kill -9, at once; resolves when they are gone. */
+  /** Sends SIGKILL to nodes, and resolves when they have exited. */
   async kill(ids: readonly string[]): Promise<void> {
     await Promise.all(ids.map((id) => {
       const child = this.#children.get(id)!;
@@ -164,7 +163,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     }));
   }
 
-  /** Lets nodes finish what they do, and kills those that take too long over it. */
+  /** Stops nodes gracefully, and kills those that take too long. */
   async stop(ids: readonly string[], patienceMs = stepMs): Promise<void> {
     const running = ids.filter((id) => this.#children.get(id)?.running);
     using _limit = this.#setting.host.after(patienceMs, () => void this.kill(running));
@@ -181,7 +180,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     return child?.running && this.#ready.has(id) ? child.pid : undefined;
   }
 
-  /** What a node has last told of itself. */
+  /** Returns the state that a node last reported. */
   state(id: string): State | undefined {
     return this.#states.get(id);
   }
@@ -194,8 +193,8 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   }
 
   /**
-   * Resolves when `condition` holds, which is asked after each report. Rejects when a child failed,
-   * the time is up or the signal aborts.
+   * Resolves when `condition` holds, which is checked after each report. Rejects if a child fails,
+   * the step times out or the signal aborts.
    */
   async until(what: string, condition: () => boolean): Promise<void> {
     const { host, signal } = this.#setting;
@@ -214,7 +213,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     this.#reports.changed();
   }
 
-  /** Clients end first, while there is somebody to answer them. */
+  /** Stops clients first, while servers can still answer their calls. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop(this.#cast.filter((it) => it.type === "hyphae").map((it) => it.id), endMs);
     await this.stop([...this.#children.keys()], endMs);
@@ -222,27 +221,24 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   }
 }
 
-// The folder of a running demo: its cluster's keys and its nodes'
-// configurations, under the system's folder for temporary files.
+// The temporary folder of a running demo, with its keys and configurations.
 //
-// The name carries the process id, so that the next demo can tell a dead
-// demo's folder from a live one's and clear it. A process id that was given
-// to another program since keeps a dead folder until that program ends: too
-// long kept is harmless, too early removed is not.
+// The name contains the process id, so that the next demo can recognize and remove a dead demo's
+// folder. If the id has been reused, the folder stays until that process ends: removing it late is
+// harmless, and removing it early is not.
 
 const prefix = "mycnet-demo-";
 
 /** True if a process of that id exists. */
 export function isAlive(pid: number): boolean {
   try {
-    process.kill(pid, 0); // Sends nothing: asks whether it could.
+    process.kill(pid, 0); // Signal 0 only checks that the process exists.
     return true;
   } catch (error) {
-    return (error as { code?: string }).code === "EPERM"; // It exists, as somebody else's.
+    return (error as { code?: string }).code === "EPERM"; // It belongs to another user.
   }
 }
 
-/** Where temporary files go. */
 function temporaryRoot(): string {
   return readEnv("TMPDIR") ?? "/tmp";
 }
@@ -258,7 +254,7 @@ export async function clearDead(root: string): Promise<string[]> {
       await Deno.remove(path, { recursive: true });
       removed.push(path);
     } catch {
-      // Another user's, or cleared by another demo at this moment.
+      // It belongs to another user, or another demo has just removed it.
     }
   }
   return removed;

@@ -1,10 +1,9 @@
 /**
- * `mycnet demo`: the demo for people, and (with `--role`) one of its children.
+ * `mycnet demo`: runs a demo or, with `--role`, one of its child processes.
  *
- * Handlers for Ctrl-C, SIGTERM and a closed terminal stand before the first
- * file or child exists. A child ignores them: Ctrl-C reaches every process of
- * a terminal, and a client that died of it could not answer for its calls. A
- * child ends when its standard input does.
+ * Handlers for SIGINT, SIGTERM and SIGHUP are installed before any file or child exists. A child
+ * ignores these signals, and exits when its standard input ends: Ctrl-C reaches every process of a
+ * terminal, and a client that died of it could not account for its calls.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -17,7 +16,7 @@ import { oneServer, runDemo, wholeRack } from "./demo.ts";
 import { conclusion, progressLine, screen, type ViewState } from "./view.ts";
 import { callQuotes, serveQuotes } from "./worker.ts";
 
-/** The drills, each loaded when it is asked for. A name here is a flag of `mycnet demo`, and a role. */
+/** The drills, loaded on demand. Each name is both a flag of `mycnet demo` and a role. */
 const drills = {
   disaster: () => import("./disaster.ts"),
   memory: () => import("./memory.ts"),
@@ -28,11 +27,13 @@ const drills = {
 type DrillName = keyof typeof drills;
 const drillNames = Object.keys(drills) as readonly DrillName[];
 
-/** What mod.ts hands in. */
+/** The dependencies of the demo command. */
 export interface DemoRuntime {
   /** Starts a node. */
   createNode(options: NodeOptions): Promise<Node>;
-  /** The command line that runs `mycnet demo` again, allowed no more than a child needs. */
+  /**
+   * Returns the command line that runs `mycnet demo` with only the permissions that a child needs.
+   */
   program(): readonly string[];
 }
 
@@ -73,7 +74,7 @@ const options = {
 
 type Context = CommandContext<typeof options>;
 
-/** A terminal that is redrawn in place; elsewhere a line of progress every second. */
+/** The demo's display: redrawn in place on a terminal, and otherwise one progress line a second. */
 class Stage implements Disposable {
   readonly #context: Context;
   readonly #live: boolean;
@@ -84,7 +85,7 @@ class Stage implements Disposable {
   constructor(context: Context) {
     this.#context = context;
     this.#live = context.io.stdout.isTerminal && !context.out.json;
-    if (this.#live) context.io.stdout.write("\x1b[?1049h\x1b[?25l"); // Another screen, no cursor.
+    if (this.#live) context.io.stdout.write("\x1b[?1049h\x1b[?25l"); // Alternate screen, no cursor.
   }
 
   show(state: ViewState): void {
@@ -189,14 +190,14 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
     try {
       while (!(await reader.read()).done);
     } catch {
-      // Broken is as good as ended.
+      // A read error counts as the end of input.
     }
     over.abort();
   })();
   const tell = (report: Report) => io.stdout.write(JSON.stringify(report) + "\n");
   try {
     const node = await demo.createNode({ config, watch: false });
-    // A parent that went away during boot is found out here.
+    // A parent that exited during start-up is noticed here.
     if (drill !== undefined) {
       await using _node = node;
       const { work } = (await drills[drill]()).default;
@@ -213,7 +214,7 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
   }
 }
 
-/** The command. */
+/** Creates the `demo` command. */
 export function demoCommand(demo: DemoRuntime): Command {
   return defineCommand({
     summary: "Run a cluster of five processes, kill one, and watch it survive.",

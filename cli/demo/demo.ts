@@ -1,15 +1,12 @@
 /**
- * The demo: a real cluster of processes on this machine, under load, that loses
- * a server to kill -9, or a whole rack of them at once, and gets it back.
+ * The main demo: a cluster of local processes under load loses a server, or a whole rack, to kill
+ * -9 and gets it back.
  *
- *   1. clear what dead demos left, make a folder, create a cluster with keys
- *   2. start sclerotia and rhizomorphs (servers) and one hyphae (client)
- *   3. let the client call for a while; then kill -9 the victims
- *   4. wait until the client has noticed, has been rerouted, and the servers'
- *      gossip has declared the victims dead; start them again; wait until they
- *      answer again; let the client finish; judge
+ * It starts the servers (sclerotia and rhizomorphs) and one client (hyphae), lets the client call
+ * for a while, and kills the victims. When the client has been rerouted and gossip has declared the
+ * victims dead, it restarts them. Once they answer again, it stops the client and judges the run.
  *
- * One that is kept kills the victims again and again, for whoever has the dashboard open by then.
+ * With `--keep`, the victims are killed repeatedly, for viewers of the dashboard.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { orAborted } from "../../core/kit/within.ts";
@@ -18,13 +15,13 @@ import { DemoCluster, type DemoNode, type DemoSetting } from "./cluster.ts";
 import { Story, type Verdict } from "./story.ts";
 import type { ViewState } from "./view.ts";
 
-/** What is played: who is in the cluster, and who dies. */
+/** A scenario: the nodes of the cluster, and those that are killed. */
 export interface Play {
   readonly title: string;
   readonly cast: readonly DemoNode[];
   /** Servers, by id. */
   readonly victims: readonly string[];
-  /** What they are together, for people. */
+  /** The victims' collective name in messages. */
   readonly called: string;
 }
 
@@ -59,19 +56,21 @@ export const wholeRack: Play = {
 };
 
 const numbers = ["no", "one", "two", "three", "four", "five", "six", "seven"];
-/** Calm load before the kill, in ms, and a third of it after each later step. */
+/** The time under load before the kill, in ms. Each later step pauses for a third of it. */
 const calmMs = 3000;
 
 /** How the demo is run. */
 export interface DemoOptions extends DemoSetting {
   readonly play: Play;
-  /** Called at most ten times a second with what there is to show. Must not throw. */
+  /** Called at most ten times a second with the state to display. Must not throw. */
   readonly show: (state: ViewState) => void;
-  /** Called when all is over but the nodes still run; with it they run on until `signal` aborts. */
+  /**
+   * If given, it is called when the scenario is over, and the nodes run on until `signal` aborts.
+   */
   readonly keep?: (where: { admin: string; dashboard: string; folder: string }) => void;
 }
 
-/** Kills the victims and starts them again, until it rejects. */
+/** Kills and restarts the victims in a loop, until a step fails or the signal aborts. */
 async function encores(
   cluster: DemoCluster,
   { host, signal, play: { victims, called } }: DemoOptions,
@@ -87,7 +86,7 @@ async function encores(
   }
 }
 
-/** Runs it. Rejects only if the demo could not be set up. */
+/** Runs the demo. Rejects only if it could not be set up. */
 export async function runDemo(options: DemoOptions): Promise<Verdict> {
   const { host, signal, show, keep, play: { title, cast, victims, called } } = options;
   await using cluster = await DemoCluster.create(options, cast);
@@ -138,7 +137,7 @@ export async function runDemo(options: DemoOptions): Promise<Verdict> {
       say(`kept running at ${address}; keys and tokens in ${cluster.folder}; Ctrl-C ends it`);
       keep({ admin: address, dashboard: dashboard!, folder: cluster.folder });
       await encores(cluster, options, say).catch(async (error) => {
-        // Whoever watches may have removed a victim, and wants to see what comes of it.
+        // A viewer may have removed a victim from the cluster, and wants to see the effect.
         if (!signal.aborted) say(`no more kills: ${textOf(error)}; Ctrl-C ends it`);
         await orAborted(new Promise(() => {}), signal).catch(() => {});
       });

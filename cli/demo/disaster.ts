@@ -1,9 +1,9 @@
 /**
- * `mycnet demo --disaster`: every full node is lost with its disk. Left are one rhizomorph, the seed,
- * the root's key and a backup, and the commands of docs/spores.md make a cluster of them again.
+ * `mycnet demo --disaster`: every full node is lost with its disk. The commands of docs/spores.md
+ * rebuild the cluster from one rhizomorph, the seed file, the root key and a backup.
  *
- * Nodes and commands are real processes. No configuration holds anybody's address, and each start
- * listens at a port that the system chooses.
+ * Nodes and commands are real processes. No configuration contains another node's address, and each
+ * process listens on an ephemeral port.
  */
 import { join } from "node:path";
 import { z } from "zod";
@@ -16,18 +16,18 @@ import type { NetworkEntry } from "../../plugins/spores/kinds.ts";
 import { ofKind } from "../../plugins/spores/registry.ts";
 import { DemoCluster, type DemoSetting, type Drill } from "./cluster.ts";
 
-/** What a node sees. */
+/** The state that a node reports. */
 interface State {
-  /** How many voters may be lost; absent: nothing can be decided. */
+  /** How many voters may be lost; undefined if the coordination status is unavailable. */
   readonly spare: number | undefined;
-  /** For the key of each spore, in how many tiers it is. */
+  /** The number of tiers that hold each spore, by key. */
   readonly tiers: Readonly<Record<string, number>>;
   readonly isFlagOnDisk: boolean;
-  /** How far coordination had got by the last seed. */
+  /** The coordination revision of the latest seed file. */
   readonly seeded: number;
 }
 
-/** What the steps work with. */
+/** The context of the steps. */
 interface Site extends DemoSetting {
   readonly cluster: DemoCluster<State>;
   readonly say: (step: string) => void;
@@ -36,7 +36,7 @@ interface Site extends DemoSetting {
 const lostNodes = ["oak", "elm", "ash"];
 const newNodes = ["yew", "fir", "box"];
 
-/** Orders are agreed, flags are gossiped. */
+/** Orders are stored by consensus, and flags by gossip. */
 const shop = defineService("shop", {
   version: 1,
   methods: {
@@ -66,7 +66,7 @@ const drill: Drill<State> = {
   async work(node, host, tell, signal) {
     const orders = node.store("orders", z.boolean());
     const flags = node.store("flags", z.boolean(), { tier: "latent" });
-    const patiently = { timeout: "60s" }; // On a busy machine an election takes its time.
+    const patiently = { timeout: "60s" }; // An election can be slow on a busy machine.
     const keysOf = async (it: typeof orders) => (await it.list(patiently)).map(({ key }) => key);
     node.serve(shop, {
       async order(keys) {
@@ -173,7 +173,7 @@ async function start({ cluster }: Site, ids: readonly string[]): Promise<void> {
   await cluster.start(ids, "disaster");
 }
 
-/** Waits until the full nodes decide together, and every tier has them and fern. */
+/** Waits until the full nodes form a Raft group, and every tier lists them and fern. */
 function untilWhole({ cluster }: Site, full: readonly string[]): Promise<void> {
   const all = [...full, "fern"];
   return cluster.until(
@@ -185,7 +185,7 @@ function untilWhole({ cluster }: Site, full: readonly string[]): Promise<void> {
   );
 }
 
-/** Runs a command of mycnet beside a node. @returns what it printed. */
+/** Runs a mycnet command with a node's configuration. @returns its output. */
 async function run({ cluster, program, signal }: Site, id: string, line: string): Promise<string> {
   signal.throwIfAborted();
   const [file, ...args] = [
@@ -205,7 +205,7 @@ async function run({ cluster, program, signal }: Site, id: string, line: string)
   return result || notes;
 }
 
-/** The same, for all to see. */
+/** Like `run`, and prints the command and its output. */
 async function show(site: Site, id: string, line: string): Promise<string> {
   const text = await run(site, id, line);
   const shown = text.replaceAll(site.cluster.folder, ".").replace(/^(?=.)/gm, " ".repeat(12));

@@ -1,19 +1,19 @@
 /**
- * `mycnet demo --memory`: three nodes run one program, which appends orders to a region and tells of
- * each once it is committed. Whoever has the region is killed, twice.
+ * `mycnet demo --memory`: three nodes run one program, which appends orders to a memory region and
+ * reports each commit. The region's primary is killed, twice.
  *
- * It holds if the next one finds every order that was told of, byte for byte, and nothing half written.
+ * The demo passes if the next primary finds every reported order intact, and no partial write.
  */
 import { coordination } from "../../core/contracts/coordination.ts";
 import type { Region } from "../../core/contracts/memory.ts";
 import { orAborted } from "../../core/kit/within.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
-/** What a node tells of itself. */
+/** The state that a node reports. */
 interface State {
-  /** True once the nodes that decide can lose one. */
+  /** True once the Raft group can lose a voter. */
   isSteady?: boolean;
-  /** What was in the region when it got it. */
+  /** The contents of the region when the node acquired it. */
   found?: { readonly orders: number; readonly isIntact: boolean; readonly epoch: number };
   tracking?: Region["tracking"];
   committed?: number;
@@ -21,7 +21,7 @@ interface State {
 }
 
 const ids = ["oak", "elm", "ash"];
-/** The region is a count of orders, and from `orderBytes` on the orders. */
+/** The region holds a count of orders, followed by the orders from offset `orderBytes`. */
 const bytes = 16 << 20;
 const orderBytes = 256;
 const byteOf = (order: number) => 1 + order % 255;

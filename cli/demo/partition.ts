@@ -1,10 +1,11 @@
 /**
- * `mycnet demo --partition`: five full nodes want one lock, have one job for every second and add to
- * one counter. The leader and the lock's holder are cut off from the other three, as by a pulled cable.
+ * `mycnet demo --partition`: five full nodes compete for a lock, run a cron job every second and
+ * increment a counter. The leader and the lock's holder are then partitioned from the other three.
  *
- * It holds if all three go on at the majority and none at the minority, if the lock was never held
- * twice and no second's job ran twice, and if after the heal all five see one leader and no
- * acknowledged addition is missing.
+ * The demo passes if:
+ * - all three activities continue in the majority and none in the minority;
+ * - the lock never has two holders, and no scheduled run happens twice;
+ * - after healing, all five follow one leader and no acknowledged increment is missing.
  */
 import { z } from "zod";
 import { coordination, type CoordinationStatus } from "../../core/contracts/coordination.ts";
@@ -12,16 +13,19 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import { untilAborted } from "../../core/kit/within.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
-/** What a node has done and seen. Times are wall-clock ms, of the one machine that all run on. */
+/**
+ * The state that a node reports. Times are wall-clock ms, comparable because all run on one
+ * machine.
+ */
 interface State {
   group?: CoordinationStatus | undefined;
-  /** What the counter became by each of its additions that was acknowledged. */
+  /** The counter's value after each of the node's acknowledged increments. */
   readonly counted: number[];
-  /** The code of the error of its last addition, if that failed. */
+  /** The error code of its last increment, if that failed. */
   refusal?: string | undefined;
-  /** The scheduled times of the runs that it made. */
+  /** The scheduled times of its runs of the job. */
   readonly runs: number[];
-  /** When it had the lock: `until` is the last moment at which it saw itself hold it. */
+  /** The periods in which it held the lock. `until` is the last time that it saw the lock held. */
   readonly holds: { readonly epoch: number; readonly from: number; until: number }[];
   isHolding: boolean;
 }
@@ -93,7 +97,7 @@ const drill: Drill<State> = {
   async work(node, host, tell, signal) {
     const state: State = { counted: [], runs: [], holds: [], isHolding: false };
     const numbers = node.store("numbers", z.int());
-    // Whatever fails is tried again: that it fails for a while is what the demo is about.
+    // Failures are expected during the partition, so every step is retried.
     const repeat = async (step: () => Promise<void>) => {
       while (!signal.aborted) {
         await step().catch(() => {});
@@ -133,7 +137,7 @@ const drill: Drill<State> = {
 };
 export default drill;
 
-/** The one of `side` whom all of it follow, in a group of five voters. */
+/** Returns the node of `side` that all of `side` follow as the leader of five voters. */
 function leaderOf(cluster: Cluster, side: readonly string[]): string | undefined {
   const groups = side.map((id) => cluster.state(id)?.group);
   return side.find((id) =>
@@ -152,12 +156,12 @@ async function cut(cluster: Cluster, apart: readonly string[]): Promise<void> {
   }));
 }
 
-/** Says what held from start to end. @throws what did not. */
+/** Summarizes a run. @throws if a guarantee was violated. */
 export function judge(states: readonly Pick<State, "counted" | "runs" | "holds">[]): string {
   const counted = states.flatMap((it) => it.counted);
   const runs = states.flatMap((it) => it.runs);
   const holds = states.flatMap((it) => it.holds).sort((a, b) => a.epoch - b.epoch);
-  // After an addition that was lost, the next one comes to the same number.
+  // After a lost increment, the next one returns the same value.
   if (new Set(counted).size < counted.length) throw new Error("an increment was lost");
   if (new Set(runs).size < runs.length) throw new Error("a job ran twice");
   if (holds.some((it, i) => i > 0 && it.from < holds[i - 1].until)) {

@@ -1,8 +1,9 @@
 /**
- * Ports for the demo's nodes. Each is chosen before its node listens there, and
- * stands empty while the victim is dead; so they come from below the ports that
- * systems give to outgoing connections (from 32768 on Linux, from 49152 where
- * RFC 6335 is followed), or any busy program could take one in between.
+ * Chooses ports for the demo's nodes.
+ *
+ * A port is unbound before its node starts and while the node is dead. So ports are chosen below
+ * the ephemeral range (from 32768 on Linux, from 49152 in RFC 6335), where no outgoing connection
+ * can take them.
  */
 import { MycnetError } from "../../core/kernel/errors.ts";
 
@@ -11,8 +12,8 @@ const beyond = 32_768;
 const maxTries = 1000;
 
 /**
- * Loopback ports at which nobody listened a moment ago, all different.
- * @param random gives numbers in [0, 1).
+ * Returns distinct loopback ports that were free a moment ago.
+ * @param random returns numbers in [0, 1).
  * @throws {MycnetError} `address_in_use` if none can be found.
  */
 export function freePorts(count: number, random: () => number): number[] {

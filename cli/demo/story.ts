@@ -1,24 +1,17 @@
 /**
- * The demo as a story: what the children report becomes a timeline and, at the
- * end, a verdict. Pure: reports and times go in, lines and figures come out.
+ * Turns the children's reports into a timeline and a verdict, without any I/O.
  *
- *   up ──kill──> killed ──client saw it──> noticed ──answer from another──> rerouted
- *      ──a server doubts it──> suspected ──gossip gives it up──> dead
- *      ──process started again──> restarted ──answer from the same node──> back
+ * The client notices a kill within milliseconds, by its link, and is rerouted. The servers suspect
+ * the node and declare it dead within seconds, by gossip. The node is then restarted, and is back
+ * when it answers a call. With several victims, `noticed`, `dead` and `back` are the times of the
+ * last one.
  *
- * The link is what the client notices by, within milliseconds; whether the node is
- * a member is the servers' to decide, by gossip, within seconds.
- *
- * Where several nodes are killed at once, as those of a rack, each moment but the first two of the
- * second line is that of the last of them: it is over when it is over for all.
- *
- * Every moment is wall-clock time on one machine, told relative to the kill.
- * The verdict is good only if each call was answered and the killed node
- * answered again.
+ * Times are wall-clock times of one machine, shown relative to the kill. The verdict is good only
+ * if every call was answered and the killed nodes answered again.
  */
 import type { LoadReport, Report } from "./children.ts";
 
-/** The moments of the story, in their order. */
+/** The stages of the timeline, in order. */
 export const moments = [
   "kill",
   "noticed",
@@ -28,7 +21,7 @@ export const moments = [
   "restarted",
   "back",
 ] as const;
-/** One of them. */
+/** A stage of the timeline. */
 export type Moment = typeof moments[number];
 
 /** A moment on the timeline. */
@@ -39,7 +32,7 @@ export interface TimelineEntry {
   readonly text: string;
 }
 
-/** How it ended. */
+/** The outcome of the demo. */
 export interface Verdict {
   readonly ok: boolean;
   /** The nodes that were killed. */
@@ -55,12 +48,12 @@ export interface Verdict {
 
 /** Collects reports. */
 export class Story {
-  /** The node that does not gossip: to it a lost link is all there is to see. */
+  /** The client's id. It does not gossip, so it sees only lost links. */
   readonly #client: string;
   readonly #at = new Map<Moment, { readonly at: number; readonly text: string }>();
   #load: LoadReport | undefined;
   #victims: readonly string[] = [];
-  /** The killed nodes for which a moment has come, while it has not for all. */
+  /** For each stage, the killed nodes that have reached it. */
   readonly #some = new Map<Moment, Set<string>>();
 
   /** @param client the id of the node that calls. */
@@ -68,28 +61,28 @@ export class Story {
     this.#client = client;
   }
 
-  /** The client's latest figures. */
+  /** The client's latest statistics. */
   get load(): LoadReport | undefined {
     return this.#load;
   }
 
-  /** True once a moment has come. */
+  /** Whether a stage has been reached. */
   has(moment: Moment): boolean {
     return this.#at.has(moment);
   }
 
-  /** The parent killed nodes. */
+  /** Records that the parent killed nodes. */
   killed(nodes: readonly string[], at: number): void {
     this.#victims = nodes;
     this.#mark("kill", at, `kill -9 ${nodes.join(", ")}`);
   }
 
-  /** The parent started them again. */
+  /** Records that the parent restarted them. */
   restarted(at: number): void {
     this.#mark("restarted", at, `${this.#victims.join(", ")} started again`);
   }
 
-  /** A child reported. */
+  /** Records a child's report. */
   report(from: string, report: Report): void {
     if (report.kind === "load") this.#load = report;
     if (report.kind !== "event" && report.kind !== "answer") return;
@@ -112,7 +105,7 @@ export class Story {
     }
   }
 
-  /** It has come for one of the killed nodes. */
+  /** Records a stage for one killed node, and marks it once all have reached it. */
   #markLast(moment: Moment, node: string, at: number, text: string): void {
     const some = this.#some.get(moment) ?? new Set();
     this.#some.set(moment, some.add(node));
@@ -135,7 +128,7 @@ export class Story {
     });
   }
 
-  /** Judges. `early` names what ended the demo before its time, if anything did. */
+  /** Judges the run. `early` is the reason if the demo ended prematurely. */
   verdict(early?: string): Verdict {
     const { made = 0, answered = 0, retried = 0, failed = 0, firstFailure } = this.#load ?? {};
     const problems: string[] = [];

@@ -1,4 +1,4 @@
-/** The demo on a screen: what is known, as lines. Pure. */
+/** Renders the demo's state as lines of text, without any I/O. */
 import type { Style } from "../output.ts";
 import type { LoadReport } from "./children.ts";
 import type { TimelineEntry, Verdict } from "./story.ts";
@@ -8,7 +8,7 @@ export interface ViewState {
   readonly title: string;
   readonly nodes: readonly {
     readonly id: string;
-    /** Where it stands; undefined where that is of no interest. */
+    /** Undefined in a demo without racks. */
     readonly rack?: string | undefined;
     readonly type: string;
     readonly pid: number | undefined;
@@ -17,17 +17,17 @@ export interface ViewState {
   readonly load: LoadReport | undefined;
   readonly timeline: readonly TimelineEntry[];
   readonly status: string;
-  /** Where a browser shows the same cluster. */
+  /** The sign-in URL of the dashboard. */
   readonly dashboard?: string | undefined;
 }
 
-/** Colours a word, or leaves it alone. */
+/** Applies a style to text, if colours are on. */
 export type Paint = (style: Style, text: string) => string;
 
 const count = (value: number): string => value.toLocaleString("en-US");
 const ms = (value: number): string => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 
-/** One line for people who watch a log instead of a screen. */
+/** Formats the load as one line, for output that is not a terminal. */
 export function progressLine(load: LoadReport): string {
   return `${count(load.answered)} answered, ${count(load.perSecond)} calls/s, p50 ${
     ms(load.p50Ms)
@@ -35,7 +35,7 @@ export function progressLine(load: LoadReport): string {
     `p99 ${ms(load.p99Ms)}, ${load.retried} retried, ${load.failed} failed`;
 }
 
-/** A moment as a line. */
+/** Formats a timeline entry. */
 export function timelineLine({ moment, afterMs, text }: TimelineEntry, tint: Paint): string {
   return `  ${tint("cyan", `+${Math.round(afterMs)} ms`.padStart(9))}  ${
     moment.padEnd(10)
@@ -85,7 +85,7 @@ export function screen(state: ViewState, tint: Paint): string[] {
   return lines;
 }
 
-/** What is printed at the end. */
+/** Renders the final summary. */
 export function conclusion(verdict: Verdict, tint: Paint): string[] {
   const lines = [
     tint("bold", "Timeline"),

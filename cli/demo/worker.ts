@@ -1,7 +1,6 @@
 /**
- * The demo's children: a server that answers, and a client that never stops
- * asking. Each is a node like any other; it reports to its parent on standard
- * output and ends when its standard input does, however its parent ended.
+ * The demo's children: a server, and a client that calls continuously. Each is an ordinary node
+ * that reports to its parent on standard output, and exits when its standard input ends.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
@@ -11,10 +10,10 @@ import type { Node } from "../../core/node/node.ts";
 import { defineService } from "../../core/kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";
 
-/** How a child reports. Must not throw. */
+/** Sends a report to the parent. Must not throw. */
 export type Tell = (report: Report) => void;
 
-/** Calls that the client keeps under way. */
+/** The number of calls that the client keeps in flight. */
 const inFlight = 32;
 /** How often the client reports, in ms: a slice of its latency window. */
 const reportMs = 250;
@@ -51,7 +50,7 @@ export async function serveQuotes(node: Node, tell: Tell, signal: AbortSignal): 
   await events;
 }
 
-/** Calls until `signal` aborts, then waits for the calls under way and reports once more. */
+/** Calls until `signal` aborts, then waits for the calls in flight and reports once more. */
 export async function callQuotes(
   node: Node,
   host: Host,
@@ -120,7 +119,7 @@ export async function callQuotes(
       const quantity = 1 + turn % 100;
       const start = host.now();
       made++;
-      const timeout = answered === 0 ? "30s" : "5s"; // The first wait for links, too.
+      const timeout = answered === 0 ? "30s" : "5s"; // The first calls also wait for links.
       try {
         const { node: from, total } = await client.quote({ symbol, quantity }, { timeout });
         const right = Math.round(priceOf(symbol) * quantity * 100) / 100;
@@ -131,7 +130,7 @@ export async function callQuotes(
       } catch (error) {
         failed++;
         firstFailure ??= textOf(error);
-        await host.sleep(50); // A failing cluster is not hammered.
+        await host.sleep(50); // Back off while the cluster is failing.
       }
     }
   };
@@ -147,9 +146,8 @@ export async function callQuotes(
   await events;
 }
 
-// A window of latencies that costs the same whatever the rate: counts in
-// buckets that grow by a tenth (HDR-style, 1 µs to about 100 s), in slices of
-// a quarter of a second, of which the last four make the window.
+// A sliding latency histogram of constant size. Buckets grow by 10% (HDR-style, 1 µs to about 100
+// s). The window is the last four slices of 250 ms.
 
 const bucketCount = 196;
 const growth = Math.log(1.1);
@@ -173,7 +171,7 @@ export class LatencyWindow {
     this.#slices[this.#current][bucketOf(ms)]++;
   }
 
-  /** Begins the next quarter of a second; the oldest is forgotten. */
+  /** Starts the next slice and drops the oldest. */
   turn(): void {
     this.#current = (this.#current + 1) % slices;
     this.#slices[this.#current].fill(0);
@@ -184,7 +182,7 @@ export class LatencyWindow {
     return this.#slices.reduce((sum, slice) => sum + slice.reduce((a, b) => a + b, 0), 0);
   }
 
-  /** The latency in ms under which a share of the answers lay, at most a tenth too high; 0 without any. */
+  /** Returns a latency quantile in ms, at most 10% too high, or 0 if the window is empty. */
   quantile(share: number): number {
     const wanted = Math.ceil(this.count * share);
     if (wanted === 0) return 0;

@@ -1,8 +1,8 @@
 /**
- * Asks a node of the cluster to be let in: the joiner's side of protocols/joining.
+ * Sends a join request: the joiner's side of protocols/joining.
  *
- * Nothing is said to anybody before TLS has proved that it is a full node below the authority that the
- * token names. Whoever sits in between can cut the connection, and that is all.
+ * Nothing is sent until TLS has proved that the peer is a full node under the CA that the token
+ * names. An attacker in the middle can only cut the connection.
  */
 import type { X509Certificate } from "node:crypto";
 import {
@@ -17,41 +17,41 @@ import { JoinConversation } from "../../plugins/identity/join_conversation.ts";
 import { authorityHash, parsePem } from "../../plugins/shared/certificates/credentials.ts";
 import type { CliRuntime } from "../runtime.ts";
 
-/** How long the other side may take to answer, in ms: it may sign for many at a time. */
+/** The timeout for a response, in ms. The peer may be signing for many joiners at once. */
 const answerMs = 30_000;
-/** How long connecting may take, in ms. */
+/** The connect timeout, in ms. */
 const dialMs = 5000;
 
-/** Who asks. */
+/** The identity that a joiner asks for. */
 export interface Wish {
   readonly id: string;
-  /** True: that id or none. */
+  /** Whether to refuse any other id. */
   readonly exact: boolean;
-  /** PKCS#8 PEM; kept on disk already, since the token belongs to it from now on. */
+  /** PKCS#8 PEM. It must already be on disk, because the request binds the token to it. */
   readonly privateKey: string;
-  /** How often nobody knows what came of asking: the token may belong to the key since. */
+  /** The number of requests with an unknown outcome, which may have bound the token to the key. */
   unanswered: number;
 }
 
-/** One who was let in, while the conversation lasts. Dispose of it to end that. */
+/** The open connection of a successful join. Dispose of it to close it. */
 export interface JoinSession extends Disposable {
   readonly grant: JoinGrant;
-  /** Where it was let in, `host:port`. */
+  /** The `host:port` of the admitting node. */
   readonly address: string;
-  /** Has the other side connect to where this machine listens. Gives where that worked. */
+  /** Asks the peer to connect back to this machine. Returns the address that worked. */
   call(address: string, nonce: Uint8Array): Promise<string | undefined>;
 }
 
-/** What asking needs. */
+/** The dependencies of a join request. */
 export interface Asker {
   readonly runtime: Pick<CliRuntime, "host" | "dialToJoin">;
   readonly signal: AbortSignal;
 }
 
 /**
- * Asks at each address of a token in turn until somebody answers.
- * @throws with the code of the refusal, `identity_invalid` if whoever answers is not of that cluster, or
- * what the last address failed with (`unreachable`, `timeout`, `link_lost`).
+ * Tries each address of a token in turn until one responds.
+ * @throws with the code of the refusal, `identity_invalid` if the peer is not of the token's
+ * cluster, or the error of the last address (`unreachable`, `timeout`, `link_lost`).
  */
 export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Promise<JoinSession> {
   let failure: unknown;
@@ -67,7 +67,7 @@ export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Pro
   throw failure;
 }
 
-/** True for what may be otherwise at another address, or in a moment. */
+/** Whether an error may not recur at another address or on a retry. */
 export function mayPass(error: unknown): boolean {
   const codes: readonly unknown[] = [
     "unreachable",
@@ -124,7 +124,7 @@ async function askAt(
   }
 }
 
-/** The authority that the token names, among those that somebody shows. */
+/** Finds the token's CA among the certificates that a peer presents. */
 function rootIn(authorities: string, token: JoinToken, address: string): X509Certificate {
   const root = parsePem(authorities, "its CA certificates").find((it) =>
     authorityHash(it) === token.authority.toHex()

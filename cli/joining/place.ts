@@ -1,8 +1,8 @@
 /**
- * Where the node of a machine that joins is to listen, and whether others reach it there.
+ * Reserves the ports of a joining node, and supports the check that other nodes can reach it.
  *
- * Until the node runs, this process listens in its place and says a number to whoever connects, by which
- * the node that lets it in knows that it has reached this very machine.
+ * Until the node runs, this process listens on its port and sends a nonce to every connection. The
+ * nonce proves to the admitting node that it has reached this machine.
  */
 import { networkInterfaces } from "node:os";
 import { joinLimits } from "@mycnet/protocols/joining";
@@ -10,26 +10,26 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, listenAt, parseHostPort } from "../../core/kit/address.ts";
 
-/** Where nodes take links, gossip, and are administered, unless it is said. */
+/** The default ports for links, gossip and the admin endpoint. */
 const usual = { links: 7000, gossip: 7946, admin: 7080 };
-/** Nodes on one machine that places are looked for beside. */
+/** How many consecutive ports are tried, for machines with several nodes. */
 const maxBeside = 50;
 
-/** A place that is kept for the node until it is disposed of. */
+/** A port that is held for the node until disposed of. */
 export interface Place extends Disposable {
   /** The port for links. */
   readonly port: number;
-  /** What the node has to be told of it: nothing where everything is as usual. */
+  /** The settings that the node needs; absent for the default ports. */
   readonly bindAddress?: string;
   readonly adminAddress?: string;
-  /** What is said to whoever connects. */
+  /** The bytes sent to every connection. */
   readonly nonce: Uint8Array;
 }
 
 /**
- * Finds a place and listens there.
- * @param declared where the configuration has the node listen; undefined: at the usual ports, or the first
- * ones above them that are free.
+ * Chooses a port and listens on it.
+ * @param declared the configured bind address. Without one, the default ports or the next free ones
+ * are used.
  * @throws {MycnetError} `address_in_use`.
  */
 export async function takePlace(declared: string | undefined, host: Host): Promise<Place> {
@@ -65,7 +65,7 @@ export async function takePlace(declared: string | undefined, host: Host): Promi
   });
 }
 
-/** Where a client is administered, which listens nowhere else; undefined: at the usual port, which is free. */
+/** Returns a free admin address for a client node, or undefined if the default port is free. */
 export function clientAdminAddress(): string | undefined {
   for (let above = 0; above < maxBeside; above++) {
     const port = usual.admin + above;
@@ -76,7 +76,7 @@ export function clientAdminAddress(): string | undefined {
       if (!(error instanceof Deno.errors.AddrInUse)) throw error;
     }
   }
-  return undefined; // The node says what is wrong when it starts.
+  return undefined; // The node reports the problem when it starts.
 }
 
 function serve(
@@ -89,7 +89,7 @@ function serve(
       connection.write(nonce).catch(() => {}).finally(() => connection.close());
     }
   };
-  answer().catch(() => {}); // Nobody can be reached then, which is what is said.
+  answer().catch(() => {}); // The reachability check then fails, which is reported.
   return {
     ...settings,
     port: listener.addr.port,
@@ -98,7 +98,7 @@ function serve(
   };
 }
 
-/** True for `host:port` at an address of this machine's own. */
+/** Whether the host of `host:port` is an address of this machine. */
 export function isOwnAddress(address: string): boolean {
   const { host } = parseHostPort(address);
   return Object.values(networkInterfaces()).flat().some((it) =>

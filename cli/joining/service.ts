@@ -2,31 +2,33 @@
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { credentialName } from "../../plugins/shared/sealing.ts";
 
-/** What a unit says. */
+/** The settings of a unit. */
 export interface ServiceOptions {
   readonly id: string;
-  /** The command line, its program absolute. */
+  /** The command line, with an absolute program path. */
   readonly command: readonly string[];
-  /** Where the configuration is, absolute: the working directory. */
+  /** The absolute path of the configuration's folder, which is the working directory. */
   readonly folder: string;
-  /** What the node may write, absolute. */
+  /** The absolute path of the folder that the node may write. */
   readonly stateDir: string;
-  /** Whose files those are; undefined: the unit is that user's own. */
+  /** The uid that a system unit runs as; undefined for a user unit. */
   readonly user: number | undefined;
   /** The file with the key that encrypts the state folder, absolute; undefined if none is named. */
   readonly keyFile: string | undefined;
-  /** Where Deno keeps the program's modules; undefined for an executable of its own. */
+  /** Deno's module cache; undefined for a compiled executable. */
   readonly cache: string | undefined;
 }
 
-/** The text of a unit. It may open sockets and write to its folder; of the system's own, everything else is taken. */
+/**
+ * Returns the text of a unit. A system unit is confined to opening sockets and writing its folders.
+ */
 export function serviceUnit(options: ServiceOptions): string {
   const { id, command, folder, stateDir, user, keyFile, cache } = options;
   const confined = [
     `User=${user}`,
     "ProtectSystem=strict",
     "ProtectHome=read-only",
-    // A folder that is not there yet is no reason not to start.
+    // The "-" lets the unit start if the cache folder does not exist yet.
     `ReadWritePaths=${quoted(stateDir)}${cache === undefined ? "" : ` ${quoted(`-${cache}`)}`}`,
     "PrivateTmp=yes",
     "PrivateDevices=yes",
@@ -58,7 +60,7 @@ WantedBy=${user === undefined ? "default.target" : "multi-user.target"}
 `;
 }
 
-/** A word as a unit has it. */
+/** Quotes a word for a unit file. */
 function quoted(word: string): string {
   return `"${escaped(word).replaceAll(/["\\]/g, "\\$&")}"`;
 }

@@ -5,7 +5,7 @@ import { pluginConfig } from "./gateway.ts";
 /** The plugins whose `drainTimeout` a stopping node may wait for, 5 s each by default. */
 const drainingPlugins = ["services", "messenger", "bulk", "peers", "admin", "public-gateway"];
 
-/** Every drain timeout of a project in turn, and time to hand over leadership and exit. */
+/** Returns the sum of a project's drain timeouts, plus time to hand over leadership and exit. */
 export function stopSecondsOf(project: unknown): number {
   const drainsMs = drainingPlugins.map((name) => {
     const { drainTimeout = "5s" } = pluginConfig(project, name) ?? {};

@@ -1,4 +1,4 @@
-/** Reads from a project's configuration what a manifest has to know of its plugins. */
+/** Reads the plugin settings that a manifest depends on from a project's configuration. */
 import { isRecord } from "../../core/kernel/declaration.ts";
 import { isLoopback, parseHostPort } from "../../core/kit/address.ts";
 

@@ -1,4 +1,4 @@
-/** What the targets of `mycnet manifest` have in common. */
+/** Options, types and validation shared by the targets of `mycnet manifest`. */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { OptionValues } from "../command.ts";
 import type { Gateway } from "./gateway.ts";
@@ -75,7 +75,7 @@ export const manifestOptions = {
   },
 } as const;
 
-/** What a manifest is made from. */
+/** The input of a target. */
 export interface ManifestRequest {
   readonly image: string;
   readonly name: string;
@@ -88,7 +88,7 @@ export interface ManifestRequest {
   readonly options: OptionValues<typeof manifestOptions>;
 }
 
-/** What a target prints. */
+/** The output of a target. */
 export interface Manifest {
   /** The YAML documents. */
   readonly documents: readonly object[];

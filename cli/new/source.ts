@@ -20,7 +20,7 @@ export type Source =
 
 const remedy = "Name a tarball from `npm pack`, a git URL or a clone of mycnet with --from.";
 
-/** What `--from` names. @throws `usage`. */
+/** Parses `--from`. @throws `usage`. */
 export function namedSource(text: string, cwd: string): Source {
   if (/^(git(\+\w+)?|https?|ssh|github|gitlab|bitbucket):|^git@/.test(text)) {
     return { kind: "url", url: text };
@@ -69,7 +69,9 @@ function sourceAt(path: string): Exclude<Source, { kind: "url" }> | undefined {
   return existsSync(join(path, packageEntry)) ? { kind: "installed", path } : undefined;
 }
 
-/** What npm has recorded of an installed package. A global installation has no such record. */
+/**
+ * Returns the source that npm recorded for an installed package. Global installations have none.
+ */
 function installedFrom(path: string): Source | undefined {
   const project = resolve(path, "../../..");
   const record = join(project, "node_modules/.package-lock.json");

@@ -1,4 +1,4 @@
-/** What both directions of a copy work with, and what they tell. */
+/** Types and helpers shared by uploads and downloads. */
 import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join } from "node:path";
@@ -7,85 +7,84 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { AdminClient } from "../../admin_client.ts";
 
-/** Who is told how a copy does. */
+/** Receives the progress of a copy. */
 export interface Progress {
   /** Bytes that were copied so far. */
   bytes: number;
-  /** All there are, once known. */
+  /** The total size in bytes, once known. */
   total: number | undefined;
-  /** Says something in place of the figures until bytes move again. */
+  /** Shows a message instead of the statistics until bytes move again. */
   note(text: string): void;
 }
 
-/** What a copy works with. */
+/** The dependencies and settings of a copy. */
 export interface CopySetup {
   readonly client: AdminClient;
   readonly host: Host;
   readonly progress: Progress;
-  /** Attempts without progress after the first one. */
+  /** The number of retries allowed without progress. */
   readonly retries: number;
   readonly signal: AbortSignal;
-  /** Whether a file that is in place already with the same bytes is left alone. Default false. */
+  /** Whether to skip a file whose destination has the same content. Default false. */
   readonly skipEqual?: boolean;
 }
 
-/** What became of it. */
+/** The result of copying a file. */
 export interface CopyResult {
-  /** Of the whole file. */
+  /** The size of the whole file. */
   readonly bytes: number;
-  /** Of the whole file, as both ends have it; hexadecimal. */
+  /** The hexadecimal SHA-256 of the whole file, verified on both ends. */
   readonly sha256: string;
-  /** Where the first attempt began: what an earlier run of the command had copied. */
+  /** The offset of the first attempt: the bytes that an earlier run of the command had copied. */
   readonly resumedAt: number;
-  /** How often it was begun. */
   readonly attempts: number;
-  /** Set if it was in place already and nothing was copied. */
+  /** Set if the destination was identical, so that nothing was copied. */
   readonly isUnchanged?: true;
 }
 
-/** What was passed over, by the reason. */
+/** Counts of skipped entries, by reason. */
 export interface Omissions {
-  /** Symbolic links: they are not followed. */
+  /** Symbolic links, which are not followed. */
   readonly links: number;
-  /** What is neither file nor folder. */
+  /** Entries that are neither files nor folders. */
   readonly special: number;
 }
 
-/** Something that could not be copied. */
+/** A file or folder that could not be copied. */
 export interface Failure {
-  /** From the folder that is copied; empty for that folder itself. */
+  /** Relative to the copied folder; empty for that folder itself. */
   readonly path: string;
   readonly code: string;
   readonly message: string;
 }
 
-/** What became of a folder. */
+/** The result of copying a folder. */
 export interface CopiedTree {
   /** Files that were copied. */
   readonly files: number;
-  /** Folders in it, itself not counted. */
+  /** The number of subfolders. */
   readonly folders: number;
-  /** Of the files that were copied. */
+  /** The total size of the copied files. */
   readonly bytes: number;
-  /** Of these, what an earlier run of the command had copied. */
+  /** The part of `bytes` that an earlier run of the command had copied. */
   readonly resumed: number;
-  /** Files that were in place already with the same bytes. */
+  /** Files whose destination was identical. */
   readonly unchanged: number;
   readonly skipped: Omissions;
-  /** How much could not be copied: files, and folders with all that is in them. */
+  /** The number of files and folders that could not be copied. A folder counts once. */
   readonly failed: number;
-  /** The first of them. */
+  /** The first few failures. */
   readonly failures: readonly Failure[];
-  /** What ended the copy before it was through: the node was lost. */
+  /** The error that aborted the copy when the node was lost. */
   readonly ended?: Error;
 }
 
 /**
- * Trying again what a broken link or a restarting node interrupted: with growing waits, and a bound
- * on attempts that got nowhere. An attempt that moved bytes begins the count anew.
+ * Retries after a broken link or a node restart, with exponential backoff. Only attempts without
+ * progress count towards the limit: an attempt that moved bytes resets the count.
  */
 
-/** What passes by itself. */
+/** The codes of transient errors. */
 const passing = new Set([
   "closed",
   "deadline_exceeded",
@@ -97,18 +96,18 @@ const passing = new Set([
   "undelivered",
   "unreachable",
 ]);
-/** Half of it is drawn, so that many copies to one node do not come back at once. */
+/** Half of each delay is random, so that many copies to one node do not retry at once. */
 const backoff = { initial: 100, cap: 5000, least: 0.5 };
 
-/** Whether an error is one that passes by itself. */
+/** Whether an error is transient. */
 export function passes(error: unknown): boolean {
   return passing.has(codeOf(error) ?? "");
 }
 
 /**
- * Runs `attempt` until it works.
- * @returns what it gave, and how many attempts that took.
- * @throws what cannot pass by itself, and the last failure when the bound is reached.
+ * Runs `attempt` until it succeeds.
+ * @returns its result and the number of attempts.
+ * @throws a permanent error, or the last error when the retries are used up.
  */
 export async function retrying<T>(
   { host, signal, retries, progress }: Omit<CopySetup, "client">,
@@ -131,14 +130,14 @@ export async function retrying<T>(
   }
 }
 
-/** Asks something small until it is answered. @throws as {@linkcode retrying}. */
+/** Retries a small request until it is answered. @throws as {@linkcode retrying}. */
 export async function patiently<T>(copying: CopySetup, ask: () => Promise<T>): Promise<T> {
-  // What other files move meanwhile is no progress of this question.
+  // The progress of other files must not reset this request's retry count.
   const progress = { bytes: 0, total: 0, note: (text: string) => copying.progress.note(text) };
   return (await retrying({ ...copying, progress }, ask)).value;
 }
 
-/** What `fetch` says of a body that broke off is no error of ours, but means a lost connection. */
+/** Maps the errors that `fetch` throws for a truncated body to `link_lost`. */
 function broken(error: unknown): Error {
   if (codeOf(error) !== undefined && error instanceof Error) return error;
   const isNetwork = error instanceof TypeError || error instanceof Deno.errors.Http ||
@@ -150,27 +149,27 @@ function broken(error: unknown): Error {
 }
 
 /**
- * The SHA-256 of a file that passes by in pieces, some of them more than once.
+ * The incremental SHA-256 of a file whose chunks may be seen more than once.
  *
- * A copy that resumes begins somewhere: before what was hashed already (the other side lost what was
- * on its way), or behind it (an earlier run of the command got so far). Pieces that were seen are
- * not hashed again; what was not is read from the disk.
+ * A copy may resume before the hashed prefix ends (the receiver lost the bytes in flight) or after
+ * it (an earlier run of the command got further). Bytes that were hashed are skipped, and a gap is
+ * read from disk.
  */
 
-/** What is read at a time, in bytes. */
+/** The size of one disk read, in bytes. */
 const pieceBytes = 256 * 1024;
 
-/** A hash that knows how far it is. */
+/** A hash that tracks its offset in the file. */
 export class RunningHash {
   #hash: Hash = createHash("sha256");
   #at = 0;
 
-  /** How many bytes went in. */
+  /** The number of bytes hashed. */
   get bytes(): number {
     return this.#at;
   }
 
-  /** A piece that begins at byte `at`, which is not beyond what went in. */
+  /** Adds a chunk that starts at offset `at`, which must not exceed `bytes`. */
   update(at: number, piece: Uint8Array): void {
     const skip = this.#at - at;
     if (skip >= piece.length) return;
@@ -178,7 +177,7 @@ export class RunningHash {
     this.#at = at + piece.length;
   }
 
-  /** Reads what is missing before byte `to`, leaving the file there. */
+  /** Hashes the missing bytes before offset `to`, and leaves the file positioned there. */
   async catchUp(file: Deno.FsFile, to: number): Promise<void> {
     if (this.#at < to) {
       await file.seek(this.#at, Deno.SeekMode.Start);
@@ -192,18 +191,20 @@ export class RunningHash {
     await file.seek(to, Deno.SeekMode.Start);
   }
 
-  /** What it has come to, hexadecimal; it may go on. */
+  /** Returns the hexadecimal digest so far. More bytes may be added afterwards. */
   digest(): string {
     return this.#hash.copy().digest("hex");
   }
 }
 
-/** What is not complete yet of a copy to this machine. */
+/** Partial files of downloads. */
 
-/** What its name ends with. */
+/** The suffix of a partial file's name. */
 export const partSuffix = ".mycnet-part";
 
-/** Where it waits: beside its place, and by the same name for what comes from the same `origin`. */
+/**
+ * Returns the path of the partial file: next to the destination, and stable for the same `origin`.
+ */
 export function partOf(place: string, ...origin: readonly string[]): string {
   const name = createHash("sha256").update(JSON.stringify(origin)).digest("hex").slice(0, 16);
   return join(dirname(place), `.${basename(place)}.${name}${partSuffix}`);

@@ -1,10 +1,10 @@
 /**
- * From a node to this machine.
+ * Downloads files and folders from a node.
  *
- * The bytes go to a part beside the file's place, named after what is copied: its node, its path and
- * its version there. So a command that was killed goes on when it is given again, and a file that
- * changed meanwhile begins anew. At the end the SHA-256 of the whole is compared with the node's,
- * and only then the part is renamed over the file.
+ * Bytes are written to a partial file next to the destination, named after the source's node, path
+ * and version. A killed command therefore resumes when it is run again, and a file that has changed
+ * starts over. The partial file is renamed to the destination only if its SHA-256 matches the
+ * node's.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { basename, join } from "node:path";
@@ -23,7 +23,7 @@ import { type RemotePlace, routeOf } from "./places.ts";
 import { below, copyTree, type Entry, type Page, type TreeProgress } from "./tree.ts";
 import { folderNamed, openLocal, wholeFileMs } from "./upload.ts";
 
-/** What the node says of the file. */
+/** The metadata of a remote file or folder. */
 export interface Stat {
   readonly kind: "file" | "folder";
   readonly size: number;
@@ -31,7 +31,7 @@ export interface Stat {
   readonly mode: number;
 }
 
-/** Copies a file to a place, or into a folder. */
+/** Downloads a file to a path, or into a folder. */
 export async function download(
   copying: CopySetup,
   from: RemotePlace,
@@ -40,7 +40,7 @@ export async function download(
   return await downloadTo(copying, from, await placeOf(from, to));
 }
 
-/** Copies a file to a place; what stands there is replaced. */
+/** Downloads a file to an exact path, replacing any file there. */
 export async function downloadTo(
   copying: CopySetup,
   from: RemotePlace,
@@ -59,7 +59,7 @@ export async function downloadTo(
     const at = partOf(place, from.node, from.path, stat.version);
     using part = await openPart(at);
     const offset = Math.min((await part.stat()).size, stat.size);
-    // Whatever lies behind the end would be in the file, and in no SHA-256.
+    // Bytes beyond the expected size would stay in the file without being hashed.
     await part.truncate(offset);
     resumedAt ??= offset;
     progress.bytes = offset;
@@ -82,7 +82,7 @@ export async function downloadTo(
   return { ...value, resumedAt: resumedAt ?? 0, attempts };
 }
 
-/** The SHA-256 that the node's file has. */
+/** Fetches the SHA-256 of the remote file. */
 async function digestOf(
   { client }: CopySetup,
   from: RemotePlace,
@@ -92,7 +92,7 @@ async function digestOf(
   return (await client.get<{ sha256: string }>(route, wholeFileMs)).sha256;
 }
 
-/** The SHA-256 of the file that is in place, if it is the same as the node's. */
+/** Returns the SHA-256 of the local file if it equals that of the remote file. */
 async function equalDigest(
   copying: CopySetup,
   from: RemotePlace,
@@ -108,7 +108,7 @@ async function equalDigest(
   return hash.bytes === stat.size && hash.digest() === sha256 ? sha256 : undefined;
 }
 
-/** Reads the rest of the file into the part. */
+/** Downloads the remaining bytes into the partial file. */
 async function receive(
   { client, progress, signal }: CopySetup,
   from: RemotePlace,
@@ -136,7 +136,7 @@ async function receive(
   }
 }
 
-/** The file itself, where a folder is named. */
+/** Returns the destination path. If `to` is a folder, the source's name is appended. */
 async function placeOf(from: RemotePlace, to: string): Promise<string> {
   try {
     if ((await Deno.stat(to)).isDirectory) return join(to, basename(from.path));
@@ -154,37 +154,37 @@ async function openPart(at: string): Promise<Deno.FsFile> {
   }
 }
 
-/** A file that cannot be written. */
+/** The error for a path that cannot be written. */
 export function unusable(path: string, error: unknown): MycnetError {
   const why = textOf(error);
   return new MycnetError("usage", `${path} cannot be written: ${why}`);
 }
 
 /**
- * A folder from a node to this machine.
+ * Downloading a folder.
  *
- * Into a folder that is there it goes under its own name; else it becomes the one that is named. A
- * folder that is made has an empty part beside it until the copy is complete, so that a command that
- * was interrupted goes on when it is given again, and does not take what it made for what was there.
- * Symbolic links are followed in the place that the command line names, and nowhere below.
+ * If the destination folder exists, the source is copied into it under its own name. Otherwise the
+ * copy becomes the destination. A newly created destination has an empty marker file next to it
+ * until the copy is complete, so that a rerun resumes and does not mistake it for a folder that
+ * existed before. Only the symbolic links in the path on the command line are followed.
  */
 
-/** Whoever copies a folder puts files into it. */
+/** The owner needs these permissions to write files into a created folder. */
 const ownersMode = 0o700;
 
-/** What a node says of a part of a folder. */
+/** One page of a remote folder listing. */
 interface RemotePage extends Page {
   readonly next?: string;
 }
 
-/** What a node says is at a place. */
+/** Fetches the metadata of a remote path, with retries. */
 export function statOf(copying: CopySetup, from: RemotePlace): Promise<Stat> {
   return patiently(copying, () => copying.client.get<Stat>(routeOf(from, { op: "stat" })));
 }
 
 /**
- * Copies a folder.
- * @param keep the name that it has in a folder that is there; undefined: what is in it goes there.
+ * Downloads a folder.
+ * @param keep its name inside an existing destination; undefined copies only its contents.
  * @param mode the folder's permission bits.
  */
 export async function downloadTree(
@@ -194,7 +194,7 @@ export async function downloadTree(
   keep: string | undefined,
   mode: number,
 ): Promise<CopiedTree> {
-  // Says that the folder was made for this copy.
+  // The marker that the destination was created by this copy.
   const note = keep === undefined ? undefined : partOf(to, "folder", from.node, from.path);
   const root = await rootOf(to, keep, note, mode);
   const place = (path: string): RemotePlace => ({ node: from.node, path: below(from.path, path) });
@@ -210,7 +210,7 @@ export async function downloadTree(
   return copied;
 }
 
-/** The folder that it becomes, made. */
+/** Determines and creates the folder that receives the contents. */
 async function rootOf(
   to: string,
   keep: string | undefined,
@@ -234,7 +234,7 @@ async function rootOf(
   return root;
 }
 
-/** Makes a folder unless it is there. */
+/** Creates a folder unless it exists. */
 async function makeFolder(at: string, mode: number): Promise<void> {
   try {
     await Deno.mkdir(at, { mode: (mode & 0o777) | ownersMode });
@@ -251,7 +251,7 @@ async function makeFolder(at: string, mode: number): Promise<void> {
   }
 }
 
-/** What is in a folder of a node, by name. */
+/** Lists a remote folder, in order of name. */
 export async function* remotePages(
   copying: CopySetup,
   from: RemotePlace,
@@ -259,7 +259,7 @@ export async function* remotePages(
   let after: string | undefined;
   do {
     const route = routeOf(from, { op: "list", after });
-    // A folder with very much in it is read whole.
+    // The node reads the whole folder, which can take long.
     const page = await patiently(copying, () => copying.client.get<RemotePage>(route, wholeFileMs));
     if (page.next !== undefined && after !== undefined && page.next <= after) {
       throw new MycnetError("corrupted", `the listing of ${from.path} repeats itself`);
@@ -271,7 +271,7 @@ export async function* remotePages(
   } while (after !== undefined);
 }
 
-/** Whether a name is no more than one on this machine. The node that was asked may run on another. */
+/** Whether a name is one valid path segment on this system. The node may run on another system. */
 function fits({ name }: Entry): boolean {
   const unfit = Deno.build.os === "windows" ? /[\p{Cc}\\/:*?"<>|]|[. ]$/u : /[\0/]/;
   return name !== "" && name !== "." && name !== ".." && !unfit.test(name);

@@ -1,4 +1,6 @@
-/** From where to where: a file or folder of this machine, standard input, or one of a node. */
+/**
+ * Parses the source and destination of a copy: a local path, standard input or a path on a node.
+ */
 import { basename, resolve } from "node:path";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { isNodeId } from "@mycnet/protocols/identity";
@@ -6,33 +8,33 @@ import { isNodeId } from "@mycnet/protocols/identity";
 /** A file or folder of a node. */
 export interface RemotePlace {
   readonly node: string;
-  /** From the folder that the node declares; empty: that folder itself. */
+  /** Relative to the node's shared folder; empty for that folder itself. */
   readonly path: string;
 }
 
-/** What is to be copied. */
+/** A parsed source and destination. */
 export type Copy = FromHere | FromThere;
 
-/** To a node. */
+/** A copy to a node. */
 export interface FromHere {
   readonly kind: "upload";
   /** undefined: standard input. */
   readonly from: string | undefined;
   readonly to: RemotePlace;
-  /** The name that a folder has in one that is there; undefined: what is in it goes there. */
+  /** A folder's name inside an existing destination; undefined copies only its contents. */
   readonly keep: string | undefined;
 }
 
-/** From a node. */
+/** A copy from a node. */
 export interface FromThere {
   readonly kind: "download";
   readonly from: RemotePlace;
   readonly to: string;
-  /** The same. */
+  /** As for an upload. */
   readonly keep: string | undefined;
 }
 
-/** A `<node>:<path>`, or undefined for what reads as a local path. */
+/** Parses `<node>:<path>`. Returns undefined for a local path. */
 function remote(text: string): RemotePlace | undefined {
   const at = text.indexOf(":");
   if (at < 1 || !isNodeId(text.slice(0, at))) return undefined;
@@ -40,14 +42,14 @@ function remote(text: string): RemotePlace | undefined {
   return { node: text.slice(0, at), path: text.slice(at + 1) };
 }
 
-/** The last name of a path; undefined where it has none of its own: `.`, `..`, and the top. */
+/** Returns the last segment of a path, or undefined for `.`, `..` and the root. */
 function lastName(path: string): string | undefined {
   const name = basename(path);
   return name === "" || name === "." || name === ".." ? undefined : name;
 }
 
 /**
- * Reads the two places of a command line.
+ * Parses the source and destination arguments.
  * @param recursive whether they may be folders.
  * @throws `usage`.
  */
@@ -107,7 +109,7 @@ export function copyOf(positionals: readonly string[], cwd: string, recursive: b
   throw new MycnetError("usage", "the source or the destination must be <node>:<path>");
 }
 
-/** The admin endpoint's address of a file. */
+/** Returns the admin route for a remote file. */
 export function routeOf(
   { node, path }: RemotePlace,
   query: Readonly<Record<string, string | number | undefined>>,

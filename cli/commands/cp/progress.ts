@@ -1,4 +1,4 @@
-/** How a copy does, on one line of a terminal that is written over; nothing where nobody looks. */
+/** The progress line and summary of a copy. Progress is shown only on a terminal. */
 import { codeOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { exitCodes, exitOf, type Output, printable } from "../../output.ts";
@@ -6,10 +6,10 @@ import type { CliIo } from "../../io.ts";
 import type { CopiedTree, Progress } from "./copying.ts";
 
 const tickMs = 250;
-/** How much of the rate shown is the last tick's. */
+/** The weight of the last tick in the moving average of the rate. */
 const weight = 0.2;
 
-/** Bytes for people. */
+/** Formats a size with a decimal unit. */
 export function shownBytes(bytes: number): string {
   const units = ["B", "kB", "MB", "GB", "TB"];
   let at = 0;
@@ -23,7 +23,7 @@ export function shownBytes(bytes: number): string {
     : `${value.toFixed(value < 10 ? 2 : value < 100 ? 1 : 0)} ${units[at]}`;
 }
 
-/** A time for people: `45s`, `3m05s`, `2h10m`. */
+/** Formats a duration: `45s`, `3m05s`, `2h10m`. */
 export function shownTime(seconds: number): string {
   const whole = Math.ceil(seconds);
   if (whole < 60) return `${whole}s`;
@@ -32,13 +32,13 @@ export function shownTime(seconds: number): string {
   return `${Math.floor(whole / 3600)}h${two(Math.floor(whole / 60) % 60)}m`;
 }
 
-/** The line. */
+/** One terminal line that is redrawn with the progress. */
 export class ProgressLine implements Progress, Disposable {
   /** Bytes that were copied so far. */
   bytes = 0;
-  /** All there are, once known; of a folder, all that is known of. */
+  /** The total size, once known. For a folder, the size found so far. */
   total: number | undefined;
-  /** Of a folder, the files that were dealt with. */
+  /** The number of files processed, when copying a folder. */
   files: number | undefined;
   readonly #io: CliIo;
   readonly #host: Host;
@@ -48,7 +48,7 @@ export class ProgressLine implements Progress, Disposable {
   #lastBytes: number | undefined;
   #lastMs: number;
 
-  /** @param shown false where JSON is asked for. */
+  /** @param shown false with `--json`. */
   constructor(io: CliIo, host: Host, shown: boolean) {
     this.#io = io;
     this.#host = host;
@@ -58,21 +58,21 @@ export class ProgressLine implements Progress, Disposable {
       : undefined;
   }
 
-  /** Says something in place of the figures until bytes move again. */
+  /** Shows a message instead of the statistics until bytes move again. */
   note(text: string): void {
     this.#note = text;
     this.#lastBytes = undefined;
     if (this.#timer !== undefined) this.#write(text);
   }
 
-  /** The line as it would be written now. */
+  /** Returns the current text of the line. */
   text(): string {
     if (this.#note !== "") return this.#note;
     const { bytes, total } = this;
     const rate = this.#rate;
     const parts = [shownBytes(bytes)];
     if (this.files !== undefined) {
-      // How much there is turns out on the way, so there is no telling how much is left.
+      // The total grows during the walk, so the remaining time is unknown.
       parts.unshift(`${this.files} files`);
       parts[1] += ` of ${shownBytes(total ?? 0)} found`;
       if (rate !== undefined) parts.push(`${shownBytes(rate)}/s`);
@@ -90,7 +90,7 @@ export class ProgressLine implements Progress, Disposable {
     return parts.join("  ");
   }
 
-  /** Takes the line away. */
+  /** Erases the line. */
   [Symbol.dispose](): void {
     if (this.#timer === undefined) return;
     this.#timer[Symbol.dispose]();
@@ -118,7 +118,7 @@ export class ProgressLine implements Progress, Disposable {
   }
 }
 
-/** How much, how long and how fast. */
+/** Formats the size, duration and rate of a copy. */
 export function shownCopy(bytes: number, resumed: number, seconds: number): string {
   const rate = seconds > 0 ? ` (${shownBytes((bytes - resumed) / seconds)}/s)` : "";
   const there = resumed > 0 ? `, of which ${shownBytes(resumed)} were resumed` : "";
@@ -126,8 +126,8 @@ export function shownCopy(bytes: number, resumed: number, seconds: number): stri
 }
 
 /**
- * Tells what became of a folder.
- * @returns the exit code: that of what ended the copy, 1 if anything failed, else 0.
+ * Prints the summary of a folder copy.
+ * @returns the exit code of the error that aborted the copy, or 1 if any entry failed, or 0.
  */
 export function reportTree(
   out: Output,
@@ -165,7 +165,7 @@ export function reportTree(
     out.note(printable(`  ${path === "" ? "." : path}: ${message}`));
   }
   if (failed > failures.length) out.note(`  and ${failed - failures.length} more`);
-  // Only that it did not come to its end; the same command goes on from here.
+  // The copy is only incomplete: the same command resumes it.
   return ended === undefined ? code : out.fail(ended);
 }
 

@@ -1,11 +1,10 @@
 /**
- * A folder with all that is in it, in either direction: what to copy next, and what became of it.
+ * Walks and copies a folder tree, in either direction.
  *
- * The walk is depth-first and goes by pages, so that memory grows with how deep a tree is and not
- * with how much is in it. A folder is made before anything is put into it; files are copied a few at
- * a time, since each of many small ones would mostly wait. What fails is counted and the others go
- * on. Only when something failed for a broken link, after all its attempts, and the node does not
- * answer a question of its own either, the copy ends.
+ * The walk is depth-first and paged, so memory grows with the tree's depth and not with its size. A
+ * folder is created before its contents. Several files are copied concurrently, because small files
+ * are bound by latency. A failure is counted and the walk continues. The copy aborts only if an
+ * entry has used up its retries on a transient error and a probe of the node fails too.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
@@ -18,14 +17,14 @@ import {
   type Progress,
 } from "./copying.ts";
 
-/** Files that are copied at once. */
+/** The number of files copied concurrently. */
 const maxAtOnce = 4;
-/** Failures that are told one by one. */
+/** The number of failures that are reported individually. */
 const maxFailures = 10;
 /** The longest path that a node takes, in UTF-16 units. */
 const maxPath = 1024;
 
-/** Something in a folder. */
+/** A file or subfolder. */
 export interface Entry {
   readonly name: string;
   readonly kind: "file" | "folder";
@@ -35,29 +34,29 @@ export interface Entry {
   readonly mode: number;
 }
 
-/** Some of what is in a folder. */
+/** One page of a folder listing. */
 export interface Page {
   readonly entries: readonly Entry[];
-  /** Names, as far as they can be shown, of what is there and cannot be copied because of them. */
+  /** Names that cannot be copied, as far as they can be displayed. */
   readonly unfit: readonly string[];
   readonly skipped: CopiedTree["skipped"];
 }
 
-/** Where a tree comes from and where it goes. Paths begin in the tree; empty: the tree itself. */
+/** The operations of one direction. Paths are relative to the tree's root, which is "". */
 export interface Tree {
-  /** What is in a folder. */
+  /** Lists a source folder. */
   pages(folder: string): AsyncIterable<Page>;
-  /** Makes a folder where it goes, unless it is there. */
+  /** Creates a destination folder unless it exists. */
   make(folder: string, mode: number): Promise<void>;
   /** Copies a file. */
   copy(copying: CopySetup, file: string): Promise<CopyResult>;
-  /** Asks the node something small, once. */
+  /** Sends the node one small request, without retries. */
   probe(): Promise<unknown>;
 }
 
-/** How all of it does. */
+/** The progress of a folder copy. */
 export interface TreeProgress extends Progress {
-  /** Files that were dealt with. */
+  /** The number of files processed. */
   files: number | undefined;
 }
 
@@ -69,7 +68,9 @@ interface Level {
   at: number;
 }
 
-/** Copies what is in a folder; the folder itself is there. @throws only if the command is ended. */
+/**
+ * Copies a folder's contents to an existing destination. @throws only if the command is cancelled.
+ */
 export async function copyTree(
   copying: CopySetup & { readonly progress: TreeProgress },
   tree: Tree,
@@ -80,14 +81,14 @@ export async function copyTree(
   return walk.outcome();
 }
 
-/** The path of something in a folder; either may be empty. */
+/** Joins two paths, either of which may be empty. */
 export function below(folder: string, path: string): string {
   return folder === "" || path === "" ? folder + path : `${folder}/${path}`;
 }
 
-/** Why something is not copied because of its name. */
+/** The error for a name that cannot be copied. */
 function unfitName(name: string): MycnetError {
-  // Names are bytes to the system; what is no text in them reads as U+FFFD, and opens nothing.
+  // File names are bytes. Invalid UTF-8 is decoded as U+FFFD, and such a name cannot be opened.
   const why = name.includes("\ufffd")
     ? "its name is not UTF-8"
     : "its name contains unsupported characters";
@@ -98,10 +99,10 @@ class Walk {
   readonly #copying: CopySetup;
   readonly #progress: TreeProgress;
   readonly #tree: Tree;
-  /** Ends the files that are under way when one has lost the node. */
+  /** Cancels the copies in flight when the node is lost. */
   readonly #stop = new AbortController();
   readonly #running = new Set<Promise<void>>();
-  /** Kept when one of these is over. */
+  /** Resolved when a running copy ends. */
   #room: PromiseWithResolvers<void> | undefined;
   readonly #failures: Failure[] = [];
   readonly #skipped = { links: 0, special: 0 };
@@ -160,7 +161,7 @@ class Walk {
     return { path, pages: this.#tree.pages(path)[Symbol.asyncIterator](), entries: [], at: 0 };
   }
 
-  /** What comes next in a folder; undefined where it ends, or cannot be read further. */
+  /** Returns the next entry of a folder, or undefined at its end or after a listing error. */
   async #next(level: Level): Promise<Entry | undefined> {
     while (level.at === level.entries.length) {
       try {
@@ -188,7 +189,7 @@ class Walk {
 
   async #make(path: string, mode: number): Promise<boolean> {
     try {
-      // A node that makes its answers up could go down for ever.
+      // A faulty node could report endlessly nested folders.
       if (path.length > maxPath) throw new MycnetError("too_large", "the path is too long");
       await this.#tree.make(path, mode);
       this.#folders++;
@@ -199,10 +200,10 @@ class Walk {
     }
   }
 
-  /** Begins with a file once there is room for it. */
+  /** Starts copying a file as soon as the concurrency limit allows. */
   async #begin(path: string, size: number): Promise<void> {
     while (this.#running.size >= maxAtOnce) {
-      // Not a race of those that run: each would leave something with a file that takes long.
+      // Not `Promise.race`: every race would leak a reaction on the promise of a slow file.
       this.#room = Promise.withResolvers();
       await this.#room.promise;
     }
@@ -224,7 +225,7 @@ class Walk {
         this.#bytes += copied.bytes;
         this.#resumed += copied.resumedAt;
       }
-      // It may have grown since it was listed.
+      // The file may have grown since it was listed.
       this.#progress.total! += copied.bytes - size;
       progress.bytes = copied.bytes;
     } catch (error) {
@@ -240,7 +241,7 @@ class Walk {
       this.#ended ??= error as Error;
       this.#stop.abort(error);
     }
-    // What is ended with all the rest has not failed by itself.
+    // An entry that was cancelled with the whole copy is not counted as failed.
     if (this.#copying.signal.aborted) return;
     this.#failed++;
     if (this.#failures.length === maxFailures) return;
@@ -258,7 +259,7 @@ class Walk {
   }
 }
 
-/** What one file adds to the progress of all. */
+/** The progress of one file, which is added to that of the tree. */
 class Share implements Progress {
   total: number | undefined;
   readonly #all: Progress;

@@ -1,14 +1,14 @@
 /**
- * From this machine to a node.
+ * Uploads files and folders to a node.
  *
- * A file goes in pieces, each a request of its own that is answered once the other side has it:
- * Deno's HTTP client takes a streamed body faster than the server reads it, and slows down with
- * what gathers in between. After an interruption the other side is asked how much it has. At the end
- * the whole is put in its place, if its SHA-256 is the one of what was read here.
+ * A file is sent in chunks, one request each, and the response acknowledges the chunk. A single
+ * streamed body would not do: Deno's HTTP client reads it faster than the server does, and slows
+ * down as the backlog grows. After an interruption the receiver is asked for its offset. The final
+ * commit moves the file to its destination if the SHA-256 matches.
  *
- * The transfer is named after the file (path, size, time of change) and where it goes, so that a
- * command that was killed goes on when it is given again. Standard input can be read once: it goes
- * on after an interruption, but not after the end of the command.
+ * The transfer id is derived from the file (path, size, modification time) and the destination, so
+ * a killed command resumes when it is run again. Standard input can be read only once: it resumes
+ * after an interruption, but not after the command has exited.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
@@ -28,25 +28,25 @@ import {
 import { type RemotePlace, routeOf } from "./places.ts";
 import { below, copyTree, type Entry, type Page, type TreeProgress } from "./tree.ts";
 
-/** How long the other side may take to compare and sync a whole file, in ms. */
+/** The timeout for the receiver to verify and sync a whole file, in ms. */
 export const wholeFileMs: number = 10 * 60_000;
 /** Bytes in one request. */
 const pieceBytes = 4 * 1024 * 1024;
-/** How long the other side may take with one piece, in ms; that bytes move at all, the nodes see to. */
+/** The timeout for one chunk, in ms. The nodes detect a stalled transfer themselves. */
 const pieceMs = 10 * 60_000;
 
-/** A piece as a request can have it for a body. */
+/** A chunk that can be a request body. */
 type Piece = Uint8Array<ArrayBuffer>;
 
-/** What is sent, asked for piece by piece. */
+/** The data to upload, read chunk by chunk. */
 interface Source {
-  /** Has all of it go into the hash, where it can be read more than once. */
+  /** Hashes the whole source. Present only if it can be read more than once. */
   readAll?(): Promise<void>;
-  /** The next bytes from `offset` on, valid until the next call; empty at the end. */
+  /** Returns the chunk at `offset`, which is valid until the next call and empty at the end. */
   piece(offset: number): Promise<Piece>;
-  /** All the bytes there are, where that is known. */
+  /** The size in bytes, if known. */
   readonly total: number | undefined;
-  /** Of everything that was read; complete at the end. */
+  /** The hash of the bytes read so far. */
   readonly hash: RunningHash;
 }
 
@@ -131,7 +131,7 @@ export async function uploadStream(
   }
 }
 
-/** Sends what is missing, as often as it takes, and has it put in its place. */
+/** Sends the missing bytes, with retries, and commits the file. */
 async function send(
   copying: CopySetup,
   source: Source,
@@ -156,17 +156,17 @@ async function send(
     };
     if (copying.skipEqual && offset === 0 && inPlace === total && source.readAll !== undefined) {
       await source.readAll();
-      // Nothing was sent: a commit is then right only if the same bytes are in place.
+      // With no bytes sent, a commit succeeds only if the destination is identical.
       const isThere = await commit(await wholeOf(hash.bytes))
         .then(() => true, unlessDifferent);
-      // What was sent before is there because of that: only the answer got lost.
+      // If an earlier attempt sent bytes, it wrote the file and only the response was lost.
       if (isThere) return { bytes: hash.bytes, ...(hasSent ? {} : { isUnchanged: true as const }) };
     }
     while (true) {
       progress.bytes = offset;
       signal.throwIfAborted();
       const body = await piece(offset);
-      // An empty file is a piece, too.
+      // An empty file is sent as one empty chunk.
       if (body.length === 0 && offset > 0) break;
       hasSent = true;
       await put(client, to, { transfer, offset, end: offset + body.length }, body);
@@ -194,14 +194,14 @@ async function put(
   await response.body?.cancel();
 }
 
-/** False for the refusals of a commit that was not preceded by anything. */
+/** Returns false for the errors of a commit whose destination is missing or differs. */
 function unlessDifferent(error: unknown): false {
   const code = codeOf(error);
   if (code === "not_found" || code === "corrupted") return false;
   throw error;
 }
 
-/** Reads until the buffer is full or there is no more. */
+/** Reads until the buffer is full or the input ends. */
 async function fill(
   buffer: Piece,
   read: (rest: Uint8Array) => Promise<number | null>,
@@ -215,17 +215,17 @@ async function fill(
   return buffer.subarray(0, filled);
 }
 
-/** A folder, where only files are copied. */
+/** The error for a folder given without `--recursive`. */
 export function folderNamed(place: string): MycnetError {
   return new MycnetError("usage", `${place} is a folder`, {
     remedy: "To copy a folder, use mycnet cp -r (--recursive).",
   });
 }
 
-/** Opens a file of this machine for reading. @throws `usage`. */
+/** Opens a local file for reading. @throws `usage`. */
 export async function openLocal(path: string): Promise<Deno.FsFile> {
   try {
-    // Looked at first: opening a pipe waits until somebody writes to it.
+    // Stat first: opening a FIFO blocks until it has a writer.
     const { isFile, isDirectory } = await Deno.stat(path);
     if (isFile) return await Deno.open(path);
     if (isDirectory) throw folderNamed(path);
@@ -238,26 +238,27 @@ export async function openLocal(path: string): Promise<Deno.FsFile> {
   });
 }
 
-/** The transfer's name: the same for the same file on its way to the same place. */
+/** Returns a transfer id that is stable for the same file and destination. */
 function nameOf(from: string, { size, mtime, ino }: Deno.FileInfo, to: RemotePlace): string {
   const parts = [from, size, mtime?.getTime(), ino, to.node, to.path];
   return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
 }
 
 /**
- * A folder from this machine to a node.
+ * Uploading a folder.
  *
- * Into a folder that is there it goes under its own name; else it becomes the one that is named. So
- * that a command that was interrupted goes on when it is given again, and does not take what it made
- * for what was there, the node is told what the folder is made for, and when that has happened.
+ * If the destination folder exists, the source is copied into it under its own name. Otherwise the
+ * copy becomes the destination. The node is told which transfer created the folder and when that
+ * transfer is complete, so that a rerun resumes and does not mistake it for a folder that existed
+ * before.
  */
 
-/** Entries that are looked at together. */
+/** The number of entries in a page of a local listing. */
 const pageNames = 512;
 
 /**
- * Copies a folder.
- * @param keep the name that it has in a folder that is there; undefined: what is in it goes there.
+ * Uploads a folder.
+ * @param keep its name inside an existing destination; undefined copies only its contents.
  */
 export async function uploadTree(
   copying: CopySetup & { readonly progress: TreeProgress },
@@ -286,7 +287,7 @@ export async function uploadTree(
     pages: (folder) => localPages(join(from, folder)),
     make: async (folder, mode) => void await patiently(copying, () => make(place(folder), mode)),
     copy: (copying, file) => uploadFile(copying, join(from, file), place(file)),
-    // Any answer will do, also that the folder served has no name.
+    // Any response will do, including the error for the shared folder's empty path.
     probe: () => make(root, null),
   });
   if (transfer !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {
@@ -295,12 +296,12 @@ export async function uploadTree(
   return copied;
 }
 
-/** What is in a folder of this machine, in no order. */
+/** Lists a local folder, in no particular order. */
 export async function* localPages(dir: string): AsyncGenerator<Page> {
   let names: string[] = [];
   try {
     for await (const { name } of Deno.readDir(dir)) {
-      // What an interrupted copy left here.
+      // Skip the partial files of interrupted copies.
       if (name.toLowerCase().endsWith(partSuffix)) continue;
       names.push(name);
       if (names.length < pageNames) continue;
@@ -320,7 +321,7 @@ async function pageOf(dir: string, names: readonly string[]): Promise<Page> {
   const infos = await Promise.all(names.map((name) => look(join(dir, name))));
   for (const [at, info] of infos.entries()) {
     if (info === undefined) {
-      // Else it has gone meanwhile.
+      // Otherwise the entry was deleted after it was listed.
       if (names[at].includes("\ufffd")) unfit.push(names[at]);
     } else if (info.isSymlink) skipped.links++;
     else if (!info.isFile && !info.isDirectory) skipped.special++;
@@ -333,7 +334,7 @@ async function pageOf(dir: string, names: readonly string[]): Promise<Page> {
   return { entries, unfit, skipped };
 }
 
-/** The same for the same folder on its way to the same place. */
+/** Returns a transfer id that is stable for the same folder and destination. */
 function transferOf(from: string, ino: number | null, { node, path }: RemotePlace): string {
   const parts = ["folder", from, ino, node, path];
   return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);

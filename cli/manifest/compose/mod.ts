@@ -23,7 +23,7 @@ const afterSetup = { setup: { condition: "service_completed_successfully" } } as
 /** The image has no curl. */
 const denoEval = ["deno", "eval", "--no-config"] as const;
 
-/** Makes the file. */
+/** Generates the Compose file. */
 export const compose: Target = (request) => {
   check(request);
   const { name, options } = request;
@@ -85,7 +85,7 @@ function sclerotiumService(request: ManifestRequest, id: string): object {
     ...nodeService(request, "sclerotia"),
     hostname: id,
     depends_on: afterSetup,
-    // A port of the host leads to one container.
+    // A host port can be published by only one container.
     ...gateway !== undefined && id === sclerotia[0] && { ports: [published(gateway)] },
     volumes: [
       `${id}:${folders.state}`,

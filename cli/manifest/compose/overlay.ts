@@ -1,4 +1,4 @@
-/** The configuration that the containers run with, over the project's own. */
+/** The configuration overlay that the containers apply over the project's own. */
 import { pluginConfig } from "../gateway.ts";
 import type { ManifestRequest } from "../target.ts";
 import { workerPlugins } from "../worker.ts";

@@ -24,7 +24,7 @@ import { scaleDownPolicy } from "./scale_down.ts";
 /** How long a new pod is ready before the next one stops, so that callers learn of it, in seconds. */
 const minReadySeconds = 5;
 
-/** Makes the objects, each after those that it refers to. */
+/** Generates the objects, each after those that it refers to. */
 export const kubernetes: Target = (request) => {
   const it = installationOf(request);
   const documents = [

@@ -1,4 +1,4 @@
-/** The service account of each workload, and the least that it must be allowed. */
+/** The service account of each workload, with the minimum permissions. */
 import { joinRules, type PolicyRule } from "../../../plugins/identity/kubernetes/rbac.ts";
 import {
   caNameOf,
