@@ -2,6 +2,7 @@
  * All repository rules over a set of files, each as the sentence that must
  * hold. The workspace's own deno.json files are among the files.
  */
+import { checkFileReferences } from "./file_references.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
 import { scan } from "./scan.ts";
@@ -54,6 +55,7 @@ export function repositoryRules(
     "no machine's paths, no registry's host, nothing unfinished": () => checkWords(files),
     "the lock does not say where packages came from": () => checkLock(files),
     "a file of code begins by saying what it is for": () => checkHeaders(files),
+    "a file that a comment names exists": () => checkFileReferences(files),
     "a lint rule is switched off only with a reason": () => checkIgnores(files),
     "a test's name is a sentence": () => checkTestNames(files),
   };

@@ -1,6 +1,7 @@
 // Each rule of the house is shown a violation, planted in memory, and must see
 // it; and its nearest innocent neighbour, which it must leave alone.
 import assert from "node:assert/strict";
+import { checkFileReferences } from "./file_references.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
 import { scan } from "./scan.ts";
@@ -144,6 +145,14 @@ Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
   sees(found({ "core/node/node.ts": state, "core/node/a_test.ts": state }));
   sees(found({ "core/kit/a.ts": 'import { X } from "@mycnet/protocols/raft";' }), /raft/);
   sees(found({ "core/kit/a.ts": 'import type { X } from "@mycnet/protocols/raft";' }));
+});
+
+Deno.test("a comment may name only files that exist", () => {
+  const found = (text: string) =>
+    checkFileReferences(plant({ ...empty, "core/kit/a.ts": text })).map((it) => it.message);
+  sees(found("/**\n * See gone.ts.\n */"), /gone\.ts/);
+  sees(found("run(); // As in kit/plugin.ts."), /kit\/plugin\.ts/);
+  sees(found("// See kernel/plugin.ts, and the user's ./main.ts.\nconst name = 'gone.ts';"));
 });
 
 Deno.test("protocols/ stands alone, its tests too", () => {
