@@ -5,7 +5,7 @@ import type { Entry } from "../core/kernel/plan.ts";
 import type { MycnetConfig } from "../core/node/config/declaration.ts";
 import { hasKeys } from "./settings/plugin.ts";
 
-/** What runs unless it is switched off; {@linkcode defaultsFor} adds membership. */
+/** The plugins that run unless switched off. {@linkcode defaultsFor} adds more. */
 const usualPlugins: Declaration = {
   "tls": {},
   "static": {},
@@ -21,9 +21,9 @@ const usualPlugins: Declaration = {
 
 /** Membership by gossip. */
 const membershipPlugins: Declaration = { "sockets": {}, "swim": {} };
-/** Agreement, and what it and gossip remember. */
+/** Consensus, and the file store in which Raft and gossip persist their state. */
 const lastingPlugins: Declaration = { "file": {}, "raft": {} };
-/** What is built on coordination, and runs wherever a built-in coordination plugin does. */
+/** The plugins built on coordination, which run wherever a built-in coordination plugin does. */
 const statePlugins: Declaration = {
   "failovers": {},
   "replication-log": {},
@@ -33,14 +33,15 @@ const statePlugins: Declaration = {
 };
 
 /**
- * What runs unless a declaration says otherwise, instance by instance.
+ * Returns the plugin instances that run unless the configuration overrides them.
  *
- * Agreement is part of it for a node that `mycnet init` gave its keys: not where `tls` is switched off or
- * `identity` is insecure. So is gossip, whose key is among them, unless `node.bindAddress` is false.
- * Nodes without it, as those of the simulator and of test clusters, open no port beside their links
- * unless they declare `swim`. `"swim": false` switches it off, and any
- * other `"swim"` on; `sockets` comes and goes with it. A hyphae takes the plugin and does not gossip.
- * `memory-exchange` comes with `replication`, and both with `vm`.
+ * - Raft runs on a node with keys from `mycnet init`: not if `tls` is off or `identity` is
+ *   insecure.
+ * - So does gossip, whose key is among them, unless `node.bindAddress` is false. Nodes without
+ *   keys, as in the simulator and test clusters, open no gossip port unless they configure `swim`.
+ * - `"swim": false` switches gossip off and any other value switches it on, together with
+ *   `sockets`. A hyphae runs the plugin but does not gossip.
+ * - `replication` brings `memory-exchange`, and `vm` brings both.
  */
 export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
   const { swim, tls, identity } = plugins;
@@ -58,7 +59,10 @@ export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
   };
 }
 
-/** The balancers that the configuration of `services` names; a built-in runs without being declared. */
+/**
+ * Returns the balancers that the configuration of `services` names. A built-in one needs no entry
+ * of its own.
+ */
 export function balancersOf({ plugins = {} }: MycnetConfig): string[] {
   const { balancer, routes } = plugins.services as { balancer?: unknown; routes?: unknown } ?? {};
   const ofServices = isRecord(routes) ? Object.values(routes) : [];
@@ -66,7 +70,7 @@ export function balancersOf({ plugins = {} }: MycnetConfig): string[] {
     .filter((it) => typeof it === "string");
 }
 
-/** What makes a node one of a network, by what the plugins provide. */
+/** The capabilities that connect a node to a network. */
 const networking: ReadonlySet<string> = new Set([
   "discovery",
   "identity",
@@ -74,7 +78,7 @@ const networking: ReadonlySet<string> = new Set([
   "sockets",
   "transport",
 ]);
-/** What a node without a network has no use for, or could not protect without keys. */
+/** The default plugins that a standalone node does not need, or could not secure without keys. */
 const networkDefaults: ReadonlySet<string> = new Set([
   "tls",
   "static",
@@ -87,7 +91,7 @@ const networkDefaults: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * The same entries for a node that stands alone; undefined if what was declared wants a network.
+ * Adapts the entries to a standalone node. Undefined if the configuration needs a network.
  *
  * A standalone node is unauthenticated, which is safe because it listens on no port.
  */
@@ -103,7 +107,7 @@ export function aloneEntries(
     .map((it) => !isOwn(it) && it.id in aloneConfigs ? { ...it, config: aloneConfigs[it.id] } : it);
 }
 
-/** What is another way for a node that stands alone. */
+/** The default configurations that differ on a standalone node. */
 const aloneConfigs: Readonly<Record<string, unknown>> = {
   "identity": { insecure: true },
   "file": { inMemory: true },

@@ -91,7 +91,7 @@ export const builtIns: BuiltIns = {
   "tracing": () => import("./tracing/opentelemetry.ts"),
 };
 
-/** What the entry points pass to core. */
+/** The plugin catalog that the entry points pass to core. */
 export const catalog: PluginCatalog = {
   builtIns,
   required: Object.keys(required),

@@ -1,17 +1,16 @@
 /**
- * The plugin `etcd-coordination`: the cluster agrees through an etcd that is there already, or that has
- * outgrown what the nodes decide by themselves.
+ * The `etcd-coordination` plugin, which uses an external etcd cluster for consensus.
  *
- *     "raft": false, "etcd-coordination": { "endpoints": ["http://10.0.0.5:2379"] }
+ * `"raft": false, "etcd-coordination": { "endpoints": ["http://10.0.0.5:2379"] }`
  *
- * A table is a prefix, `<prefix><cluster>/coordination/<table>/`, and a record a key in it, both with
- * `%` before what a slash would break. Transactions, revisions and leases are etcd's own. One thing it
- * does not have: a transaction whose answer was lost is not sent again, since it might be done twice, so
- * it fails as one that may have been written.
+ * A table is the prefix `<prefix><cluster>/coordination/<table>/`, and a record is a key under it.
+ * Both names are percent-encoded. Transactions, revisions and leases are etcd's own. etcd does not
+ * deduplicate transactions, so one whose response was lost is not retried: it fails with an unknown
+ * outcome.
  *
- * It may even be written later, and a lock's record that came after its deletion would stay as long as
- * the lease. So what is bound is written only while the lease's *guard*, a key, is at the revision that
- * its writer knew; and after a lost answer the guard is written anew before anything else is.
+ * Such a transaction may still commit later, and a lock record written after its deletion would
+ * last as long as the lease. So a write that is bound to the lease is conditional on the revision
+ * of the lease's guard key. After a lost response, the guard is rewritten before any other write.
  */
 import { type Transaction, transactionFault } from "@mycnet/protocols/coordination";
 import { z } from "zod";
@@ -54,10 +53,10 @@ import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
 import { EtcdTables } from "./etcd/tables.ts";
 import { EtcdWatches } from "./etcd/watches.ts";
 
-/** What everything together may take unless a caller says otherwise, in ms. */
+/** The default timeout of an operation, including retries, in ms. */
 const usualMs = 10_000;
 
-/** The plugin. */
+/** Provides coordination through an external etcd cluster. */
 const plugin: Plugin<Coordination> = definePlugin({
   name: "etcd-coordination",
   summary: "Uses an external etcd cluster for consensus instead of the built-in Raft group.",
@@ -106,11 +105,13 @@ interface Setup {
   readonly ttlMs: number;
 }
 
-/** A lease of etcd. */
+/** An etcd lease with its guard key. */
 class EtcdLease extends OwnLease {
-  /** Of its guard, as far as is known; 0: there is none yet. */
+  /** The last known revision of the guard key, or 0 if the key does not exist yet. */
   guardRevision = 0;
-  /** How many transactions under the guard got no answer, and how many of those it has shut out. */
+  /**
+   * The number of guarded transactions without a response, and the number of those already fenced.
+   */
   unanswered = 0;
   shutOut = 0;
 
@@ -199,13 +200,13 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
       const { leader, raftTerm = header.raft_term } = await client
         .call("maintenance/status", {}, signal).catch((error) => {
           if (codeOf(error) !== "permission_denied") throw error;
-          return {}; // Some versions tell only root who leads.
+          return {}; // Some versions of etcd reveal the leader only to root.
         });
       type Row = { ID: string; name: string; isLearner?: boolean };
       const named = (rows: Row[]) => rows.map((it) => it.name);
       const voters = members.filter((it: Row) => !it.isLearner);
       const ids = await client.answering(signal);
-      // Members that are no endpoint cannot be asked, and a silent endpoint may be no voter.
+      // Only endpoints can be probed, and an unresponsive endpoint may not be a voter.
       const alive = Math.max(
         voters.filter((it: Row) => ids.includes(it.ID)).length,
         voters.length - ids.filter((it) => it === undefined).length,
@@ -222,7 +223,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort(new MycnetError("closed", "this node is stopping"));
-    // Before etcd may give its locks to others.
+    // End the lease locally before etcd can grant its locks to other nodes.
     await this.#lease?.then((it) => it.end("this node is stopping"), () => {});
     await this.#holding;
   }
@@ -242,7 +243,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     this.#isFormatChecked = true;
   }
 
-  /** Makes a transaction that binds nothing to a lease. */
+  /** Commits a transaction that binds no key to a lease. */
   async #unguarded(
     request: { compare: object[]; success: { request_delete_range?: object }[] },
     signal: AbortSignal,
@@ -261,7 +262,9 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     }
   }
 
-  /** Sees to it that no transaction under the guard whose answer was lost is written from now on. */
+  /**
+   * Rewrites the guard key, so that no guarded transaction with a lost response can commit later.
+   */
   async #shutOut(lease: EtcdLease, signal: AbortSignal): Promise<void> {
     const { id, unanswered } = lease;
     if (lease.shutOut === unanswered) return;
@@ -269,7 +272,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     lease.shutOut = Math.max(lease.shutOut, unanswered);
   }
 
-  /** Makes a transaction under the guard of a lease. */
+  /** Commits a transaction on condition that the lease's guard key is unchanged. */
   async #guarded(
     request: { compare: object[]; success: object[] },
     lease: EtcdLease,
@@ -300,7 +303,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     return toEtcd(this.#tables.keyOf("guards", id));
   }
 
-  /** The lease that lives, or a new one. */
+  /** Returns the current lease, acquiring one if necessary. */
   #held(): Promise<EtcdLease> {
     if (this.#lease !== undefined) return this.#lease;
     const { client, host, ttlMs } = this.#setup;
@@ -321,7 +324,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     return this.#lease;
   }
 
-  /** Runs something within the time that its caller gives it. */
+  /** Runs `work` with the caller's timeout and signal. Connection failures become `no_quorum`. */
   async #within<T>(
     { timeout = usualMs, signal }: CoordinationOptions,
     work: (signal: AbortSignal) => Promise<T>,

@@ -1,4 +1,4 @@
-/** A lease as the node that holds it knows it: by its own clock, whatever the group thinks. */
+/** The holder's view of a lease. It expires by the local clock, independently of the Raft group. */
 import { leaseEndMs } from "@mycnet/protocols/coordination";
 import type { Lease } from "../../core/contracts/coordination.ts";
 import { abortFor } from "../../core/kernel/callback.ts";
@@ -14,10 +14,7 @@ export class OwnLease implements Lease {
   readonly #timer: LazyTimer;
   #endMs = -Infinity;
 
-  /**
-   * Begins with the request by which it was asked for.
-   * @param sentMs when that was sent.
-   */
+  /** @param sentMs when the request for the lease was sent, which is when its TTL starts. */
   constructor(host: Host, ttlMs: number, sentMs: number) {
     this.host = host;
     this.#ttlMs = ttlMs;
@@ -33,13 +30,13 @@ export class OwnLease implements Lease {
     return this.#over.signal;
   }
 
-  /** The group has answered a renewal. @param sentMs when that was sent. */
+  /** Extends the lease after an acknowledged renewal. @param sentMs when the renewal was sent. */
   renewed(sentMs: number): void {
     this.#endMs = Math.max(this.#endMs, leaseEndMs(sentMs, this.#ttlMs));
     this.#look();
   }
 
-  /** It is over, or may be. */
+  /** Ends the lease locally, because it has expired or may have. */
   end(why: string): void {
     this.#timer[Symbol.dispose]();
     const error = new MycnetError("lease_lost", `this node's session was lost: ${why}`);

@@ -19,7 +19,7 @@ const maxRequests = 4;
 /** How often the deletion of a request is tried, and the waits in between. */
 const withdrawals = { tries: 3, initial: 200, cap: 2000, least: 0.5 };
 
-/** What manual runs work with. */
+/** The dependencies of a manual run. */
 export interface ManualRunSetup {
   readonly host: Host;
   readonly engine: Coordination;

@@ -1,10 +1,10 @@
 /**
- * The plugin `raft`: the cluster agrees by itself, through its full nodes.
+ * The `raft` plugin: built-in consensus among the cluster's full nodes.
  *
- * A few of them form a group that keeps a replicated log (protocols/raft) and what it comes to
- * (protocols/coordination); every node, of whatever type, is a client of it (raft/client.ts). Locks,
- * elections, jobs and stores stand on that. Nothing is decided unless a majority of the group has it on
- * disk, so whoever is cut off from the majority can decide nothing, and whoever is not can go on.
+ * Some full nodes form a Raft group, which keeps a replicated log (protocols/raft) and its state
+ * machine (protocols/coordination). Every node, of any type, is a client of the group
+ * (raft/client.ts). Locks, elections, cron jobs and stores are built on it. A write commits once a
+ * majority of the voters has it on disk, so only the majority side of a partition makes progress.
  */
 import { z } from "zod";
 import { json } from "../shared/http/problem.ts";
@@ -43,7 +43,7 @@ import { followOffers } from "./raft/offers.ts";
 import { Seat } from "./raft/seat.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
-/** The plugin. */
+/** Provides coordination through the built-in Raft group. */
 const plugin: Plugin<Coordination> = definePlugin({
   name: "raft",
   summary: "Raft consensus for locks, leader election, cron jobs and shared stores.",
@@ -80,7 +80,7 @@ const plugin: Plugin<Coordination> = definePlugin({
     own(host.on(peerDown, ({ peer }) => {
       if (peer.type === "sclerotia") client.disconnected(peer.id);
     }));
-    // The seat reports on this node itself.
+    // The supervisor reports this node's own offer.
     own(followOffers(host, services, (id, offers) => id === node || client.offered(id, offers)));
     own(host.on(peerHealth, ({ peer, vitals }) => {
       if (peer.type === "sclerotia" && vitals.health === "unhealthy") client.lost(peer.id);
@@ -131,14 +131,15 @@ const plugin: Plugin<Coordination> = definePlugin({
 });
 export default plugin;
 
-/** How long a node has for a new lease before it looks who is missing, in ms. */
+/** How long a node waits for a new lease before it checks for unreachable voters, in ms. */
 const doubtMs = 2000;
 /** How long a node has for its first lease before health names the missing voters, in ms. */
 const firstLeaseMs = 10_000;
 
 /**
- * Tells when this node has lost touch with the majority, and when it is back. A lease also ends by a
- * recovery, or because this process stood still: a partition takes that it lasts, and somebody is missing.
+ * Reports when this node loses and regains contact with a quorum. A lease also ends after a
+ * recovery or a process pause, so a partition is reported only if the loss lasts and a voter is
+ * unreachable.
  */
 class QuorumTouch implements Disposable {
   readonly #host: Host;

@@ -9,7 +9,7 @@ export interface HeldWork extends PendingWork {
   readonly holder: string;
 }
 
-/** What the search needs. */
+/** The dependencies of {@linkcode findHeldWork}. */
 export interface PendingParts {
   /** Reads one of this node's admin views, or the unfinished transactions. */
   view(name: string): Promise<unknown>;

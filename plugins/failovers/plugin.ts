@@ -35,7 +35,7 @@ import { route, routeGroup } from "../shared/http/router.ts";
 const maxPending = 1024;
 const probeMs = 1000;
 
-/** The plugin. */
+/** Records what each failed node held and where that work moved. */
 const plugin: Plugin<Failovers> = definePlugin({
   name: "failovers",
   summary: "Records what each failed node held, where it went and how long that took.",

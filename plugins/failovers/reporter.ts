@@ -28,7 +28,7 @@ const maxCallerReports = 32;
 /** The most reports that one write deletes. */
 const maxDeleted = 48;
 
-/** What the reporter needs. */
+/** The dependencies of {@linkcode Reporter}. */
 export interface ReporterParts {
   readonly host: Host;
   readonly engine: Coordination;

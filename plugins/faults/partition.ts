@@ -1,19 +1,19 @@
 /**
- * The plugin `partition`: cuts a cluster in two, as a pulled cable does, to see what becomes of it.
+ * The `partition` plugin, which simulates a network partition for tests.
  *
- * Every node is told which nodes are apart. Between these and the others nothing passes from then on:
- * nobody's connection is closed and nobody is told anything, bytes just do not arrive. What a link has
- * under way waits on both sides, as TCP would keep it, and arrives if the link still stands when the
- * cut heals; packets of gossip are lost. Connections can still be made, since only by its certificate
- * is a node known, and nothing is heard on them.
+ * Every node is given the same list of isolated nodes. Traffic between them and the others stops
+ * silently: no connection is closed. Data in flight is held, as TCP would hold it, and arrives if
+ * the link is still open when the partition heals. Gossip packets are lost. New connections still
+ * open, because a peer is identified only by its certificate, but they carry no data.
  *
- *     GET /api/v1/network/partition   {"apart": []}
- *     PUT /api/v1/network/partition   {"apart": ["a", "b"]}: the same to every node; [] heals
+ * - `GET /api/v1/network/partition` returns `{"apart": []}`.
+ * - `PUT /api/v1/network/partition` with `{"apart": ["a", "b"]}` isolates these nodes. Send it to
+ *   every node. An empty list heals the partition.
  *
- * `"hosts": ["10.0.1.5"]` in the same request cuts every connection to or from those IP addresses, which
- * takes one network from a node that has several.
+ * `"hosts": ["10.0.1.5"]` in the same request cuts every connection to or from those IP addresses,
+ * which removes one network from a node that has several.
  *
- * It is for tests, needs no rights on the machine, and does nothing on a node that does not declare it.
+ * The plugin needs no system privileges, and has no effect on a node that does not configure it.
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { z } from "zod";
@@ -37,7 +37,7 @@ const order = z.strictObject({
   hosts: z.array(z.union([z.ipv4(), z.ipv6()], "must be an IP address")).max(1000).default([]),
 });
 
-/** The plugin. */
+/** Simulates a network partition, for testing. */
 const plugin: Plugin<NetworkFault> = definePlugin({
   name: "partition",
   summary: "Simulates a network partition, for testing.",
@@ -87,7 +87,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
     return {
       connection(connection) {
         const { authentication } = connection;
-        if (authentication.kind !== "verified") return connection; // It might be anybody's.
+        if (authentication.kind !== "verified") return connection; // The peer is unknown.
         const { id } = authentication.principal;
         const ends = [connection.localAddress, connection.remoteAddress];
         return new Cable(connection, cables, () => isCutOff(id) || ends.some(isHostCut));
@@ -103,7 +103,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
 });
 export default plugin;
 
-/** A connection on which nothing passes while it is cut. */
+/** Wraps a connection, and holds back its traffic during a partition. */
 class Cable implements Connection {
   readonly transport: string;
   readonly localAddress: string;
@@ -112,17 +112,17 @@ class Cable implements Connection {
   readonly authentication: Connection["authentication"];
   readonly encryption: Connection["encryption"];
   readonly #inner: Connection;
-  /** Those that are open. */
+  /** All open connections. */
   readonly #all: Set<Cable>;
   readonly #isCut: () => boolean;
   #handlers: ConnectionHandlers | undefined;
-  /** What had been read already when it was cut. */
+  /** Data that had already been read when the partition started. */
   #arrived: Uint8Array[] = [];
   #unsent: Parameters<Connection["write"]> | undefined;
-  /** The other end, or the network, has ended it. */
+  /** Set when the underlying connection has closed. */
   #ended: { readonly error: Error | undefined } | undefined;
   #isPaused = false;
-  /** This end has ended it, and need not be kept in the dark. */
+  /** Closed locally, so the close is reported even during a partition. */
   #isOver = false;
 
   constructor(inner: Connection, all: Set<Cable>, isCut: () => boolean) {
@@ -186,7 +186,7 @@ class Cable implements Connection {
     else queueMicrotask(() => this.#tellClosed());
   }
 
-  /** It may have been cut, or healed. */
+  /** Applies a change of the partition. */
   changed(): void {
     if (this.#isCut()) return this.#inner.pause();
     while (this.#arrived.length > 0) this.#handlers?.data(this.#arrived.shift()!);

@@ -1,14 +1,11 @@
 /**
- * The plugin `prometheus`: everything that this node counts, at `/metrics` of
- * the admin endpoint, for a Prometheus server to scrape.
+ * The `prometheus` plugin, which serves the node's metrics at `/metrics` on the admin endpoint.
  *
- * Theory of operation. Counters live with those who count; a scrape reads them,
- * so that a node that nobody scrapes pays nothing for them. `/metrics` is guarded
- * as the rest of admin is: it listens where admin does (loopback, unless admin is
- * told otherwise) and asks for a bearer token. Since whoever holds admin's token
- * may stop the node, a scraper may be given a token of its own (`token` or
- * `tokenPath`), which opens this page alone. With `bindAddress` the page also has a
- * port of its own, so that a remote scraper needs no access to the admin endpoint.
+ * Each plugin keeps its own counters, which are read only during a scrape. Like the rest of the
+ * admin endpoint, `/metrics` listens on loopback by default and requires a bearer token. The admin
+ * token can stop the node, so a scraper may have its own (`token` or `tokenPath`), valid only for
+ * this page. With `bindAddress` the page also has a port of its own, so that a remote scraper needs
+ * no access to the admin endpoint.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
@@ -37,9 +34,9 @@ import {
 } from "../../core/kernel/plugin.ts";
 import { bindField, parseHostPort } from "../../core/kit/address.ts";
 
-// Single files of admin's: the whole of it would load its router, admin or not.
+// Import single files: the admin plugin as a whole would load its router even when it is off.
 
-/** The page with a node's metrics, as a group of admin's routes. */
+/** The capability token of the `/metrics` routes. */
 export const metricsPage: Capability<AdminRoutes> = capability("metrics_page");
 
 const config = z.strictObject({
@@ -66,12 +63,12 @@ const config = z.strictObject({
   message: "would show the metrics to anyone: set tokenPath, or set insecure to true",
 });
 
-/** Contributions that were complained about and are remembered, so that each is logged once. */
+/** The most distinct warnings about skipped metrics. Each is logged once. */
 const maxComplaints = 100;
 
 const healthLevels = { healthy: 0, degraded: 1, unhealthy: 2 };
 
-/** The plugin. */
+/** Serves Prometheus metrics at `/metrics`. */
 const plugin: Plugin<AdminRoutes> = definePlugin({
   name: "prometheus",
   summary: "Serves Prometheus metrics at /metrics on the admin endpoint.",
@@ -185,20 +182,19 @@ function ownPort(page: Page, check: TokenCheck): (request: Request) => Promise<R
   return (request) => Promise.try(answer, request).catch((it) => problemResponse(problemOf(it)));
 }
 
-// Families as Prometheus's text format, version 0.0.4.
+// The Prometheus text format, version 0.0.4.
 //
-// For each family a line of help, a line with its type, and a line for each value;
-// a histogram has one for each bucket and two more. Backslashes and line feeds are
-// escaped, quotes too where there are quotes around. It is written here, and held
-// against prom-client in the tests, because prom-client depends on a package on
-// which `deno compile` overflows its stack (Deno 2.9).
+// A family has a HELP line, a TYPE line and one line for each sample. A histogram has one line for
+// each bucket, plus its sum and count. Backslashes and line feeds are escaped, and so are quotes in
+// label values. The format is implemented here, and tested against prom-client, because
+// `deno compile` overflows its stack on a dependency of prom-client (Deno 2.9).
 
 /** The media type of {@linkcode renderText}'s text. */
 export const textType = "text/plain; version=0.0.4; charset=utf-8";
 
 type Labels = Readonly<Record<string, string>>;
 
-/** The text of these families. Their names, and those of their labels, have been checked. */
+/** Renders metric families. Their names and label names must already be valid. */
 export function renderText(families: readonly ReadyFamily[]): string {
   return families.map((family) => `${linesOf(family).join("\n")}\n`).join("\n");
 }
@@ -234,22 +230,21 @@ function escaped(text: string): string {
   return text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n");
 }
 
-/** `+Inf` where JavaScript says Infinity. */
+/** Formats a number, with `+Inf` and `-Inf` for the infinities. */
 function numberText(value: number): string {
   if (value === Infinity) return "+Inf";
   return value === -Infinity ? "-Inf" : String(value);
 }
 
-// From what plugins contribute to families that Prometheus takes.
+// Conversion of plugins' contributions to metric families.
 //
-// Categories become families of one value, `mycnet_<category>_<name>`, with
-// `_total` where they count and seconds for milliseconds. Families of labels come
-// as they are; values of equal labels are added, be they of one contributor or of
-// several. What Prometheus would refuse (a name out of its alphabet, a value
-// that is no number, one name with two types) is left out and told to `skipped`:
-// one bad contribution must not cost the whole scrape.
+// Each value of a category becomes a family `mycnet_<category>_<name>`, with `_total` for counters
+// and seconds in place of milliseconds. Labelled families pass through, and samples with equal
+// labels are summed. Anything that Prometheus would reject (an invalid name, NaN, one name with two
+// types) is dropped and reported to `skipped`, so that one bad contribution cannot fail the whole
+// scrape.
 
-/** A family that can be shown: its values read, checked and added up. */
+/** A family whose samples have been read, validated and summed. */
 export interface ReadyFamily {
   readonly name: string;
   readonly help: string;
@@ -257,13 +252,15 @@ export interface ReadyFamily {
   readonly samples: readonly MetricSample[];
 }
 
-/** Told what was left out, and why. */
+/** Called with each dropped metric and the reason. */
 export type SkipListener = (metric: string, why: string) => void;
 
 const metricName = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/;
 const labelName = /^[a-zA-Z_][a-zA-Z0-9_]*$/;
 
-/** The name of one value of a category, and what makes its number one of base units. */
+/**
+ * Returns the metric name for a category's value, and the factor that converts it to base units.
+ */
 export function categoryName(
   category: string,
   name: string,
@@ -275,7 +272,7 @@ export function categoryName(
   return { name: gauge ? clean : `${clean}_total`, scale: inMs ? 0.001 : 1 };
 }
 
-/** The families of what was contributed by category. */
+/** Converts the values contributed by category to metric families. */
 export function categoryFamilies(
   sources: Iterable<MetricsSource>,
   node_id: string,
@@ -299,7 +296,7 @@ export function categoryFamilies(
   return families;
 }
 
-/** Reads families and adds up what belongs together. */
+/** Reads families, and sums the samples that have the same name and labels. */
 export function collect(families: Iterable<MetricFamily>, skipped: SkipListener): ReadyFamily[] {
   const all = new Map<string, { first: MetricFamily; samples: Map<string, MetricSample> }>();
   for (const family of families) {

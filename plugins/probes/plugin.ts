@@ -58,7 +58,7 @@ const needs = {
 };
 type ProbesScope = Scope<z.output<typeof config>, typeof needs>;
 
-/** The plugin. */
+/** Serves liveness and readiness probes on a separate port. */
 const plugin: Plugin<Probes> = definePlugin({
   name: "probes",
   summary: "Serves liveness and readiness probes over plain HTTP on a separate port.",

@@ -25,7 +25,7 @@ const slowWriteMs = 1000;
 /** Time beyond this since the last tick is a pause of the process, not the disk's delay, in ms. */
 const maxTickGapMs = 600;
 
-/** What a {@linkcode LogDisk} needs from the shards. */
+/** The callbacks through which a {@linkcode LogDisk} reaches the shards. */
 export interface DiskContents {
   /** Gets each stored write, in order. */
   replay(write: CopyWrite): void;

@@ -17,7 +17,7 @@ import { currentRelease } from "../shared/release.ts";
 import type { Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 
-/** What a node says about a log that works there. */
+/** A node's report on one of its working logs. */
 export type OwnState = "up" | "stopping" | "leaving";
 
 const type = messageTypes["shards.status"];
@@ -45,7 +45,7 @@ interface Tracked {
   readonly downSince: Map<string, number>;
 }
 
-/** What a {@linkcode HostMonitor} needs. */
+/** The dependencies of {@linkcode HostMonitor}. */
 export interface MonitorParts {
   readonly host: Host;
   readonly policy: Policy;
@@ -123,7 +123,7 @@ export class HostMonitor implements Disposable {
   tick(periodMs: number): void {
     const { host, config } = this.#parts;
     const nowMs = host.now();
-    // The time in which this process did not run is not the others' silence.
+    // A pause of this process does not count as silence of the other hosts.
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
     for (const [node, it] of this.#tracked) {

@@ -39,7 +39,7 @@ const handOverMs = 250;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 
-/** What a {@linkcode LogHost} needs. */
+/** The dependencies of {@linkcode LogHost}. */
 export interface LogHostParts {
   readonly host: Host;
   readonly self: ShardHost;
@@ -80,7 +80,7 @@ export class LogHost implements HostedLog, PlacementContext {
   #isPlanDue = false;
   /** The record of each shard at its last step. A shard without an entry needs a step. */
   readonly #stepped = new Map<number, ShardRecord | undefined>();
-  /** What all steps depend on, as of the last plan. */
+  /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
   #isRegistering = false;
   #closing: Promise<void> | undefined;
@@ -124,7 +124,7 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.#openProblem ?? this.#mismatch ?? this.replicator.problem;
   }
 
-  /** What the other hosts are told. Undefined while the log does not work here. */
+  /** The report for the other hosts. Undefined while the log does not work here. */
   get state(): OwnState | undefined {
     const works = this.#isOpen && !this.signal.aborted && this.problem === undefined;
     return works && this.records.isLoaded ? this.#offer : undefined;

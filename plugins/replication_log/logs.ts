@@ -45,7 +45,7 @@ const definitionRules: OptionRules<LogDefinition> = {
   version: { expected: "an integer", accepts: Number.isSafeInteger },
 };
 
-/** What {@linkcode Logs} needs. */
+/** The dependencies of {@linkcode Logs}. */
 export interface LogsParts {
   readonly host: Host;
   readonly config: LogConfig;

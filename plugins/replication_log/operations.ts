@@ -1,4 +1,4 @@
-/** What operators do with replication logs, from any node: list them, and accept a loss. */
+/** Operator commands on replication logs, from any node: listing them, and accepting a loss. */
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ShardReport } from "@mycnet/protocols/replication";
@@ -23,7 +23,7 @@ const inquiries = { times: 10, pauseMs: 300 };
 /** Keeps an abandoned record above any that a member still knows from before a restore. */
 const versionGap = 1_000_000;
 
-/** What the operations need. */
+/** The dependencies of the operations. */
 export interface OperationParts {
   readonly host: Host;
   readonly self: Principal;

@@ -1,4 +1,4 @@
-/** What the placement of a log's shards shares. */
+/** The types and context shared by the placement of all shards of a log. */
 import type { LogDefinition } from "../../core/contracts/replication_log.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import type { LogRecords } from "./records.ts";

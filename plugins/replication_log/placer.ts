@@ -60,7 +60,7 @@ export class ShardPlacer {
   dependence: "replaceable" | "irreplaceable" | undefined;
   readonly #context: PlacementContext;
   #previous: { node: string; planned: boolean } | undefined;
-  /** What this node is waiting out, and since when. */
+  /** The condition that this node is waiting on, and since when. */
   #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
   #isBusy = false;
   #isFirstRefresh = true;

@@ -18,7 +18,7 @@ import { config } from "./config.ts";
 import { Logs } from "./logs.ts";
 import { logBlocker, logFamilies, logHealth, logRoutes, logStopBlocker } from "./reports.ts";
 
-/** The plugin. */
+/** Provides sharded primary-backup logs. */
 const plugin: Plugin<ReplicationLog> = definePlugin({
   name: "replication-log",
   summary: "Replicates sharded logs to backups, which take over if a primary fails.",

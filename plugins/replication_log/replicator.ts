@@ -22,7 +22,7 @@ import { LogDisk } from "./disk.ts";
 import { Shard, type ShardOwner } from "./shard.ts";
 import { Snapshots } from "./snapshots.ts";
 
-/** What a {@linkcode Replicator} needs. */
+/** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorParts {
   readonly host: Host;
   readonly self: string;
@@ -227,7 +227,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   #attach(shard: Shard, state: ShardState): void {
     shard.attach(state);
     if (this.#damage === undefined) return;
-    // What the only member has stored is committed, although it has not noted that yet.
+    // Entries that the only member has stored are committed, although it has not noted that yet.
     if (shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
     this.#advance(shard);
     shard.disown();

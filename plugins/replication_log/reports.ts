@@ -1,4 +1,4 @@
-/** What the replication logs of a node report: health, restart blockers, metrics and admin routes. */
+/** Health, restart blockers, metrics and admin routes of a node's replication logs. */
 import { z } from "zod";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
 import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.ts";

@@ -15,7 +15,7 @@ import { Turns } from "../../core/kernel/turns.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
 import { Term } from "./term.ts";
 
-/** What a shard needs from its log. */
+/** The services that a log provides to its shards. */
 export interface ShardOwner {
   readonly host: Host;
   readonly self: string;

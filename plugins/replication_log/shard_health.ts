@@ -18,7 +18,7 @@ export const stalledAfterMs = 10_000;
 /** How long a shard may be short of copies before health says so. A restart takes less, in ms. */
 const shortAfterMs = 20_000;
 
-/** What is wrong with a shard, as far as this host can tell. */
+/** Tracks a shard's problems, as far as this host can tell. */
 export class ShardHealth {
   /** Why the shard does not answer. */
   problem: string | undefined;

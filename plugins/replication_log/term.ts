@@ -13,7 +13,7 @@ interface Batch extends PromiseWithResolvers<void> {
   round: number;
 }
 
-/** What a {@linkcode Term} needs. */
+/** The dependencies of {@linkcode Term}. */
 export interface TermParts {
   /** The shard's name for messages, such as `shard 3 of "cart"`. */
   readonly label: string;

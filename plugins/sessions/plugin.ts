@@ -15,7 +15,7 @@ import type { AnyHandlers } from "./host/session_type.ts";
 import { sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
 import { transactionalSessions } from "./participant/branches.ts";
 
-/** The plugin. */
+/** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
 const plugin: Plugin<Sessions> = definePlugin({
   name: "sessions",
   summary: "Keyed, replicated state with one owner at a time (virtual actors).",

@@ -1,9 +1,9 @@
 /**
- * Settings: `mycnet.node` and `mycnet.profiles`, parsed, with what is left out
- * filled in from the state folder that `mycnet init` made.
+ * The `settings` plugin, which parses `mycnet.node` and `mycnet.profiles`. Missing values come from
+ * the state folder that `mycnet init` created.
  *
- * It is a plugin like the others, so that a changed setting restarts exactly
- * what reads settings, and so that plugins ask for it by capability.
+ * Settings are a plugin so that other plugins depend on them by capability, and a changed setting
+ * restarts exactly those plugins.
  */
 import { isNodeId, isNodeType, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
 import type { ProfileOverrides } from "@mycnet/protocols/negotiation";
@@ -27,7 +27,7 @@ import { keyPermissions } from "../shared/sealing.ts";
 import { clusterPaths, entriesIn, nodePaths, readIfThere } from "../shared/state_files.ts";
 import type { ProfilesConfig } from "../../core/node/config/declaration.ts";
 
-// `mycnet.profiles`: what a declaration changes of the table in protocols/negotiation.
+// `mycnet.profiles`: overrides of the link profiles in protocols/negotiation.
 
 /** `a-b` for every two types, in either order. */
 const pairs = nodeTypes.flatMap((a: NodeType) => nodeTypes.map((b: NodeType) => `${a}-${b}`));
@@ -78,7 +78,7 @@ const override = z.strictObject({
 /** The fields of `profiles.wan`, which applies between datacenters. */
 const wanFields = ["compression", "compressions", "adaptation"];
 
-/** The schema. */
+/** The schema of `mycnet.profiles`. */
 const overridesSchema: z.ZodType<ProfileOverrides, ProfilesConfig> = z.partialRecord(
   z.enum([...pairs, "wan"]),
   override,
@@ -162,27 +162,30 @@ const nodeSettings = z.strictObject({
   ),
 });
 
-/** What `settings` is configured with: the two parts of the key that are the node's own. */
+/** The plugin's configuration: the `node` and `profiles` sections, and the base folder. */
 const settingsConfig = z.strictObject({
   node: nodeSettings.prefault({ connectionTimeout: undefined }),
   profiles: overridesSchema.default({}),
   baseDir: z.string(),
 });
 
-/** What a state folder says of its cluster and of one of its nodes, as far as it says anything. */
+/** The cluster id, node id and node type found in a state folder. */
 interface StateFolder {
   readonly cluster?: string;
   readonly id?: string;
   readonly type?: NodeType;
 }
 
-/** The ids of the nodes in a state folder. Whatever else lies there is not looked at. */
+/** Returns the ids of the nodes in a state folder. Other entries are ignored. */
 async function nodesIn(folder: string): Promise<string[]> {
   const entries = await entriesIn(folder);
   return entries.filter((it) => !it.isFile && isNodeId(it.name)).map((it) => it.name);
 }
 
-/** One field of a file of the state folder; undefined if there is no such file. @throws `identity_invalid` for what it may not be. */
+/**
+ * Reads one field of a JSON file in the state folder. Undefined if the file does not exist.
+ * @throws `identity_invalid` if the value is invalid.
+ */
 async function readField<T>(
   format: Format,
   path: string,
@@ -222,19 +225,19 @@ async function readState(stateDir: string, given: string | undefined): Promise<S
   return { cluster, id, type };
 }
 
-/** The host's name with what an id cannot hold replaced; `"node"` where the name is not to be had. */
+/** Returns the host name with invalid characters replaced, or `"node"` if it is unavailable. */
 export function hostId(): string {
   let name = "";
   try {
     name = Deno.hostname();
   } catch {
-    // Not permitted: any name does.
+    // Without the permission, use the fallback.
   }
   const id = name.toLowerCase().replaceAll(/[^a-z0-9._-]/g, "-").slice(0, 63);
   return /^\.{0,2}$/.test(id) ? "node" : id;
 }
 
-/** Whether a state folder holds the identity of a cluster, as far as this process may look. */
+/** Whether a state folder holds a cluster's identity. False without permission to read it. */
 export async function hasKeys(stateDir: string): Promise<boolean> {
   try {
     return await readIfThere(clusterPaths(stateDir).cluster) !== undefined;
@@ -244,7 +247,7 @@ export async function hasKeys(stateDir: string): Promise<boolean> {
   }
 }
 
-/** The plugin; always present, configured by createNode. */
+/** Provides the node's settings. It always runs, and `createNode` configures it. */
 export const settingsPlugin: Plugin<Settings> = definePlugin({
   name: "settings",
   summary: "Provides the node's settings.",
@@ -289,7 +292,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     warnOfUnknownCompressions(profiles, scope.host.log);
     await loadCompressions(profiles, scope.host.log);
     const stateDir = resolve(baseDir, node.stateDir);
-    // Not the folder itself: what people put beside these is theirs to share.
+    // Not the folder itself: other files that users put there may be shared.
     for (const path of Object.values(clusterPaths(stateDir))) scope.contribute(privatePaths, path);
     const complete = node.id !== undefined && node.cluster !== undefined && node.type !== undefined;
     const state: StateFolder = complete ? {} : await readState(stateDir, node.id);
@@ -316,7 +319,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
   },
 });
 
-/** What may change while the node runs: it is told to others, or holds from the next link on. */
+/** The settings that change without a restart: they are advertised, or apply to new links. */
 const changeable = [
   "advertiseAddress",
   "datacenter",
@@ -343,7 +346,7 @@ function changeableOf(
   };
 }
 
-/** Everything else, for comparison. */
+/** Serializes all other settings, for comparison. */
 function unchangeable({ node, ...others }: z.output<typeof settingsConfig>): string {
   const rest = Object.entries(node).filter(([key]) =>
     !(changeable as readonly string[]).includes(key)

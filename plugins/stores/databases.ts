@@ -1,11 +1,9 @@
 /**
- * The `databases` plugin: SQLite files in a folder of the node's own, for its
- * owner's eyes alone.
+ * The `databases` plugin: SQLite files in the node's folder, readable only by their owner.
  *
- * The folder is nodes/<id> of the state folder, if that is there: nobody makes a
- * state folder by starting a node. A file is open once: another process that wants
- * it is told so. What can go wrong is told by name of the file, and costs only what
- * needs the database; the node starts all the same.
+ * The default folder is nodes/<id> in the state folder, and is used only if it exists: this plugin
+ * creates no state folder. A second process that opens a locked file gets an error. Errors name the
+ * file and affect only the features that need that database, so the node still starts.
  */
 import { join, resolve } from "node:path";
 import { DatabaseSync } from "node:sqlite";
@@ -34,7 +32,7 @@ const config = z.strictObject({
   ),
 });
 
-/** The plugin. It is always present. */
+/** Provides local SQLite databases. It always runs. */
 const plugin: Plugin<Databases> = definePlugin({
   name: "databases",
   summary: "Local SQLite databases for state that must survive a crash.",
@@ -135,7 +133,7 @@ class FolderDatabases implements Databases {
       }
       database.exec("PRAGMA journal_mode=WAL");
       database.exec("PRAGMA synchronous=FULL");
-      // The lock is taken with the first read, damage shows with it.
+      // Takes the lock now, and reveals a damaged file.
       database.exec("BEGIN IMMEDIATE; COMMIT");
       reportDamage(database, path);
       const opened = database;
@@ -156,7 +154,7 @@ function ifPresent(change: () => void): void {
 }
 
 /**
- * SQLite makes its files with the mode of the first, so that is made before.
+ * Creates the file with private permissions, which SQLite copies to its other files.
  * @returns false if the file existed.
  */
 function makePrivate(path: string): boolean {

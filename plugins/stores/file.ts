@@ -1,16 +1,16 @@
 /**
- * The store `file`: files in a folder of the node's own.
+ * The `file` store, which keeps files in the node's folder.
  *
- * Operations run one after the other, but for those on reserved files, which are kept open: a write
- * there is a write and an fdatasync, both awaited. (The positioned writes of node:fs stop the event
- * loop for as long as the disk likes.) A replacement is written beside its place, synced, renamed over
- * the old file, and the folder synced, so a crash leaves the old or the new file. A name left over from
- * an interrupted replacement ends in `.tmp~`, which no file of a user can, and is removed at the start.
- * Only one process may use a folder: it is locked while the plugin runs, and a second one fails to
- * start instead of tearing files.
+ * Operations run one at a time, except writes to reserved files. Those files stay open, and each
+ * write is followed by an fdatasync. (The positioned writes of node:fs would block the event loop.)
  *
- * A disk that is full or read-only keeps nobody from reading. What is to be written
- * rejects then, health says why, and each write tries anew.
+ * A file is replaced atomically: write a temporary file, sync it, rename it, and sync the folder.
+ * Temporary names end in `.tmp~`, which no valid name does, and leftovers are removed at the start.
+ * The folder is locked while the plugin runs, so a second process fails to start instead of
+ * corrupting files.
+ *
+ * On a full or read-only disk, reads still work. Writes reject, health reports the reason, and each
+ * later write tries again.
  */
 import { join, resolve } from "node:path";
 import { z } from "zod";
@@ -41,7 +41,7 @@ const config = z.strictObject({
     .describe("Keep everything in memory, so that nothing survives a restart. For tests."),
 });
 
-/** The plugin. */
+/** Stores persistent state in files in the state folder. */
 const plugin: Plugin<Store> = definePlugin({
   name: "file",
   summary: "Stores persistent state in files in the state folder.",
@@ -68,7 +68,7 @@ const plugin: Plugin<Store> = definePlugin({
 });
 export default plugin;
 
-/** Keeps other processes out. The system gives the lock back however this one ends. */
+/** Locks the folder against other processes. The OS releases the lock when the process ends. */
 async function lock(dir: string): Promise<Disposable> {
   const file = await Deno.open(join(dir, lockName), { write: true, create: true, mode: fileMode });
   let held = false;
@@ -84,14 +84,14 @@ async function lock(dir: string): Promise<Disposable> {
   );
 }
 
-/** Removes what interrupted replacements left. */
+/** Removes the temporary files of interrupted replacements. */
 async function sweep(dir: string): Promise<void> {
   const left: string[] = [];
   for await (const { name } of Deno.readDir(dir)) if (temporary.test(name)) left.push(name);
   for (const name of left) await Deno.remove(join(dir, name));
 }
 
-/** What writes to a file; a failure of the disk is noted, and named. */
+/** Runs a write, and records a disk failure with the file's path. */
 type WriteGuard = <T>(path: string, action: () => Promise<T>) => Promise<T>;
 
 /** A file that is written in place. */
@@ -102,9 +102,9 @@ class OpenFile implements ReservedFile {
   readonly #writing: WriteGuard;
   readonly #closed: () => void;
   readonly #turns = new Turns(64, "writes are already queued for the disk");
-  /** Where the next write goes by itself. */
+  /** The file's current seek position. */
   #at = 0;
-  /** Why nothing more is taken. */
+  /** The error with which further writes reject. */
   #ended: MycnetError | undefined;
 
   constructor(
@@ -137,7 +137,7 @@ class OpenFile implements ReservedFile {
           await this.#file.syncData();
         });
       } catch (error) {
-        // Linux tells of a page that could not be written once, and takes it for written from then on.
+        // Linux reports a failed page write only once, and then treats the page as clean.
         this.#ended = error as MycnetError;
         throw error;
       }
@@ -156,9 +156,9 @@ class OpenFile implements ReservedFile {
 class FileStore implements Store, AsyncDisposable {
   readonly id: string;
   readonly #dir: string;
-  /** Held while the folder is ours. */
+  /** The lock on the folder, once acquired. */
   #lock: Disposable | undefined;
-  /** What the last change failed with; undefined if it did not. */
+  /** The error of the last write, if it failed. */
   #problem: MycnetError | undefined;
   readonly #turns = new Turns(4096, "operations are already queued for the disk");
   readonly #reserved = new Map<string, OpenFile>();
@@ -175,7 +175,10 @@ class FileStore implements Store, AsyncDisposable {
     return { status: "degraded", reason: this.#problem.message };
   }
 
-  /** Makes the folder ours, if it is not yet. @throws `unavailable` where that cannot be now, `already_exists` if another process has it. */
+  /**
+   * Creates and locks the folder, unless that is done.
+   * @throws `unavailable` if it is not writable; `already_exists` if another process has locked it.
+   */
   async prepare(): Promise<void> {
     if (this.#lock !== undefined) return;
     await this.#writing(this.#dir, async () => {
@@ -285,7 +288,7 @@ class FileStore implements Store, AsyncDisposable {
     });
   }
 
-  /** Takes nothing new and waits for what is under way. */
+  /** Rejects new operations and waits for those in flight. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closed = true;
     await this.#turns.idle;
@@ -293,7 +296,7 @@ class FileStore implements Store, AsyncDisposable {
     this.#lock?.[Symbol.dispose]();
   }
 
-  /** Runs what changes a file, in a folder that is ours. */
+  /** Queues an operation that changes a file, after locking the folder. */
   #change<T>(name: string, action: (path: string) => Promise<T>, newBytes = 0): Promise<T> {
     return this.#run(name, async (path) => {
       await this.prepare();
@@ -301,11 +304,11 @@ class FileStore implements Store, AsyncDisposable {
     });
   }
 
-  /** Runs what writes; a failure of the disk is noted, and named. */
+  /** Runs a write, and records a disk failure with the file's path. */
   async #writing<T>(path: string, action: () => Promise<T>, newBytes = 0): Promise<T> {
     try {
       const result = await action();
-      // What takes no room succeeds on a full disk, too.
+      // An operation that needs no space also succeeds on a full disk.
       if (newBytes > 0 || codeOf(this.#problem?.cause) !== "ENOSPC") this.#problem = undefined;
       return result;
     } catch (cause) {
@@ -336,7 +339,7 @@ class FileStore implements Store, AsyncDisposable {
     return this.#turns.take(action);
   }
 
-  /** Makes a new name, or its absence, durable. Windows has no such thing. */
+  /** Makes the creation or removal of a file durable. Windows cannot sync a folder. */
   async #syncFolder(): Promise<void> {
     if (Deno.build.os === "windows") return;
     using folder = await Deno.open(this.#dir);
@@ -363,8 +366,8 @@ async function readPart(path: string, { offset, length }: FilePart): Promise<Uin
 }
 
 /**
- * Gives a file at least that length, and returns what it has then. Zeros are written, rather than the
- * length set: a later write finds its blocks there, and cannot fail for want of them.
+ * Extends a file to at least `size`, and returns its length. It writes zeros, because only setting
+ * the length would not allocate the blocks, and a later write could run out of space.
  */
 async function lengthen(path: string, size: number): Promise<number> {
   using file = await Deno.open(path, { write: true, create: true, mode: fileMode });
@@ -378,7 +381,7 @@ async function lengthen(path: string, size: number): Promise<number> {
     }
     await file.sync();
   } catch (error) {
-    await file.truncate(present).catch(() => {}); // Others may need what room there was.
+    await file.truncate(present).catch(() => {}); // Free the space for other files.
     throw error;
   }
   return size;

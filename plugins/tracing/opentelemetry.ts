@@ -1,18 +1,16 @@
 /**
- * The plugin `tracing`: spans of calls and messages, by OpenTelemetry.
+ * The `tracing` plugin, which records OpenTelemetry spans for calls and messages.
  *
- * Theory of operation. It is declared by default and does nothing, not even load
- * @opentelemetry/api, unless the process has a tracer when the node starts: one
- * rule for both ways to have one. `OTEL_DENO=true` in the environment makes
- * Deno register its own, which exports by OTLP as the other OTEL_ variables say;
- * a program may register an SDK of its own instead. `"tracing": false` switches
- * spans off all the same. A call is a span of kind client at one end and of
- * kind server at the other, its attributes by the semantic conventions of RPC;
- * contexts travel in a field of the frame, not in metadata. `tracestate` does
- * not travel: a participant may leave it out (W3C Trace Context, 3.3). Whether a
- * trace is recorded is decided where it begins (OTEL_TRACES_SAMPLER, or the
- * SDK's), and the others abide by it: of a trace that is not sampled a node makes
- * no spans, and passes it on.
+ * It runs by default, but does nothing, and does not load @opentelemetry/api, unless the process
+ * has a tracer when the node starts. `OTEL_DENO=true` makes Deno register one that exports by OTLP,
+ * or a program registers its own SDK. `"tracing": false` switches spans off in both cases.
+ *
+ * A call has a client span and a server span, with attributes from the RPC semantic conventions.
+ * The trace context is sent in a field of the frame, not in metadata. `tracestate` is not
+ * propagated, which W3C Trace Context 3.3 allows.
+ *
+ * Sampling is decided where a trace starts (OTEL_TRACES_SAMPLER, or the SDK's sampler). A node
+ * propagates an unsampled trace without creating spans.
  */
 import type { Attributes, Context, Span as ApiSpan, SpanContext } from "@opentelemetry/api";
 import { z } from "zod";
@@ -25,7 +23,7 @@ import { traceContextOf } from "../shared/tracing.ts";
 type Api = typeof import("@opentelemetry/api");
 type TraceContext = Span["context"];
 
-/** Where versions 1 of the API, in whatever copies, keep what a process registered. */
+/** The global key under which every copy of the 1.x API stores its registrations. */
 const registry = Symbol.for("opentelemetry.js.api.1");
 
 /** True if a tracer was registered for this process. */
@@ -34,7 +32,7 @@ function hasTracer(): boolean {
   return registered?.trace !== undefined;
 }
 
-/** What it is to a node without a tracer. */
+/** The tracer of a process in which none is registered. */
 const inactive: Tracer = {
   active: false,
   begin() {
@@ -92,7 +90,7 @@ function attributesOf(
   return attributes;
 }
 
-/** A tracer over the API. */
+/** Implements {@linkcode Tracer} with the OpenTelemetry API. */
 function tracerOf(api: Api, node: string): Tracer {
   const { context, ROOT_CONTEXT, SpanKind, trace } = api;
   const tracer = trace.getTracer("mycnet", runtimeVersion);
@@ -134,20 +132,20 @@ function tracerOf(api: Api, node: string): Tracer {
   };
 }
 
-/** No trace: what travels where even the API gives none. */
+/** The all-zero context, sent when there is no valid one. */
 const nowhere: TraceContext = {
   traceId: new Uint8Array(16),
   spanId: new Uint8Array(8),
   flags: 0,
 };
 
-/** A span of the API as the runtime uses it. */
+/** Adapts an OpenTelemetry span to {@linkcode Span}. */
 class OtelSpan implements Span {
   readonly #api: Api;
   readonly #span: ApiSpan;
   readonly #under: Context;
   readonly context: TraceContext;
-  /** What is not sampled is not described. */
+  /** Attributes and events are skipped for an unsampled span. */
   readonly #sampled: boolean;
   readonly #isRpc: boolean;
   #ended = false;
@@ -197,7 +195,7 @@ class OtelSpan implements Span {
   }
 }
 
-/** The plugin. It has nothing to configure: the environment says where spans go. */
+/** Records OpenTelemetry spans. It has no options: the process's tracer decides where spans go. */
 const plugin: Plugin<Tracer> = definePlugin({
   name: "tracing",
   summary: "Records spans for calls and messages if the process has an OpenTelemetry tracer.",

@@ -30,7 +30,7 @@ export interface Branch extends Receipted {
   release?(): void | Promise<void>;
 }
 
-/** What an attempt needs from its node. */
+/** The dependencies of {@linkcode Attempt}. */
 export interface AttemptSetup {
   readonly host: Host;
   isRegistered(participant: Participant): boolean;

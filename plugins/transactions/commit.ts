@@ -17,7 +17,7 @@ const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The remedy for an unknown outcome of a transaction that has an idempotency key. */
 export const repeatRemedy = "Run it again with the same idempotency key.";
 
-/** What a commit needs from its node. */
+/** The dependencies of a commit. */
 export interface CommitSetup {
   readonly host: Host;
   readonly records: TransactionRecords;

@@ -24,7 +24,7 @@ const marker = { table: "mycnet.transactions.keys", key: "enabled" } as const;
 const firstRelease = 4;
 const retries = { initial: 500, cap: 10_000, least: 0.5 };
 
-/** What a committed transaction leaves under its key. */
+/** The row that a committed transaction stores under its key. */
 export interface KeyRow {
   /** The id of the attempt that committed. */
   readonly id: string;

@@ -25,7 +25,7 @@ const inconclusive: readonly unknown[] = [
   "unavailable",
 ];
 
-/** What a keyed transaction needs from its node. */
+/** The dependencies of a keyed transaction. */
 export interface KeyedSetup extends AttemptSetup, CommitSetup {
   /** Makes sure that the rows are hosted. It is called again after a key could not be locked. */
   enableKeys(): Promise<void>;

@@ -1,4 +1,4 @@
-/** What an operator can do with unfinished transactions: list them, and decide one. */
+/** Operator commands on unfinished transactions: listing them, and deciding one. */
 import { textOf } from "@mycnet/protocols/text";
 import {
   isTransactionId,

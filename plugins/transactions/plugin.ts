@@ -33,7 +33,7 @@ import { listPending, resolvePending, transactionRoutes } from "./operations.ts"
 import { TransactionRecords } from "./records.ts";
 import { Recovery } from "./recovery.ts";
 
-/** The plugin. */
+/** Provides distributed transactions by two-phase commit. */
 const plugin: Plugin<Transactions> = definePlugin({
   name: "transactions",
   summary: "Runs transactions across sessions and databases by two-phase commit.",

@@ -33,7 +33,7 @@ const parallelism = 64;
 /** The number of steps for one transaction in one sweep, including lost races with other nodes. */
 const maxSteps = 6;
 
-/** What recovery needs from its node. */
+/** The dependencies of {@linkcode Recovery}. */
 export interface RecoverySetup extends CommitSetup {
   /** Checks whether this node's coordinator is still working on an attempt. */
   isActive(id: string): boolean;

@@ -11,7 +11,7 @@ import { currentRelease } from "../shared/release.ts";
 
 const dialTimeoutMs = 3000;
 
-/** What {@linkcode findBlockers} asks. */
+/** The dependencies of {@linkcode findBlockers}. */
 export interface BlockerDependencies {
   readonly engine: Coordination;
   readonly identity: Identity;

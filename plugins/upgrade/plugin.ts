@@ -29,7 +29,7 @@ import { route, routeGroup } from "../shared/http/router.ts";
 /** The blockers that an error names. */
 const maxNamed = 10;
 
-/** The plugin. */
+/** Keeps new storage and wire formats off until an upgrade is finalized. */
 const plugin: Plugin<Upgrade> = definePlugin({
   name: "mycnet.upgrade",
   summary: "Keeps new storage and wire formats off until an upgrade is finalized.",

@@ -1,9 +1,12 @@
 /**
- * What was agreed, as a file: the parts of a snapshot, each behind its length and its CRC-32, 4 bytes
- * each, big-endian, and eight zeros at the end, so that half a file is known for one.
+ * The file format of a coordination backup.
+ *
+ * A file holds the parts of a snapshot, each preceded by its length and its CRC-32 (4 bytes each,
+ * big-endian). It ends with eight zero bytes, so that truncation is detected.
  *
  * With a state key each part is encrypted, and an encrypted empty part follows the last. Each is
- * authenticated with the end of the one before it, so parts cannot be dropped, reordered or exchanged.
+ * authenticated with the end of the one before it, so parts cannot be dropped, reordered or
+ * exchanged.
  */
 import {
   type CoordinationSnapshot,
@@ -17,7 +20,7 @@ import { checkFormat } from "../../shared/formats.ts";
 import { cipherOverhead, isEncrypted, type RecordCipher } from "../../shared/record_cipher.ts";
 
 const headBytes = 8;
-/** More than any part has. */
+/** An upper bound on the size of a valid part. */
 const maxPartBytes = 16 * 1024 * 1024;
 
 function labelAfter(previous: Uint8Array = new Uint8Array()): string {
@@ -30,7 +33,7 @@ function* encrypted(parts: Iterable<Uint8Array>, cipher: RecordCipher): Generato
   yield cipher.encode(labelAfter(previous), new Uint8Array());
 }
 
-/** Writes a file. */
+/** Encodes the parts of a snapshot as a backup file. */
 export function* packParts(
   parts: Iterable<Uint8Array>,
   cipher?: RecordCipher,
@@ -47,8 +50,9 @@ export function* packParts(
 }
 
 /**
- * Reads a file, plain or encrypted.
- * @throws `corrupted` for one that is damaged, or no such file; `format_too_new`; `state_key_missing`.
+ * Decodes a backup file, plain or encrypted.
+ * @throws `corrupted` if the file is damaged or not a backup; `format_too_new`;
+ * `state_key_missing`.
  */
 export async function unpackParts(
   file: AsyncIterable<Uint8Array>,

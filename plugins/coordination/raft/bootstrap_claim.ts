@@ -22,7 +22,7 @@ export const bootstrapMarker = defineService("mycnet.bootstrap", {
   methods: { ping: { input: z.null(), output: z.null() } },
 });
 
-/** What a claim is made with. */
+/** The dependencies of {@linkcode claimBootstrap}. */
 export interface ClaimSetup {
   readonly host: Host;
   readonly peers: Peers;

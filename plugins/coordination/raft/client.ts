@@ -1,14 +1,14 @@
 /**
- * The engine as every node has it: a client of the group's members, wherever they are.
+ * The client of the Raft group, which implements coordination on every node.
  *
- * It asks whoever led last, goes where it is sent, and after a loss asks anybody. That is safe for
- * everything: reads change nothing, and the group writes a numbered commit once, however often it comes.
- * What callers ask for in one turn of the event loop goes out together. Each message is sent again on its
- * own, so commits that are under way at once may be written in any order.
+ * A request goes to the last known leader, follows redirects, and goes to any member after a
+ * failure. Retries are safe: reads change nothing, and the group deduplicates commits by sequence
+ * number. Requests made in one turn of the event loop are batched. Each batch is retried
+ * independently, so concurrent commits may be applied in any order.
  *
- * The session begins with the first commit and lives until the node stops, or loses touch for so long
- * that the group may have ended it. Then all that was bound to it is gone, and the next commit begins
- * another.
+ * A session opens with the first commit. It lasts until the node stops, or is out of contact for so
+ * long that the group may have expired it. All keys bound to the session are then deleted, and the
+ * next commit opens a new session.
  */
 import {
   nameFault,
@@ -46,24 +46,26 @@ import { coordinationService, type GroupStatus, isPassing, maxReads, pauses } fr
 import { type AnyWait, isAwaited, Wait } from "./wait.ts";
 import { type Commit, Session, ttlMs, urgently } from "./session.ts";
 
-/** What everything together may take unless a caller says otherwise, in ms. */
+/** The default timeout of an operation, including retries, in ms. */
 const usualMs = 10_000;
 /** How long one member has to answer before another is asked, in ms. */
 const attemptMs = 2000;
-/** The same for what may be slow, at a leader that is heard. */
+/** The timeout of an attempt that may be slow, while the leader is responsive, in ms. */
 const slowMs = 60_000;
-/** The pauses of a request's first attempts, which an election usually outlasts by little. */
+/**
+ * The backoff of a request's first attempts. It is short, because an election usually ends soon.
+ */
 const electionPauses = { ...pauses, cap: 60 };
 const electionAttempts = 12;
-/** More reads than this take longer to answer than a message costs. */
+/** A larger batch of reads is split: answering it takes longer than an extra message. */
 const manyReads = 128;
 
-/** What the client works with. */
+/** The dependencies of {@linkcode GroupClient}. */
 export interface ClientSetup {
   readonly id: string;
   readonly host: Host;
   readonly services: Services;
-  /** This node's own. */
+  /** This node's id. */
   readonly node: string;
   /** True for this node, and for one that answers on a link. */
   hears(node: string): boolean;
@@ -93,19 +95,24 @@ export class GroupClient implements Coordination, AsyncDisposable {
   readonly #closing = new AbortController();
   readonly #deadlines: Deadlines;
   readonly #waits = new Bag<AnyWait>();
-  /** What was asked for in this turn. */
+  /** The reads requested in this turn of the event loop. */
   #reads: Read[] = [];
-  /** Who led when somebody last knew. */
+  /** The last known leader. */
   #leader: string | undefined;
   #isFindingLeader = false;
-  /** By leader, what aborts when it is lost. */
+  /** For each leader, a controller that aborts when contact with it is lost. */
   readonly #heard = new Map<string | undefined, AbortController>();
   readonly #feed: Feed;
-  /** Followers hear of a change some milliseconds later, for which a lock would lie idle. */
+  /**
+   * Lock tables are watched on the leader: followers lag by some ms, during which a lock would be
+   * idle.
+   */
   readonly #lockFeed: Feed;
-  /** The one that lives. */
+  /** The current session. */
   #session: Session | undefined;
-  /** Who waits for the one that is being opened. A promise for all would keep those who gave up. */
+  /**
+   * The callers that wait for a session to open. A shared promise would retain those that gave up.
+   */
   #opening: Map<AnyWait, (session: Session) => void> | undefined;
 
   constructor(setup: ClientSetup) {
@@ -141,7 +148,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     return await wait.promise;
   }
 
-  /** Gives a commit to the session that lives, or to the next. */
+  /** Queues a commit on the current session, or on the next one. */
   submit(commit: Commit): void {
     this.#withSession(commit.wait, (session) => session.add(commit));
   }
@@ -161,7 +168,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
       const query = { prefix, order, after, limit };
       return await this.#within(options, (signal) => this.#list(table, query, signal));
     }
-    const fault = nameFault(table, "table") ?? nameFault(key, "key"); // It would spoil its whole message.
+    // It would fail the whole batch.
+    const fault = nameFault(table, "table") ?? nameFault(key, "key");
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
     const wait = this.#wait<TableView>(options);
     if (this.#reads.push({ table, key, wait }) === 1) queueMicrotask(() => this.#sendReads());
@@ -193,7 +201,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }
   }
 
-  /** Nothing is heard of a full node any more. Its link ends much later, which nobody is to wait for. */
+  /** Handles a full node that has stopped responding, without waiting for its link to time out. */
   lost(node: string): void {
     this.route.lost(node);
     this.#leave(node);
@@ -244,23 +252,23 @@ export class GroupClient implements Coordination, AsyncDisposable {
     });
   }
 
-  /** How the group of one member does. */
+  /** Returns the status of the Raft group as one member reports it. */
   async statusOf(node: string, signal: AbortSignal): Promise<GroupStatus> {
     await this.#connect(node, signal); // The call would dial a dead node until its timeout.
     return await this.#client.status({}, { node, signal, timeout: attemptMs });
   }
 
-  /** Offers this node's member to the group. */
+  /** Asks the leader to add this node's member to the group. */
   async join(member: number, signal: AbortSignal): Promise<boolean> {
     const { node } = this.#setup;
     return await this.ask((to) => this.#client.join({ member, node }, to), signal);
   }
 
   /**
-   * Asks whoever leads, until the signal aborts.
-   * @param mayBeSlow true: it waits for disks, or is large. Then a leader is waited for while it is
-   * heard, also beyond the signal: to send it again would only lengthen the queue.
-   * @throws its reason, and what is no matter of who was asked.
+   * Calls the leader, retrying until the signal aborts.
+   * @param mayBeSlow true if the call waits for disks or is large. An attempt then continues while
+   * the leader is responsive, even after the signal aborts: a retry would only lengthen the queue.
+   * @throws the signal's reason, or an error that another member would return too.
    */
   async ask<T>(
     call: (to: CallOptions) => Promise<T>,
@@ -286,7 +294,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       try {
         const timeout = mayBeSlow && isHeard ? slowMs : attemptMs;
         const to: GroupCallOptions = { signal: heard ?? signal, timeout, attempts: 1, ...target };
-        // Renewals and batches are everybody's: they must not end with the handler that began them.
+        // Renewals and batches are shared, so they must outlive the handler that started them.
         return await outsideCalls(() => call(to));
       } catch (error) {
         signal.throwIfAborted();
@@ -326,12 +334,12 @@ export class GroupClient implements Coordination, AsyncDisposable {
     for (const it of this.#heard.values()) it.abort();
     const session = this.#session;
     if (session === undefined) return;
-    session.end("this node is stopping"); // Before the group may give its locks to others.
+    session.end("this node is stopping"); // Before the group can grant its locks to other nodes.
     if (!this.closesSession) return;
     const late = new AbortController();
     using _timer = this.#setup.host.after(1000, () => late.abort());
     await this.ask((to) => this.#client.close({ session: session.id }, to), late.signal)
-      .catch(() => {}); // It ends by itself.
+      .catch(() => {}); // The session will expire.
   }
 
   #believe(leader: string | undefined): void {
@@ -342,13 +350,13 @@ export class GroupClient implements Coordination, AsyncDisposable {
     for (const it of this.#heard.keys()) if (it !== undefined && it !== leader) this.#leave(it);
   }
 
-  /** Ends the waits for a node. */
+  /** Aborts the slow calls that wait for a node. */
   #leave(node: string | undefined): void {
     this.#heard.get(node)?.abort();
     this.#heard.delete(node);
   }
 
-  /** An answer does not say who gave it. */
+  /** Asks any member for the leader's id, because a response does not identify its sender. */
   async #findLeader(): Promise<void> {
     if (this.#isFindingLeader) return;
     this.#isFindingLeader = true;
@@ -358,13 +366,18 @@ export class GroupClient implements Coordination, AsyncDisposable {
     this.#isFindingLeader = false;
   }
 
-  /** What aborts when a node is lost, or this one stops. @param node undefined: any full one. */
+  /**
+   * Returns a signal that aborts when `node` (if undefined, any full node) is lost or this node
+   * stops.
+   */
   #whileHeard(node: string | undefined): AbortSignal {
     if (!this.#heard.has(node)) this.#heard.set(node, new AbortController());
     return this.#heard.get(node)!.signal;
   }
 
-  /** Sends the reads of this turn; many in two halves, so that both ends have one to work on. */
+  /**
+   * Sends this turn's reads. A large batch is halved, so that client and leader work in parallel.
+   */
   #sendReads(): void {
     const reads = this.#reads;
     this.#reads = [];
@@ -372,7 +385,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     void this.#askFor(reads);
   }
 
-  /** Asks for reads until each is answered or given up. */
+  /** Sends reads until each one is answered or abandoned. */
   async #askFor(reads: Read[]): Promise<void> {
     const askSome = async (to: CallOptions) => {
       reads = reads.filter(isAwaited);
@@ -395,7 +408,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }
   }
 
-  /** Reads a range, for as long as that takes. Keys are read in batches, without a stream each. */
+  /** Reads a range without a timeout. Single keys are read in batches, without a stream each. */
   async #view(table: string, range: TableRange, signal: AbortSignal): Promise<TableView> {
     const { key } = range;
     while (nameFault(key, "key") === undefined) {
@@ -425,7 +438,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     return this.ask(list, signal, true);
   }
 
-  /** Goes on with the session, at once or when a new one is open. */
+  /** Calls `go` with the current session, opening one first if necessary. */
   #withSession(wait: AnyWait, go: (session: Session) => void): void {
     if (this.#session?.signal.aborted === false) return go(this.#session);
     if (this.#opening === undefined) void this.#open(this.#opening = new Map());
@@ -460,7 +473,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }
   }
 
-  /** Begins a caller's wait. @throws what would end it at once. */
+  /**
+   * Creates a wait that fails at the caller's timeout or signal. Throws if already aborted or
+   * closed.
+   */
   #wait<T>({ timeout, signal }: CoordinationOptions): Wait<T> {
     const ms = timeout === undefined ? usualMs : parseDuration(timeout, "timeout");
     this.#closing.signal.throwIfAborted();
@@ -477,7 +493,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     return wait;
   }
 
-  /** Runs something within the time that its caller gives it. */
+  /** Runs `work` with the caller's timeout and signal. */
   #within<T>(options: CoordinationOptions, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const wait = this.#wait<T>(options);
     const over = new AbortController();

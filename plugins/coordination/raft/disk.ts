@@ -1,18 +1,20 @@
 /**
- * What a member of a group keeps on disk: who it is, its ballot, its log, and a snapshot.
+ * The persistent state of a Raft member: its id, term and vote, log and snapshot.
  *
- * All but the snapshot stands in a journal, where each record is an entry of the log or the *state*:
- * the rest, of which the latest counts. An entry replaces what had its index or a higher one. So one
- * sync makes a ballot and entries durable, and nothing that is on disk is ever changed.
+ * Everything but the snapshot's data is in a journal. A record is either a log entry or the state
+ * (id, ballot and snapshot metadata), of which the latest applies. An entry replaces all entries
+ * with the same or a higher index. So one sync makes a ballot and entries durable, and nothing is
+ * overwritten.
  *
- * The bytes of a snapshot are a file of their own, which counts once the state names it. It consists of
- * parts, each behind its length and its CRC-32, 4 bytes each, big-endian. Entries that it covers go
- * with the segments of the journal that hold nothing else.
+ * A snapshot's data is a separate file, which takes effect once the state refers to it. It consists
+ * of parts, each preceded by its length and its CRC-32 (4 bytes each, big-endian). A journal
+ * segment is deleted once the snapshot covers all its entries.
  *
- * With a state key, records and snapshots are encrypted. Opening converts files of another form or key.
+ * With a state key, records and snapshots are encrypted. Opening converts files of another form or
+ * key.
  *
- * The id of the member is drawn with its journal. Whoever lost that has promised nothing, and is another
- * member.
+ * The member id is generated with the journal. A node that loses its journal becomes a new member,
+ * which no earlier vote binds.
  */
 import { crc32 } from "node:zlib";
 import { codecLimits, decodeViews, defined, encode, encodeShared } from "@mycnet/protocols/codec";
@@ -37,9 +39,8 @@ import { SnapshotFiles, type SnapshotWriter } from "./snapshot_files.ts";
 const frameBytes = 8;
 const snapshotName = /^raft-(\d{8})\.snapshot$/;
 
-/** The file of a snapshot. */
 interface SnapshotFile {
-  /** Is in its name; 0: there is no file, and nothing in the snapshot. */
+  /** The number in the file's name. 0 means that there is no file and the snapshot is empty. */
   readonly number: number;
   readonly bytes: number;
 }
@@ -60,18 +61,18 @@ export class RaftDisk implements AsyncDisposable {
   readonly #store: Store;
   readonly #host: Host;
   readonly #snapshots: SnapshotFiles;
-  /** What changes more than the journal. */
+  /** Serializes the operations that involve snapshot files. */
   readonly #turns = new Turns(1024, "writes are already queued for the disk");
   #journal!: Journal;
   #state: State;
-  /** In which segment of the journal the entries from an index on are, or in a later one. */
+  /** The entries from `index` on are in the journal segment `segment` or a later one. */
   #places: { readonly index: number; readonly segment: number }[] = [];
-  /** The highest number that a snapshot's file was given. */
+  /** The highest snapshot file number in use. */
   #files = 0;
-  /** What has arrived of the next snapshot. */
+  /** The snapshot that is being received from the leader. */
   #arriving = noFile;
   #arrivingWriter: SnapshotWriter | undefined;
-  /** Files of snapshots that others have replaced. */
+  /** The numbers of replaced snapshot files that are yet to be deleted. */
   #replaced: number[] = [];
 
   private constructor(store: Store, host: Host, cipher: RecordCipher) {
@@ -88,7 +89,7 @@ export class RaftDisk implements AsyncDisposable {
   }
 
   /**
-   * Opens it, a new one where there is none: then the member belongs to no group.
+   * Opens the member's files. If there are none, creates a member that belongs to no group.
    * @throws as {@linkcode Journal.open}.
    */
   static async open(
@@ -137,7 +138,7 @@ export class RaftDisk implements AsyncDisposable {
     return { disk, stored: { ballot, snapshot, entries } };
   }
 
-  /** Who this member is. */
+  /** The member id. */
   get id(): number {
     return this.#state.id;
   }
@@ -148,14 +149,14 @@ export class RaftDisk implements AsyncDisposable {
   }
 
   /**
-   * Makes durable what a machine wants to have written, and all before it. Several may be under way.
-   * Rejects when the disk has failed: the machine and this are to be thrown away then, and opened anew.
+   * Makes a write of the Raft machine durable, with all earlier ones. Several may be in flight.
+   * After a rejection, discard the machine and this object, and open the files again.
    */
   async write({ ballot, pieces, snapshot, entries }: RaftWrite): Promise<void> {
     await this.#turns.take(async () => {
       for (const piece of pieces) await this.#take(piece);
       if (snapshot !== undefined) await this.#check(this.#arriving);
-      // What follows is appended in one turn, and so gets to disk together.
+      // These records are appended synchronously, so they reach the disk together.
       if (snapshot !== undefined) {
         this.#change({ ...ballot && { ballot }, snapshot, file: this.#arriving, replaces: true });
         this.#arriving = noFile;
@@ -170,10 +171,7 @@ export class RaftDisk implements AsyncDisposable {
     else await this.#compact();
   }
 
-  /**
-   * Replaces the snapshot by a later one of this member's own making. Entries up to there are no longer
-   * kept.
-   */
+  /** Saves a newer snapshot that this member has taken, and drops the entries that it covers. */
   async saveSnapshot(snapshot: RaftSnapshot, parts: Iterable<Uint8Array>): Promise<void> {
     const file = await this.#writeFile(parts);
     await this.#turns.take(async () => {
@@ -186,9 +184,9 @@ export class RaftDisk implements AsyncDisposable {
   }
 
   /**
-   * Gives up all that is here, and becomes another member: the first one of a group that begins with a
-   * state, or without a node, one that belongs to no group.
-   * @returns what is stored now.
+   * Discards all state and takes a new member id. With `node`, the member is the only voter of a
+   * new group whose initial state is `parts`. Without, it belongs to no group.
+   * @returns the new stored state.
    */
   async begin(node?: string, parts: Iterable<Uint8Array> = []): Promise<RaftStored> {
     const file = node === undefined ? noFile : await this.#writeFile(parts);
@@ -233,7 +231,7 @@ export class RaftDisk implements AsyncDisposable {
     return this.#partsOf(this.#state.file);
   }
 
-  /** What a member needs next of the snapshot, `maxBytes` or less. */
+  /** Reads up to `maxBytes` of the snapshot, to send to another member. */
   async readPiece(wanted: PieceRequest, maxBytes: number): Promise<SnapshotPiece> {
     return await this.#turns.take(async () => {
       const { snapshot, file } = this.#state;
@@ -244,26 +242,26 @@ export class RaftDisk implements AsyncDisposable {
     });
   }
 
-  /** Waits for what is being written. */
+  /** Waits for pending writes and closes the journal. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#turns.idle;
     await this.#journal[Symbol.asyncDispose]();
   }
 
-  /** Writes the state with some of it changed. */
+  /** Updates the state and appends it to the journal. */
   #change(changes: Partial<State>): void {
     if (changes.file !== undefined) this.#replaced.push(this.#state.file.number);
     this.#state = { ...this.#state, replaces: false, ...changes };
     this.#journal.append(encode(defined(this.#state)));
   }
 
-  /** The entries from an index on are in a segment, or will be. */
+  /** Records which segment holds the entries from `index` on. */
   #place(index: number, segment: number): void {
     while ((this.#places.at(-1)?.index ?? 0) >= index) this.#places.pop();
     if (this.#places.at(-1)?.segment !== segment) this.#places.push({ index, segment });
   }
 
-  /** Removes what the snapshot has replaced, once that is on disk. */
+  /** Deletes the segments and files that the snapshot replaces, once it is durable. */
   async #compact(): Promise<void> {
     const next = this.#state.snapshot.index + 1;
     const segment = this.#places.findLast(({ index }) => index <= next)?.segment ??
@@ -286,7 +284,7 @@ export class RaftDisk implements AsyncDisposable {
     throw new MycnetError("corrupted", why, { remedy });
   }
 
-  /** Removes files of snapshots that were never finished, or not removed any more. */
+  /** Deletes unfinished and obsolete snapshot files. */
   async #sweep(): Promise<void> {
     for (const name of await this.#store.list()) {
       const number = Number(snapshotName.exec(name)?.[1] ?? 0);
@@ -295,7 +293,7 @@ export class RaftDisk implements AsyncDisposable {
     }
   }
 
-  /** Keeps a piece of a snapshot that is arriving. */
+  /** Appends a received piece to the incoming snapshot. */
   async #take({ offset, bytes }: SnapshotPiece): Promise<void> {
     if (offset === 0) {
       if (this.#arriving !== noFile) await this.#store.remove(nameOf(this.#arriving.number));
@@ -307,7 +305,7 @@ export class RaftDisk implements AsyncDisposable {
     this.#arriving = { number, bytes: present + bytes.length };
   }
 
-  /** Makes sure that what has arrived is whole and stays, before anything is given up for it. */
+  /** Syncs and verifies the incoming snapshot, before it replaces anything. */
   async #check(file: SnapshotFile): Promise<void> {
     await this.#arrivingWriter?.finish();
     for await (const _ of this.#partsOf(file));
@@ -353,7 +351,7 @@ function nameOf(snapshot: number): string {
   return `raft-${String(snapshot).padStart(8, "0")}.snapshot`;
 }
 
-/** What could not be read again must not be written. */
+/** Encodes an entry, and rejects one that would be too large to decode. */
 function encodeEntry(entry: RaftEntry): Uint8Array {
   const bytes = encodeShared(entry, "entry");
   if (bytes.length <= codecLimits.bytes) return bytes;

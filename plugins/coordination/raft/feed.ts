@@ -1,10 +1,12 @@
 /**
- * One stream of changes for many watches: a link has room for few streams, which the program needs too.
+ * Multiplexes watches over one change stream, because a link has few streams and the application
+ * needs them too.
  *
- * The stream names its tables, their ranges and the revision after which it begins. A watch that it does not serve has
- * it begin anew, after the oldest revision that any watch knows; the others skip what they have had. That
- * waits until the stream has caught up once, so watches that come and go starve nobody. Nor does one that
- * is not read: what waits for it is dropped at a bound, and it has to read its table anew.
+ * A stream is opened with its tables, their ranges and a start revision. A watch that it does not
+ * cover restarts it from the oldest revision of any watch, and the other watches skip duplicates.
+ * The restart waits until the stream has caught up once, so short-lived watches cannot starve the
+ * others. A slow consumer cannot either: its backlog is dropped at a limit, and it must read its
+ * table again.
  */
 import {
   entrySize,
@@ -28,13 +30,13 @@ import {
   pauses,
 } from "./service.ts";
 
-/** What may wait for a watch that is not read, in bytes. */
+/** The largest backlog of a watch, in bytes. */
 const unreadBytes = 8 << 20;
 
 /** A table with more ranges is followed whole, so that further watches need no new stream. */
 const rangesPerTable = 64;
 
-/** Opens the stream at a member. @param isAgain true: the one before has failed. */
+/** Opens the stream on a member. @param isAgain true if the previous stream failed. */
 type Open = (
   input: { tables: string[]; ranges: NamedRange[]; after: number },
   signal: AbortSignal,
@@ -43,12 +45,15 @@ type Open = (
 
 interface Watch {
   readonly range: TableRange;
-  /** It was given all up to here; while it is served, also all up to where the stream is. */
+  /**
+   * The watch has all changes up to this revision and, while `isServed`, up to the stream's
+   * position.
+   */
   after: number;
   isServed: boolean;
   readonly unread: TableChange[];
   bytes: number;
-  /** It is given no more; without an error, since it has missed something. */
+  /** Set when the watch has ended. Without an error, it has missed changes. */
   end?: { readonly error?: unknown };
   wake?: () => void;
 }
@@ -59,10 +64,10 @@ interface Stream {
   /** `ranges` by table. A table without an entry is followed whole. */
   readonly filters: ReadonlyMap<string, RangeIndex<null>>;
   readonly over: AbortController;
-  /** The revision up to which it has told. */
+  /** The last revision received. */
   at: number;
   hasCaughtUp: boolean;
-  /** Another one is wanted. */
+  /** The set of watches has changed, so the stream must be restarted. */
   isOutdated: boolean;
 }
 
@@ -79,7 +84,10 @@ export class Feed {
     this.#open = open;
   }
 
-  /** The changes in a range of a table after a revision, until some are missed or the signal aborts. */
+  /**
+   * Yields the changes in a range of a table after a revision, until some are missed or the signal
+   * aborts.
+   */
   async *follow(
     table: string,
     range: TableRange,
@@ -117,7 +125,7 @@ export class Feed {
     }
   }
 
-  /** Goes on with another stream, since the member of this one may be of no use any more. */
+  /** Restarts the stream, because its member may have become unusable. */
   move(): void {
     this.#stream?.over.abort();
   }
@@ -146,7 +154,7 @@ export class Feed {
     this.#stream = undefined;
   }
 
-  /** One that serves all watches. */
+  /** Describes a stream that covers all watches. */
   #nextStream(): Stream {
     let at = Infinity;
     for (const [, it] of this.#all()) {
@@ -217,7 +225,7 @@ function outdate(stream: Stream): void {
   if (stream.hasCaughtUp) stream.over.abort();
 }
 
-/** What a change takes in memory, roughly, in bytes. */
+/** Estimates the memory that a change takes, in bytes. */
 function sizeOf({ entries }: TableChange): number {
   return entries.reduce((sum, it) => sum + (entrySize(it) || 200), 0);
 }

@@ -47,7 +47,7 @@ type Answer = { readonly value: unknown } | { readonly leader: string | null };
 /** Options of a call to the group. With `via`, that member forwards it to the leader. */
 export type GroupCallOptions = CallOptions & { readonly via?: string };
 
-/** What a {@linkcode Forwarding} works with. */
+/** The dependencies of {@linkcode Forwarding}. */
 export interface ForwardingSetup {
   readonly host: Host;
   readonly identity: Identity;
@@ -134,7 +134,7 @@ export class Forwarding implements Disposable {
         "the request is too old or belongs to another cluster",
       );
     }
-    // Without certificates, every node is taken at its word.
+    // Without certificates, the claimed origin is trusted.
     const caller: Principal = verdict.principal ?? { cluster, id: origin, type: "sclerotia" };
     const { name } = coordinationService;
     const allowed = policy.callers(name);

@@ -33,7 +33,7 @@ const requestSchema = z.object({ node: z.string().max(100), relay: z.boolean().o
 /** Why the node is still a member; null once it is not. */
 const answerSchema = z.string().max(4096).nullable();
 
-/** What a {@linkcode Handover} works with. */
+/** The dependencies of {@linkcode Handover}. */
 export interface HandoverSetup {
   readonly host: Host;
   readonly messenger: Messenger;
@@ -181,7 +181,7 @@ export class Handover implements Disposable {
   }
 }
 
-/** What a node is in each of the configurations that may still count, committed or not. */
+/** Returns a node's roles in every configuration that may still apply, committed or not. */
 export function rolesOf({ raft }: Member, node: string): ("voter" | "learner")[] {
   return [raft.membership, raft.committedMembership]
     .flatMap(({ members, previous = [] }) => [...members, ...previous])

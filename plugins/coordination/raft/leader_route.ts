@@ -11,7 +11,7 @@ import type { Forwarding } from "./forwarding.ts";
 /** How many lost nodes are remembered. */
 const maxLost = 64;
 
-/** What a {@linkcode LeaderRoute} works with. */
+/** The dependencies of {@linkcode LeaderRoute}. */
 export interface LeaderRouteSetup {
   readonly host: Host;
   /** Whether a node answers on a link. */
@@ -24,7 +24,7 @@ export interface LeaderRouteSetup {
   probe(node: string): Promise<unknown>;
 }
 
-/** The way to the leader for one client. */
+/** One client's route to the leader. */
 export class LeaderRoute {
   /** Set on a full node. */
   forwarding: Forwarding | undefined;

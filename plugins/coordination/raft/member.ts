@@ -1,12 +1,12 @@
 /**
- * One member of a coordination group: the Raft machine with a disk, a way to the others, a clock, and
- * the state that its log makes.
+ * Drives one member of a Raft group: connects the Raft machine to a disk, a transport, a clock and
+ * the coordination state.
  *
- * All calls of one turn of the event loop reach the machine first, and then what it wants is done: so
- * what many ask for at once is one entry, one write and one message to each member. Entries are applied
- * in order; only a state that another member sent, which is read from disk, holds them up.
+ * The machine's output is processed once per turn of the event loop, so concurrent requests share
+ * one entry, one write and one message to each member. Entries are applied in order, and wait only
+ * while a received snapshot is loaded from disk.
  *
- * While this member leads it also counts the time of sessions, and puts their end into the log.
+ * The leader also tracks session leases, and logs their expiry.
  */
 import {
   type CommandOutcome,
@@ -35,13 +35,13 @@ import { onAbort } from "../../../core/kit/within.ts";
 import type { RaftDisk } from "./disk.ts";
 import { ElectionObserver } from "./election_observer.ts";
 
-/** A transaction of the largest kind, with what is around it. */
+/** Fits the largest transaction with its envelope. */
 const maxEntryBytes = 4 << 20;
-/** Commands that are put into one entry, as long as it has room for them. */
+/** The maximum number of commands in one entry. */
 const maxCommands = 1024;
-/** What a command without a transaction takes, at most. */
+/** An upper bound on the size of a command without a transaction. */
 const smallBytes = 1024;
-/** Entries in one message that heartbeats are not to wait for, in bytes. */
+/** Appends larger than this, in bytes, are sent as bulk so that they do not delay heartbeats. */
 const bulkBytes = 128 << 10;
 /** The shortest time between checks of the disk, the leader and the sessions, in ms. */
 const reviewMs = 250;
@@ -49,38 +49,42 @@ const reviewMs = 250;
 const idleHeartbeatMs = 1000;
 /** How long a restarted member waits for an absent voter, in ms. A lease outlasts it. */
 const restartWaitMs = 3000;
-/** A member whose disk has not ended a write for so long leaves lead and watches to others, in ms. */
+/** After a disk stall this long, in ms, a member gives up leadership and its watches. */
 const diskPatienceMs = 3000;
-/** Without a leader for longer than an election takes, a member is cut off, in ms. */
+/**
+ * A member without a leader for this long, in ms, is cut off. It exceeds an election's duration.
+ */
 const leaderlessMs = 5000;
-/** The log is replaced by a snapshot when it is longer than this, in bytes, and than the state. */
+/** The log is compacted once it is larger than both this size, in bytes, and the state. */
 const minLogBytes = 8 << 20;
-/** When that is tried again, if the disk had no room for it, in ms. */
+/** The delay before a failed snapshot is retried, in ms. */
 const saveRetryMs = 10_000;
-/** How often at most the stored state is read through while members are sent it, in ms. */
+/** The least time between verifications of the snapshot file while it is sent to members, in ms. */
 const checkMs = 60_000;
-/** A follower applies entries no more often than this, in ms, while they are news to no watcher. */
+/** A follower without active watchers applies entries at most this often, in ms. */
 const unhurriedMs = 20;
-/** What is remembered for those who watch and were away, in bytes. */
+/** The size of the change history from which watchers resume, in bytes. */
 const historyBytes = 8 << 20;
 
-/** What a member works with. */
+/** The dependencies of {@linkcode Member}. */
 export interface MemberParts {
   readonly host: Host;
   readonly disk: RaftDisk;
-  /** What `disk` held when it was opened. */
+  /** The contents of `disk` when it was opened. */
   readonly stored: RaftStored;
-  /** What differs from Raft's defaults. */
+  /** Overrides of the Raft defaults. */
   readonly config?: Partial<RaftConfig>;
-  /** Brings a message to the node of a member, or loses it. @param isBulk others may overtake it. */
+  /**
+   * Sends a message to a member's node, best effort. @param isBulk other messages may overtake it.
+   */
   send(node: string, message: RaftMessage, isBulk: boolean): void;
-  /** The disk has failed, or the log cannot be read: this member is of no use any more. */
+  /** Called when the disk has failed or the log is unreadable. The member is then unusable. */
   failed(error: unknown): void;
 }
 
-/** Somebody else leads, or nobody does. Nothing was done, or this is to be asked of the next leader again. */
+/** Thrown by a member that is not the leader. The request should be retried on the leader. */
 export class NotLeading extends Error {
-  /** Who leads, as far as is known. */
+  /** The leader's node id, if known. */
   readonly leader: string | undefined;
 
   constructor(leader: string | undefined) {
@@ -89,24 +93,24 @@ export class NotLeading extends Error {
   }
 }
 
-/** Commands that were put to the log together. */
+/** The commands of one log entry. */
 interface Proposal {
   readonly commands: CoordinationCommand[];
   readonly outcomes: PromiseWithResolvers<CommandOutcome[]>;
-  /** What they take in the log, at most. */
+  /** An upper bound on their encoded size. */
   bytes: number;
 }
 
 /** How a wait for the change of a table ended. */
 interface WaitResult {
-  /** Its time is over. */
+  /** The wait timed out. */
   readonly isQuiet: boolean;
-  /** Up to this revision the table stayed as it was when the wait began; 0: that is not known. */
+  /** The table did not change between the start of the wait and this revision. 0 if unknown. */
   readonly unchanged: number;
 }
 
 interface Watcher extends Disposable {
-  /** Waits for the next change of its tables, for so many ms at most or until its signal aborts. */
+  /** Waits for the next change of a watched table, for at most `ms` or until the signal aborts. */
   changed(ms: number): Promise<WaitResult>;
 }
 
@@ -114,53 +118,55 @@ const stopping = () => new CallError("unavailable", "this Raft member is stoppin
 
 /** A Raft member: the protocol state machine with its disk, transport, clock and applied state. */
 export class Member implements AsyncDisposable {
-  /** What the group has agreed on, as far as this member knows. */
+  /** The state machine, as far as this member has applied the log. */
   state!: CoordinationState;
-  /** The latest changes of it. */
+  /** The recent changes of `state`. */
   history!: TableHistory;
   readonly #parts: MemberParts;
   readonly #machine: RaftMachine;
   readonly #owned = new DisposableStack();
   readonly #timer: LazyTimer;
   readonly #reviewTimer: LazyTimer;
-  /** On which node each member is that was heard of and is in no membership here yet. */
+  /** The nodes of members that have sent messages but are in no known membership yet. */
   readonly #senders = new Map<number, string>();
-  /** Those who wait for a change of a table. */
   readonly #elections: ElectionObserver;
+  /** The watchers that wait for a change, by table. */
   readonly #waiting = new Map<string, Set<(unchanged: number) => void>>();
   #isAwake = false;
-  /** It takes part no more. */
+  /** The member has stopped. */
   isClosed = false;
-  /** Its disk has ended no write for a while. */
+  /** No pending write has completed for `diskPatienceMs`. */
   isStuck = false;
-  /** It has heard of no leader for a while, so others may know more than it does. */
+  /** No leader has been known for `leaderlessMs`, so this member's state may be stale. */
   isCutOff = false;
-  /** Since when it has known of none; undefined while it knows one. */
+  /** Since when no leader has been known. Undefined while one is. */
   #unledMs: number | undefined;
-  /** What the machine wants done with the state, in order; while a snapshot is read, it waits. */
+  /** Machine outputs that are yet to be applied, in order. They wait while a snapshot loads. */
   readonly #later: RaftOutput[] = [];
   #isLoading = true;
   #isSaving = false;
   #saveFromMs = -Infinity;
   #checkFromMs = -Infinity;
-  /** The stored state cannot be read. */
+  /** The stored snapshot is unreadable. */
   #isDamaged = false;
-  /** Writes that the disk has yet to end, and when it last ended one, or was given the first of them. */
+  /** The number of pending writes, and when the disk last completed one or stopped being idle. */
   #writes = 0;
   #writtenMs = 0;
   #applied: number;
   #appliedMs = -Infinity;
-  /** When somebody last began to wait for a change. */
+  /** When a watcher last started to wait. */
   #watchedMs = -Infinity;
 
-  // What a leader has to do besides.
+  // Leader state.
   #leases: Leases | undefined;
-  /** Sessions whose time is over, until the log says so. */
+  /** Expired sessions whose closing is not committed yet. */
   readonly #expired = new Set<number>();
-  /** Members to which bulk is on the way, and up to which entry. */
+  /** For each member with bulk appends in flight, the index of the last entry sent. */
   readonly #bulk = new Map<number, number>();
   #gathering: Proposal | undefined;
-  /** In the order of the log. No Map, whose former tables would keep them all from the collector. */
+  /**
+   * In log order. Not a Map, whose discarded hash tables would keep proposals from being collected.
+   */
   readonly #proposals: (Proposal & LogPosition)[] = [];
   readonly #reads = new Map<number, PromiseWithResolvers<void>>();
   #nextRead: PromiseWithResolvers<void> | undefined;
@@ -201,7 +207,7 @@ export class Member implements AsyncDisposable {
     );
   }
 
-  /** Starts with what is on disk. @throws `corrupted`. */
+  /** Starts a member from its stored state. @throws `corrupted`. */
   static async start(parts: MemberParts): Promise<Member> {
     const member = new Member(parts);
     try {
@@ -214,18 +220,18 @@ export class Member implements AsyncDisposable {
     return member;
   }
 
-  /** Who this member is. */
+  /** The member id. */
   get id(): number {
     return this.#machine.id;
   }
 
-  /** The node of whoever leads; undefined while nobody does, as far as is known here. */
+  /** The leader's node id, or undefined if no leader is known. */
   get leader(): string | undefined {
     const { leader } = this.#machine;
     return leader === undefined ? undefined : this.#nodeOf(leader);
   }
 
-  /** The machine, for whoever wants to look at it. */
+  /** A read-only view of the Raft machine. */
   get raft(): Pick<
     RaftMachine,
     "role" | "term" | "membership" | "committedMembership" | "progress" | "commitIndex" | "isIdle"
@@ -233,12 +239,14 @@ export class Member implements AsyncDisposable {
     return this.#machine;
   }
 
-  /** Takes a message of another member. @param node from where it came, as the link proves. */
+  /**
+   * Handles a message from another member. @param node the sender, as authenticated by the link.
+   */
   receive(message: RaftMessage, node: string): void {
     if (this.isClosed) return;
     const { from } = message;
     const known = this.#nodeOf(from);
-    // A member is on one node for ever, so another one that claims its id is wrong.
+    // A member never moves, so another node that claims its id is ignored.
     if (known !== undefined && known !== node) return;
     if (known === undefined) this.#remember(from, node);
     if (
@@ -251,7 +259,7 @@ export class Member implements AsyncDisposable {
     this.#wake();
   }
 
-  /** The last link to a node is gone. */
+  /** Handles the loss of the last link to a node. */
   disconnected(node: string): void {
     const { members, previous = [] } = this.#machine.membership;
     for (const { id } of [...members, ...previous].filter((it) => it.node === node)) {
@@ -261,9 +269,9 @@ export class Member implements AsyncDisposable {
   }
 
   /**
-   * Puts commands into the log, and resolves with what came of each once they are applied here.
-   * @param bytes what they take there, at most.
-   * @throws {NotLeading} `overloaded`.
+   * Appends commands to the log, and resolves with their outcomes once they are applied locally.
+   * @param bytes an upper bound on their encoded size.
+   * @throws {NotLeading} or `overloaded`.
    */
   async propose(
     commands: readonly CoordinationCommand[],
@@ -286,7 +294,10 @@ export class Member implements AsyncDisposable {
     return (await gathering.outcomes.promise).slice(end - commands.length, end);
   }
 
-  /** Resolves when `state` is as fresh as anything that anybody was told until now. @throws {NotLeading} */
+  /**
+   * A linearizable read barrier: resolves once `state` has every write acknowledged so far.
+   * @throws {NotLeading}
+   */
   fresh(isBackground = false): Promise<void> {
     if (this.isClosed) return Promise.reject(stopping());
     this.#isBackgroundRead &&= isBackground;
@@ -294,20 +305,22 @@ export class Member implements AsyncDisposable {
     return (this.#nextRead ??= Promise.withResolvers<void>()).promise;
   }
 
-  /** A session was heard of. @returns false: its owner has no such session any more. @throws {NotLeading} */
+  /**
+   * Renews a session's lease. @returns false if the owner has no such session. @throws {NotLeading}
+   */
   async renew(session: number, owner: string): Promise<boolean> {
     if (!await this.owns(owner, session, true)) return false;
     if (this.#leases === undefined) throw new NotLeading(this.leader);
     return this.#leases.renewed(session, this.#parts.host.now());
   }
 
-  /** Whether a session that was told to its owner lives. @throws {NotLeading} */
+  /** Whether a session exists and belongs to `owner`, read linearizably. @throws {NotLeading} */
   async owns(owner: string, session: number, isBackground = false): Promise<boolean> {
     await this.fresh(isBackground);
     return this.state.session(session)?.owner === owner;
   }
 
-  /** Minds tables until disposed. */
+  /** Watches tables until disposed. */
   watch(tables: ReadonlySet<string>, signal: AbortSignal): Watcher {
     let wake: ((waited: WaitResult) => void) | undefined;
     const tell = (unchanged: number, isQuiet = false) => {
@@ -333,14 +346,14 @@ export class Member implements AsyncDisposable {
     };
   }
 
-  /** Changes who belongs to the group; see {@linkcode RaftMachine.changeMembers}. */
+  /** Changes the group's membership; see {@linkcode RaftMachine.changeMembers}. */
   changeMembers(members: readonly RaftMember[]): ReturnType<RaftMachine["changeMembers"]> {
     this.#wake();
     this.#machine.advance(this.#parts.host.now());
     return this.#machine.changeMembers(members);
   }
 
-  /** Lets another member lead, if this one does. */
+  /** Transfers leadership, if this member is the leader. */
   abdicate(): void {
     this.#machine.advance(this.#parts.host.now());
     this.#machine.transferLeadership();
@@ -355,7 +368,7 @@ export class Member implements AsyncDisposable {
     this.#wake();
   }
 
-  /** Waits for what is being written, and takes part no more. */
+  /** Stops the member and waits for pending writes. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.isClosed = true;
     this.#owned.dispose();
@@ -387,7 +400,7 @@ export class Member implements AsyncDisposable {
     if (this.#senders.size > 100) this.#senders.delete(this.#senders.keys().next().value!);
   }
 
-  /** Does what the machine wants, at the end of this turn. */
+  /** Schedules the processing of the machine's output for the end of this turn. */
   #wake(): void {
     if (this.#isAwake || this.isClosed) return;
     this.#isAwake = true;
@@ -458,12 +471,13 @@ export class Member implements AsyncDisposable {
     }
     const { snapshot, committed, reads } = output;
     if (snapshot || committed.length + reads.length > 0) this.#later.push(output);
-    if (snapshot) this.#apply(); // Before another one takes its place on the disk.
+    if (snapshot) this.#apply(); // Load it before a newer snapshot replaces the file.
   }
 
   /**
-   * Large entries may travel for longer than a leader may be silent. So until they are acknowledged, they
-   * and what must follow them go as bulk, and heartbeats overtake them, speaking of no entry.
+   * Sends a message. Large entries may take longer to transfer than the election timeout. Until
+   * they are acknowledged, they and later appends go as bulk, and heartbeats that refer to no entry
+   * overtake them.
    */
   #send(message: RaftMessage): void {
     const { send } = this.#parts;
@@ -479,7 +493,9 @@ export class Member implements AsyncDisposable {
     if (entries.length === 0) send(node, { ...message, previous: { index: 0, term: 0 } }, false);
   }
 
-  /** When what is committed is applied at the latest. Many entries in one go cost half as much each. */
+  /**
+   * The deadline for applying committed entries. Applying them in batches halves the cost of each.
+   */
   get #applyMs(): number {
     if (this.#later.length === 0 || this.#isLoading) return Infinity;
     const isAwaited = this.#machine.role === "leader" || this.#proposals.length > 0 ||
@@ -487,7 +503,7 @@ export class Member implements AsyncDisposable {
     return this.#appliedMs + (isAwaited ? 0 : unhurriedMs);
   }
 
-  /** Brings the state up to date with what is committed. */
+  /** Applies the committed entries to the state. */
   #apply(): void {
     while (!this.#isLoading && this.#later.length > 0) {
       const [{ snapshot, committed, reads }] = this.#later;
@@ -515,7 +531,9 @@ export class Member implements AsyncDisposable {
     this.#save();
   }
 
-  /** Begins a term as its leader, if it is one: now it knows all that was decided before. */
+  /**
+   * Starts tracking leases once the leader's no-op entry, and so every earlier entry, is applied.
+   */
   #lead(): void {
     if (this.#machine.role !== "leader") return;
     this.#expired.clear();
@@ -550,7 +568,10 @@ export class Member implements AsyncDisposable {
     }
   }
 
-  /** A member applies nothing that is not on its disk, so one that waits for it keeps others waiting. */
+  /**
+   * Detects a stalled disk. Only persisted entries are applied, so a stall blocks this member's
+   * clients.
+   */
   #mindDisk(): void {
     this.isStuck = this.#writes > 0 && this.#parts.host.now() - this.#writtenMs > diskPatienceMs;
     if (!this.isStuck) return;
@@ -558,7 +579,9 @@ export class Member implements AsyncDisposable {
     this.#tellAll();
   }
 
-  /** Whoever follows changes here is to follow them elsewhere when none can arrive. */
+  /**
+   * Detects a lasting lack of a leader, and wakes the watchers so that they move to another member.
+   */
   #mindTouch(): void {
     const nowMs = this.#parts.host.now();
     const isCutOff = nowMs - (this.#unledMs ?? nowMs) > leaderlessMs;
@@ -567,15 +590,16 @@ export class Member implements AsyncDisposable {
     this.#tellAll();
   }
 
-  /** Ends the sessions whose time is over. */
+  /** Proposes to close the expired sessions. */
   #endSessions(): void {
     if (this.#leases === undefined) return;
     for (const id of this.#leases.takeExpired(this.#parts.host.now())) this.#expired.add(id);
     if (this.#expired.size === 0) return;
-    this.propose([{ kind: "close", sessions: [...this.#expired] }]).catch(() => {}); // Tried again.
+    // The next review retries.
+    this.propose([{ kind: "close", sessions: [...this.#expired] }]).catch(() => {});
   }
 
-  /** Gives the machine what was proposed in this turn. */
+  /** Proposes this turn's commands as one entry. */
   #flush(): void {
     const proposal = this.#gathering;
     if (proposal === undefined) return;
@@ -605,14 +629,14 @@ export class Member implements AsyncDisposable {
     else read.reject(new NotLeading(this.leader));
   }
 
-  /** Whoever waits for this member must ask another. */
+  /** Rejects all pending proposals and reads. */
   #fail(error: Error): void {
     for (const { outcomes } of this.#proposals.splice(0)) outcomes.reject(error);
     for (const read of this.#reads.values()) read.reject(error);
     this.#reads.clear();
   }
 
-  /** Reads the state from disk. */
+  /** Loads the state from the snapshot. */
   async #load(): Promise<void> {
     this.state = await stateOn(this.#parts.disk);
     this.history = new TableHistory(this.state.revision, historyBytes);
@@ -620,7 +644,10 @@ export class Member implements AsyncDisposable {
     this.#tellAll();
   }
 
-  /** No member would ever catch up by a damaged snapshot, while the state here can make a good one. */
+  /**
+   * Verifies the snapshot file. A damaged one would keep followers from catching up, and can be
+   * rewritten.
+   */
   async #check(): Promise<void> {
     const { disk, host } = this.#parts;
     if (host.now() < this.#checkFromMs) return;
@@ -640,7 +667,7 @@ export class Member implements AsyncDisposable {
     return this.#isDamaged || this.#machine.logBytes >= Math.max(minLogBytes, this.state.bytes);
   }
 
-  /** Replaces the log by the state it made, when it has grown or the stored state is damaged. */
+  /** Takes a snapshot if the log has grown too large or the stored snapshot is damaged. */
   #save(): void {
     const { disk, host } = this.#parts;
     if (this.#isSaving || this.#isLoading || host.now() < this.#saveFromMs) return;
@@ -661,7 +688,7 @@ export class Member implements AsyncDisposable {
   }
 }
 
-/** The state of the snapshot on a disk. @throws `corrupted`. */
+/** Loads the state from a disk's snapshot. @throws `corrupted`. */
 export async function stateOn(disk: RaftDisk): Promise<CoordinationState> {
   const reader = new SnapshotReader();
   let isEmpty = true;

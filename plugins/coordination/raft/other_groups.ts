@@ -7,7 +7,7 @@ import type { GroupClient } from "./client.ts";
 import type { Member } from "./member.ts";
 import { coordinationService } from "./service.ts";
 
-/** How long a recovery waits for the members of the former group to give way, in ms. */
+/** How long a recovery waits for the members of the former group to step down, in ms. */
 const givingWayMs = 30_000;
 
 /** The dependencies of {@linkcode OtherGroups}. */
@@ -26,7 +26,10 @@ interface OtherGroupsSetup {
 
 /** Compares this node's Raft group with those that other full nodes serve. */
 export class OtherGroups {
-  /** A node of a group that decided without this one, and is worth as much. */
+  /**
+   * A node of an independent group with the same number of recoveries, so that neither group
+   * yields.
+   */
   rival: string | undefined;
   readonly #setup: OtherGroupsSetup;
 
@@ -35,8 +38,8 @@ export class OtherGroups {
   }
 
   /**
-   * After a recovery, waits until the linked members of the former group have given way. Until then
-   * that group may acknowledge writes, which are lost.
+   * After a recovery, waits until the linked members of the former group have stepped down. Until
+   * then that group may acknowledge writes, which are lost.
    * @returns the nodes that have not done so in time.
    */
   async formerMembers(): Promise<string[]> {
@@ -57,14 +60,18 @@ export class OtherGroups {
   /** The other full nodes that serve a group, this one or another. */
   get servers(): readonly ServiceRecord[] {
     const { services, peers } = this.#setup;
-    // Others may say that they serve it, too, and would have this node give up what it has.
+    // Only full nodes count: another node could advertise the service to make this one discard its
+    // state.
     return services.records().filter(({ node, services }) =>
       services.some((it) => it.name === coordinationService.name) &&
       peers.get(node)?.type === "sclerotia"
     );
   }
 
-  /** Keeps locks back while a member of the group before a recovery answers: it may renew leases. */
+  /**
+   * Withholds locks while a member of the pre-recovery group responds, since it may still renew
+   * leases.
+   */
   async outlast(member: Member): Promise<void> {
     if (!member.state.hasFormerHolders) return;
     await Promise.allSettled(this.servers.map(async ({ node }) => {
@@ -96,7 +103,7 @@ export class OtherGroups {
         node: other.node,
       });
       await this.#setup.abandon();
-    } else if (recoveries < own.recoveries) this.rival = undefined; // It gives way.
+    } else if (recoveries < own.recoveries) this.rival = undefined; // The other group yields.
     else {
       if (this.rival === undefined) {
         host.log.error("The cluster has two Raft groups, which accept writes independently.", {

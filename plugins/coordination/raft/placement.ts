@@ -94,7 +94,7 @@ export class Placement {
     const next = nextMembers(this.placed(member), this.policy);
     if (next === undefined) return;
     const changed = member.changeMembers(next.map(({ id, node, votes }) => ({ id, node, votes })));
-    if (typeof changed === "string") return; // Looked at again.
+    if (typeof changed === "string") return; // The next check retries.
     this.#setup.host.log.info("Changing Raft group membership", {
       voters: next.filter((it) => it.votes).map((it) => it.node),
       learners: next.filter((it) => !it.votes).map((it) => it.node),

@@ -1,11 +1,11 @@
 /**
- * A full node's place in the group: it runs the member that is on its disk, gets it into the group, and
- * as leader minds who else belongs to it.
+ * Supervises a full node's Raft member: starts it from disk, joins it to the group and, on the
+ * leader, manages the group's membership.
  *
- * One node of a cluster is told to found the group; it does so once, and only if it hears of none. All
- * others offer themselves, and the leader takes as many as are of use (protocols/coordination/placement).
- * A member whose disk fails is thrown away and started again from what is there. One whose files are
- * damaged is replaced (repair.ts).
+ * One node of a cluster is configured to bootstrap the group. It does so once, and only if it finds
+ * no existing group. The other nodes ask to join, and the leader admits as many as it needs
+ * (protocols/coordination/placement.ts). After a disk failure the member is restarted from its
+ * files. A member with damaged files is replaced (repair.ts).
  */
 import {
   type CoordinationSnapshot,
@@ -47,24 +47,24 @@ import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
 import { coordinationHandlers, coordinationService } from "./service.ts";
 
-/** Under which members talk to each other. */
+/** The name of the messages between Raft members. */
 const messageName = "consensus.message/coordination";
 /** Carries idle heartbeats. Earlier releases have no handler for it, and so never answer one. */
 const idleMessageName = "consensus.message/coordination/idle";
-/** How often a node that is no member offers itself, and the leader looks at the others, in ms. */
+/** The interval of the membership check, in ms. A non-member checks four times as often. */
 const beatMs = 2000;
-/** For how long the founder listens for a group that there is already, in ms. */
+/** How long the bootstrapping node looks for an existing group, in ms. */
 const listenMs = 1000;
 /** How long a node looks for its group before health says that there is none, in ms. */
 const searchMs = 5000;
-/** How long a leader that stops waits for the next one, in ms. */
+/** How long a stopping leader waits for its successor, in ms. */
 const farewellMs = 1000;
-/** How long a backup waits for this member to have all that was agreed, in ms. */
+/** How long a backup waits for this member to catch up, in ms. */
 const catchUpMs = 10_000;
-/** Waits before a member is started anew. */
+/** The backoff between restarts of a failed member. */
 const restarts = { initial: 1000, cap: 60_000, least: 0.5 };
 
-/** What a seat works with. */
+/** The dependencies of {@linkcode Seat}. */
 export interface SeatSetup extends PlacementSetup {
   readonly policy: Policy;
   readonly messenger: Messenger;
@@ -72,9 +72,9 @@ export interface SeatSetup extends PlacementSetup {
   readonly client: GroupClient;
   /** Whether a node answers on a link. */
   hears(node: string): boolean;
-  /** This node is to found the group. */
+  /** This node is configured to bootstrap the group. */
   readonly founds: boolean;
-  /** There is a group now, so nobody is to found one any more. */
+  /** Called once this node is a member, so that it never bootstraps again. */
   founded(): Promise<void>;
 }
 
@@ -93,11 +93,11 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   #handsOver = true;
   /** Since when this node has been outside a group and has seen none, in monotonic ms. */
   #searchingSinceMs: number | undefined;
-  /** Resolves when a member runs, or none will any more. */
+  /** Resolves when a member is running or the node stops. */
   #ready = Promise.withResolvers<void>();
-  /** What the next member is to begin with, in place of what is on disk. */
+  /** A pending change to the disk, applied before the next member starts. */
   #beginning: { readonly change: DiskChange } & PromiseWithResolvers<void> | undefined;
-  /** Ends the member that runs, for another one. */
+  /** Stops the running member, so that a new one starts. */
   #restart = (_error?: unknown): void => {};
   readonly #placement: Placement;
   readonly #otherGroups: OtherGroups;
@@ -107,7 +107,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   /** This node is leaving the cluster, so it does not offer itself to the group. */
   #isLeaving = false;
 
-  /** Starts at once. */
+  /** Starts the member immediately. */
   constructor(setup: SeatSetup) {
     const { host, messenger } = this.#setup = setup;
     for (const name of [messageName, idleMessageName]) {
@@ -154,7 +154,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     this.#work = Promise.all([this.#run(), this.#mind()]);
   }
 
-  /** What is wrong here, if anything is. */
+  /** Reports a second group, a failed or rebuilding member, or the lack of a group. */
   health(): HealthReport {
     if (this.#otherGroups.rival !== undefined) {
       const reason =
@@ -201,7 +201,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     await this.#work;
   }
 
-  /** The nodes that decide, as far as this one knows. */
+  /** The node ids of the voters, as far as this node knows. */
   get voters(): readonly string[] {
     const members = this.#member?.raft.membership.members ?? [];
     return members.filter((it) => it.votes).map((it) => it.node).sort();
@@ -260,7 +260,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     return member?.raft.membership.members.some(({ id }) => id === member.id) ?? false;
   }
 
-  /** Runs the member, and another one after it has failed. */
+  /** Runs the member, and restarts it after a failure. */
   async #run(): Promise<void> {
     const { signal } = this.#closing;
     for (let failures = 0; !signal.aborted; failures++) {
@@ -284,7 +284,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       signal.removeEventListener("abort", end);
       const member = this.#member;
       this.#member = undefined;
-      // Who waits for the next member goes on waiting when that cannot start.
+      // If the member failed to start, the promise is still pending and has waiters.
       if (member !== undefined) this.#ready = Promise.withResolvers();
       await this.#serve();
       await member?.[Symbol.asyncDispose]();
@@ -328,7 +328,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         reliability: "best-effort",
         priority: isBulk ? "high" : "critical",
         wait: false,
-      }).catch(() => {}); // Raft says it again.
+      }).catch(() => {}); // Raft retransmits.
     };
     try {
       const begun = await this.#beginning?.change(disk, stored);
@@ -336,12 +336,14 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       this.#problem = undefined;
       return member;
     } catch (error) {
-      await disk[Symbol.asyncDispose](); // The next one opens it again.
+      await disk[Symbol.asyncDispose](); // The next member reopens it.
       throw error;
     }
   }
 
-  /** Gets this node into the group, and as its leader others. */
+  /**
+   * The membership loop: joins this node to the group and, on the leader, adjusts the membership.
+   */
   async #mind(): Promise<void> {
     const { host } = this.#setup;
     const { signal } = this.#closing;
@@ -349,8 +351,8 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       await this.#ready.promise;
       try {
         if (this.#member !== undefined && !this.#isMember) await this.#join(this.#member);
-        // One that was replaced while it was away hears of that from nobody.
-        // Where nobody takes it, it still has to look for a recovered group below.
+        // A member that was replaced while it was away is not notified, so it asks to join again.
+        // If that fails, it must still look for a recovered group below.
         else if (this.#member?.isCutOff) await this.#offer(this.#member).catch(() => {});
         await this.#serve();
         if (this.#isMember) this.#repair.rebuilding = undefined;
@@ -373,11 +375,11 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     }
   }
 
-  /** Offers this node to the group, or founds it. */
+  /** Asks to join the group, or bootstraps it. */
   async #join(member: Member): Promise<void> {
     const { services, founds, host, identity } = this.#setup;
     const { signal } = this.#closing;
-    // Where nodes are known by fiat, clusters come and go, and nothing that was decided is lost.
+    // Unauthenticated clusters are short-lived, so there is no committed state to protect.
     const timeoutMs = founds && identity.credentials === undefined ? 1 : listenMs;
     const hasGroup = await services.appears(coordinationService.name, { timeoutMs, signal });
     // After a bootstrap or a restore, offering the former member would evict the new one.
@@ -430,7 +432,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     await this.#serve();
   }
 
-  /** Has the leader take this node in, if it is of use there and not yet in. */
+  /** Asks the leader to admit this node. The leader does so only if the group needs it. */
   async #offer(member: Member): Promise<void> {
     if (this.#isLeaving) return;
     const { client, host } = this.#setup;
@@ -440,8 +442,8 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   /**
-   * Has another member take the place of the one that runs. It is tried once: what has failed must not
-   * happen at some later time, when the group may be well again.
+   * Restarts the member with a change to its disk. A failed change is not retried, because it must
+   * not take effect later, when the group may be healthy again.
    */
   async #begin(change: DiskChange): Promise<void> {
     if (this.#member === undefined || this.#beginning !== undefined) {
@@ -457,9 +459,9 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   /**
-   * Everything that was agreed until now, as a file that {@linkcode Seat.recover} takes. A member that is
-   * cut off, or has just started, may have next to nothing of it, so the group is asked how far it is.
-   * @throws `unavailable` where this node is no member, or stays behind; `no_quorum`.
+   * Returns a snapshot of all committed state, for {@linkcode Seat.recover}. A member that is cut
+   * off or has just started may be far behind, so it first catches up to the group's revision.
+   * @throws `unavailable` if this node is not a member or does not catch up; `no_quorum`.
    */
   async backup(): Promise<Iterable<Uint8Array<ArrayBuffer>>> {
     const { client, host } = this.#setup;
@@ -470,7 +472,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         remedy,
       });
     }
-    const { revision } = await client.read("backup", { key: "revision" }); // Any key tells it.
+    const { revision } = await client.read("backup", { key: "revision" }); // Any key will do.
     const untilMs = host.now() + catchUpMs;
     while (member.state.revision < revision) {
       if (host.now() > untilMs) {
@@ -484,15 +486,16 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   /**
-   * Has this node go on alone, as the first of a group whose others are lost, or with a backup. Members of
-   * the former group that come back give way and join it.
-   * @param backup Default: what is on the disk of this node, also what it cannot know to be decided.
-   * @throws `unavailable` where there is nothing to go on with, and what the disk fails with.
+   * Starts a new group with this node as its only voter, after a permanent loss of quorum or from a
+   * backup. Members of the former group that return discard their state and join it.
+   * @param backup Default: the state on this node's disk, including entries not known to be
+   * committed.
+   * @throws `unavailable` if there is no state to recover; the disk's errors.
    */
   async recover(backup?: CoordinationSnapshot): Promise<void> {
     const { host, identity } = this.#setup;
     if (backup !== undefined) checkBackupFormat(backup);
-    // A restore is asked for as soon as the node has started.
+    // A restore may be requested right after the node starts.
     while (this.#problem === undefined && (this.#member === undefined || this.#beginning)) {
       await host.sleep(20, this.#closing.signal);
     }
@@ -527,7 +530,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     return this.#otherGroups.formerMembers();
   }
 
-  /** Serves the others as long as this node is a member. */
+  /** Serves the coordination service while this node is a member. */
   async #serve(): Promise<void> {
     const { services } = this.#setup;
     if (this.#isMember === (this.#serving !== undefined)) return;

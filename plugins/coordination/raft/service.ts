@@ -1,10 +1,9 @@
 /**
- * What members of the group do for all other nodes: an internal service.
+ * The internal service through which Raft members serve all nodes.
  *
- * Whatever has to be decided, and every read, goes to the leader; a member that does not lead says who
- * does. Changes are told by any member, from what it remembers, so following a table costs the leader
- * nothing. Whoever follows names the revision that it knows, and is told all that came after, or that
- * this member remembers less.
+ * Writes and reads go to the leader, and other members redirect to it. Any member streams changes
+ * from its own history, so watches need not load the leader. A watcher names the revision that it
+ * has, and gets either all later changes or the error `forgotten`.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import {
@@ -40,13 +39,16 @@ import { formatRecord } from "../../shared/cluster_format.ts";
 import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
 
-/** How often whoever follows a quiet table is told how far it is, in ms. */
+/** How often the watcher of a quiet table is sent the current revision, in ms. */
 const bookmarkMs = 10_000;
 
 /** A piece of a table ends with the entry that makes it larger than this, in bytes. */
 const pieceBytes = 256 * 1024;
 
-/** The end of a session may delete more keys than fit a message: above so many, the table is read anew. */
+/**
+ * A change of more keys, as when a session ends, may not fit a message. Watchers then read the
+ * table again.
+ */
 const maxChanged = 1024;
 
 const id = z.int().min(1);
@@ -54,16 +56,16 @@ const isName = (it: unknown) => nameFault(it, "name") === undefined;
 const name = z.string().min(1).max(coordinationLimits.nameLength);
 const [minTtlMs, maxTtlMs] = coordinationLimits.ttlMs;
 
-/** Bytes of commits in one message; the largest transaction has fewer. */
+/** The most bytes of commits in one message. It exceeds the largest transaction. */
 const batchBytes = 4 << 20;
 
-/** Keys that are read by one call. */
+/** The most keys that one call reads. */
 export const maxReads = 1024;
 
-/** Tables that one stream tells of. */
+/** The most tables that one stream watches. */
 export const maxFollowed = 4096;
 
-/** The key and prefix ranges that one stream filters by. */
+/** The most key and prefix ranges that one stream filters by. */
 export const maxRanges = 1024;
 
 /** A stream reports its revision after skipping this many changes outside its ranges. */
@@ -76,7 +78,7 @@ const query = range.extend({
   limit: z.int().min(1).optional(),
 });
 
-/** A caller's waits while nobody leads. */
+/** The backoff of clients while there is no leader. */
 export const pauses = { initial: 20, cap: 500, least: 0.5 };
 
 const passing = new Set([
@@ -93,12 +95,12 @@ const passing = new Set([
   "overloaded",
 ]);
 
-/** True if a call may be made again: whoever was asked did not, or did not say so. */
+/** Whether a call failed for a transient reason, and may be retried. */
 export function isPassing(error: unknown): boolean {
   return passing.has(codeOf(error) ?? "");
 }
 
-/** A list of pairs. A schema for each of them would cost as much as what they ask for. */
+/** A schema for a list of pairs. A Zod schema for each pair would cost as much as serving it. */
 function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean) {
   const isPair = (it: unknown) => Array.isArray(it) && it.length === 2 && isValid(it[0], it[1]);
   return z.custom<[A, B][]>(
@@ -107,44 +109,47 @@ function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean)
   );
 }
 
-/** What came of a commit; of one that held, as most do, the revision alone. */
+/** The outcome of a commit. In the common case that its conditions held, only the revision. */
 type ShortOutcome = CommandOutcome | number;
 const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
 
-/** A {@linkcode TableEntry} without what whoever asked for it knows. */
+/** A {@linkcode TableEntry} without the table and key, which the caller knows. */
 type ShortEntry = readonly [valueBytes: number, created: number, revision: number, session: number];
 
-/** How a group does, as one of its members sees it. */
+/** The status of a Raft group, as one member sees it. */
 export interface GroupStatus extends CoordinationOrigin {
-  /** The leader's node. */
+  /** The leader's node id. */
   readonly leader: string | undefined;
-  /** Its term. */
+  /** The current term. */
   readonly term: number;
-  /** Who belongs to it; only the leader knows who has caught up. */
+  /** The voters and learners. Only the leader knows which have caught up. */
   readonly members: readonly (RaftMember & { readonly isCaughtUp: boolean })[];
 }
 
-/** The definition. */
+/** The service that Raft members offer. */
 export const coordinationService = defineService("mycnet.coordination", {
   version: 3,
   errors: {
-    /** This member does not lead. Nothing was done, or it is to be asked for again. */
+    /** This member is not the leader. Retry on the leader. */
     not_leading: z.object({ leader: z.string().optional() }),
-    /** This member does not remember everything that changed since then. */
+    /** This member's history does not reach back to the requested revision. */
     forgotten: z.object({}),
   },
   methods: {
-    /** Begins a session; its id. */
+    /** Opens a session and returns its id. */
     open: {
       input: z.object({ ttlMs: z.number().min(minTtlMs).max(maxTtlMs) }),
       output: z.number(),
       idempotent: true,
     },
-    /** A session lives: false if it does not. */
+    /** Renews a session. Returns false if it has ended. */
     renew: { input: z.object({ session: id }), output: z.boolean(), idempotent: true },
     /** Ends a session. */
     close: { input: z.object({ session: id }), output: z.null(), idempotent: true },
-    /** Writes: each commit is the session's own number of it, and a packed transaction. */
+    /**
+     * Commits transactions. Each pair is a sequence number within the session and a packed
+     * transaction.
+     */
     commit: {
       input: z.object({
         session: id,
@@ -157,22 +162,24 @@ export const coordinationService = defineService("mycnet.coordination", {
       output: z.custom<ShortOutcome[]>(Array.isArray),
       idempotent: true,
     },
-    /** Keys, each with its table. It answers for the first of them, as many as fit a message; values in a row. */
+    /** Reads [table, key] pairs in order, as many as fit a message. The values are concatenated. */
     read: {
       input: pairs<string, string>(maxReads, (table, key) => isName(table) && isName(key)),
       output: z.custom<{ revision: number; found: (ShortEntry | null)[]; values: Uint8Array }>(),
       idempotent: true,
     },
     /**
-     * A table, in pieces of one revision, since it may be larger than a message. Members of an earlier
-     * release ignore `query`, and `ranges` below, so clients filter as well.
+     * Streams a table in pieces of one revision, since it may be larger than a message. Members of
+     * an earlier release ignore `query`, and `ranges` below, so clients filter as well.
      */
     list: {
       input: z.object({ table: name, query: query.optional() }),
       stream: z.custom<TableView>(),
       idempotent: true,
     },
-    /** What changes in tables after a revision; without entries when it has caught up, and at times after. */
+    /**
+     * Streams the changes after a revision. An empty change marks catching up, and later progress.
+     */
     changes: {
       input: z.object({
         tables: z.array(name).max(maxFollowed),
@@ -182,9 +189,9 @@ export const coordinationService = defineService("mycnet.coordination", {
       }),
       stream: z.custom<TableChange>(),
     },
-    /** How the group does. */
+    /** Returns the group's status. */
     status: { input: z.object({}), output: z.custom<GroupStatus>(), idempotent: true },
-    /** A full node with an empty log offers itself: true if it is, or will be, a member. */
+    /** Asks to add a full node's member. Returns true if it is, or will be, in the group. */
     join: {
       input: z.object({ member: id, node: z.string().refine(isNodeId) }),
       output: z.boolean(),
@@ -193,11 +200,11 @@ export const coordinationService = defineService("mycnet.coordination", {
   },
 });
 
-/** What the handlers stand on. */
+/** The dependencies of {@linkcode coordinationHandlers}. */
 export interface ServiceSetup {
-  /** The member that runs on this node; undefined while it starts anew. */
+  /** Returns this node's member, or undefined while it restarts. */
   readonly member: () => Member | undefined;
-  /** Says who may write which record of a memory. */
+  /** Authorizes writes to the records of memory regions and shards. */
   readonly policy: Policy;
   /** Lets a node join, if it is needed. */
   readonly admit: (member: number, node: string) => boolean;
@@ -209,11 +216,14 @@ type MethodsOf<D> = D extends ServiceDefinition<infer M> ? M : never;
 export function coordinationHandlers(
   { member: running, policy, admit }: ServiceSetup,
 ): Handlers<ServiceDefinition<MethodsOf<typeof coordinationService>>> {
-  /** Bytes that wait for a majority, by who wrote them. */
+  /** Bytes of uncommitted writes, by writer. */
   const undecided = new Shares(defaultRaftConfig.maxUncommittedBytes);
-  /** Bytes of lists under way, by reader: each keeps its entries, whatever is written since. */
+  /**
+   * Bytes of listings in flight, by reader. A listing retains its entries even if they are
+   * overwritten.
+   */
   const listed = new Shares(2 * coordinationLimits.stateBytes);
-  /** Says who leads in place of this member. */
+  /** Runs `work` on the member, and turns {@linkcode NotLeading} into a redirect. */
   const leading = async <T>(work: (member: Member) => T | Promise<T>): Promise<T> => {
     try {
       return await work(present());
@@ -317,7 +327,7 @@ async function commit(
   }
   // A new leader may have yet to learn of the session.
   if (member.state.session(session)?.owner === owner || await member.owns(owner, session)) {
-    // One that lags might refuse as early what the leader has written.
+    // A lagging member might refuse as `early` a write that the leader has committed.
     if (member.state.hasFormerHolders) await member.fresh();
     if (!undecided.take(owner, bytes)) {
       throw new CallError("overloaded", `"${owner}" has too many uncommitted writes`);
@@ -339,7 +349,7 @@ async function commit(
   return commands.map(() => ({ revision, held: false, refused: "no_session" }));
 }
 
-/** Why a transaction is kept out of the log; the others of its message go on. */
+/** Returns the reason to refuse a transaction, if any. The rest of its batch is unaffected. */
 function refusal(
   { state }: Member,
   policy: Policy,
@@ -369,7 +379,7 @@ function refusal(
         return "reserved";
       }
     }
-    // Writers of spores tell two histories apart by themselves, and nodes find the new one by them.
+    // Spore writers tell two histories apart themselves, and nodes need spores to find the new one.
     if (state.hasFormerHolders && value !== undefined && isLockTable(table) && !isOfSpores) {
       return "early";
     }
@@ -392,7 +402,7 @@ async function read(member: Member, keys: readonly [table: string, key: string][
   return { revision: state.revision, found, values: joinBytes(values) };
 }
 
-/** Entries in lists that each fit a message; the last may be empty. */
+/** Splits entries into lists that each fit a message. The last may be empty. */
 function* pieces(entries: readonly TableEntry[]): Generator<TableEntry[], void, undefined> {
   let [piece, bytes]: [TableEntry[], number] = [[], 0];
   for (const entry of entries) {
@@ -429,7 +439,7 @@ async function* changes(
 ): AsyncGenerator<TableChange, void, undefined> {
   using watcher = member.watch(tables, signal);
   let [at, told, skipped] = [after, after, 0];
-  /** With this revision it has caught up; Infinity once that was said. */
+  /** The revision at which the stream has caught up. Infinity once that has been reported. */
   let present = member.state.revision;
   for (let isQuiet = false; !signal.aborted;) {
     if (member.isClosed) throw new CallError("unavailable", "this Raft member is stopping");
@@ -453,9 +463,9 @@ async function* changes(
     if (at >= present || !hasMoved && (present < Infinity || isQuiet && at > told)) {
       [present, isQuiet] = [Infinity, false];
       yield { revision: told = at, entries: [] };
-      continue; // The wait must begin in the turn of the last look.
+      continue; // The wait must start in the same turn as the last check.
     }
-    if (hasMoved) continue; // There may be more, also since whoever reads took his time.
+    if (hasMoved) continue; // More changes may have arrived while the consumer was reading.
     const waited = await watcher.changed(bookmarkMs);
     isQuiet = waited.isQuiet;
     at = Math.max(at, waited.unchanged); // Other tables may have filled all the history meanwhile.

@@ -17,13 +17,16 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { coordinationService } from "./service.ts";
 import { isAwaited, Wait } from "./wait.ts";
 
-/** How long a session lives without its node, in ms: what a lock of a dead holder costs the next one. */
+/** The session TTL, in ms: how long the locks of a dead node stay held. */
 export const ttlMs = 10_000;
-/** For what must pass large writes, and still waits for what the socket holds. A lease outlasts one such try. */
+/**
+ * Options for calls that must overtake large writes. They still wait for the socket's buffer. A
+ * lease outlasts one attempt.
+ */
 export const urgently = { priority: "critical", timeout: 3500 } as const;
-/** Commits in one message, in bytes, unless one is larger: the group works on one while the next is made. */
+/** The target size of a batch, in bytes. The group processes one batch while the next is built. */
 const usualBatchBytes = 56 * 1024;
-/** No more is sent while so many bytes are unanswered: reads queue behind them. */
+/** The most unanswered bytes in flight. It is bounded because reads queue behind them. */
 const windowBytes = 1 << 20;
 export interface Commit {
   readonly transaction: Transaction;
@@ -55,19 +58,19 @@ export class Session extends OwnLease {
   readonly id: number;
   readonly #client: Client<typeof coordinationService>;
   readonly #group: SessionOwner;
-  /** The number that the next commit goes out with. */
+  /** The sequence number of the next commit. */
   #next = 1;
-  /** Messages without an answer, oldest first. */
+  /** Unanswered batches, oldest first. */
   readonly #batches: Batch[] = [];
-  /** What they take, in bytes. */
+  /** The total size of `#batches`, in bytes. */
   #sentBytes = 0;
-  /** Commits that have yet to go out: at the end of this turn, or when the group takes more of them. */
+  /** Commits to send at the end of this turn, or when the window has room. */
   #gathered: Commit[] = [];
-  /** Some of those may have been given up. */
+  /** `#gathered` may contain abandoned commits. */
   #hasGivenUp = false;
   /**
-   * A commit below this number was given up, and may be on its way. Nothing more goes out until `answered`
-   * has the group refuse it: it must not be written after what takes it back.
+   * A commit below this number was abandoned and may be in flight. Nothing is sent until `answered`
+   * makes the group refuse it, so that it cannot be applied after a later commit that undoes it.
    */
   #barrier = 0;
   readonly #gaveUp = () => {
@@ -95,7 +98,7 @@ export class Session extends OwnLease {
     void this.#renew();
   }
 
-  /** Writes, as soon as somebody leads. Its wait fails with `lease_lost` if this ends first. */
+  /** Queues a commit. Its wait fails with `lease_lost` if the session ends first. */
   add(commit: Commit): void {
     this.#gathered.push(commit);
     commit.wait.failed = this.#gaveUp;
@@ -129,7 +132,7 @@ export class Session extends OwnLease {
     });
   }
 
-  /** The lowest number that anybody still waits for. */
+  /** The lowest sequence number that a caller still waits for. */
   get #oldest(): number {
     for (const { first, commits } of this.#batches) {
       const at = commits.findIndex(isAwaited);
@@ -138,7 +141,7 @@ export class Session extends OwnLease {
     return this.#next;
   }
 
-  /** Sends what was asked for and the group takes. */
+  /** Sends as many queued commits as the window allows. */
   #send(): void {
     if (this.#hasGivenUp) this.#gathered = this.#gathered.filter(isAwaited);
     this.#hasGivenUp = false;
@@ -179,14 +182,18 @@ export class Session extends OwnLease {
     this.#sentBytes -= bytes;
     if (orphans.length > 0) this.end("the Raft group ended it");
     for (const commit of orphans.filter(isAwaited)) {
-      // What came of an earlier attempt is forgotten with the session: the next might write it twice.
+      // An earlier attempt's outcome is lost with the session, so a new session might apply it
+      // twice.
       if (batch.attempts > 1) commit.wait.fail(this.signal.reason);
       else this.#group.submit(commit);
     }
     this.#sendSoon();
   }
 
-  /** Asks one member, and tells the callers. @returns the commits that found this session ended. */
+  /**
+   * Sends a batch once and answers its callers. @returns the commits refused because the session
+   * has ended.
+   */
   async #attempt(batch: Batch, to: CallOptions): Promise<Commit[]> {
     const { first, commits: all } = batch;
     batch.attempts++;
@@ -203,7 +210,8 @@ export class Session extends OwnLease {
     }, to);
     const orphans: Commit[] = [];
     asked.forEach((commit, i) => {
-      // One that was given up is refused if a later one overtook it, which says nothing of the session.
+      // An abandoned commit is refused if a later one overtook it, even though the session is
+      // alive.
       if (!isAwaited(commit)) return;
       const it = outcomes[i];
       const { held, revision, refused }: CommandOutcome = typeof it === "number"
@@ -218,7 +226,7 @@ export class Session extends OwnLease {
   }
 }
 
-/** What a caller is told of a refusal; undefined: nothing, since another session may write it. */
+/** Maps a refusal to an error. Undefined if the commit can be retried in another session. */
 function errorFor(refused: CommandRefusal): Error | undefined {
   if (refused === "full") {
     return new MycnetError(

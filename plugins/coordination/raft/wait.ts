@@ -1,13 +1,13 @@
 /** A caller's pending request to the Raft group. */
 
 /**
- * One caller's wait for the group: it ends with the answer, its time, or its signal. It is one promise
- * and no AbortSignal, since making and aborting that costs many times what the rest of a write does.
+ * A pending request, which ends with its answer, its timeout or its signal. It has a promise and no
+ * AbortSignal, because creating and aborting a signal costs many times the rest of a write.
  */
 export class Wait<T> {
   place = -1;
   readonly promise: Promise<T>;
-  /** Set by whoever keeps it at the moment, to forget it when it fails. */
+  /** Called on failure. The wait's current holder sets it in order to drop its reference. */
   failed: ((reason: unknown) => void) | undefined;
   #resolve!: (value: T) => void;
   #reject!: (reason: unknown) => void;

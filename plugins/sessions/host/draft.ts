@@ -36,7 +36,7 @@ export class Effects {
   }
 }
 
-/** What a draft needs to know of its session type. */
+/** The settings of a session type that a draft needs. */
 export interface DraftOwner {
   readonly definition: SessionDefinition;
   readonly host: Pick<Host, "wallTime" | "log">;

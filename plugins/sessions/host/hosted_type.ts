@@ -33,7 +33,7 @@ const minShardBudgetBytes = 32 * 1024;
 const defaultShards = 32;
 const reportedHotKeys = 10;
 
-/** What a hosted type needs from its node. */
+/** The dependencies of a hosted session type. */
 export interface HostParts extends TransactionParts {
   readonly services: Services;
   readonly log: ReplicationLog;

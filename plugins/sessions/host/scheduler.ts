@@ -41,7 +41,7 @@ const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
 /** A timer has no caller who could cancel it. */
 const neverAborted = new AbortController().signal;
 
-/** What the scheduler of a term works with. */
+/** The dependencies of a term's scheduler. */
 export interface SchedulerParts {
   readonly type: SessionType;
   readonly term: Term;

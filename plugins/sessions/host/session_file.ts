@@ -15,7 +15,7 @@ const rebuiltName = `${fileName}.new`;
 const scrubEveryMs = 24 * 60 * 60_000;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
-/** What a {@linkcode SessionFile} needs. */
+/** The dependencies of {@linkcode SessionFile}. */
 export interface SessionFileParts {
   readonly host: Host;
   readonly databases: Databases;

@@ -15,7 +15,7 @@ import { HostedType, type TypeStatistics } from "./hosted_type.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
 
-/** What the host needs from its node. */
+/** The dependencies of {@linkcode SessionHost}. */
 export interface NodeParts extends TransactionParts {
   readonly host: Host;
   readonly services: Services;

@@ -14,7 +14,7 @@ import type { ShardCopy } from "./shard_copy.ts";
 import { Subscriptions } from "./subscriptions.ts";
 import { Term } from "./term.ts";
 
-/** What all shards of a type share. */
+/** The dependencies that all shards of a type share. */
 export interface ShardParts
   extends
     TransactionParts,
@@ -22,7 +22,7 @@ export interface ShardParts
   readonly deadlines: Deadlines;
 }
 
-/** What exists only while this node is the shard's primary. */
+/** The state that exists only while this node is the shard's primary. */
 export interface Primary {
   readonly term: Term;
   readonly calls: Calls;

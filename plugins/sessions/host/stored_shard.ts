@@ -9,7 +9,7 @@ import { ShardTable } from "./shard_table.ts";
 
 const resealBytes = 1024 * 1024;
 
-/** What a checkpoint stores besides the rows. */
+/** The data that a checkpoint stores besides the rows. */
 export interface Checkpoint {
   /** The last log entry that the rows reflect. 0 while a snapshot is being loaded. */
   readonly sequence: number;

@@ -34,7 +34,7 @@ import {
 
 const keyed: ProgramClientOptions = { keyed: true };
 
-/** What `tx.session` needs from its node. */
+/** The dependencies of `tx.session`. */
 export interface BranchParts {
   readonly host: Host;
   readonly services: Services;

@@ -17,7 +17,7 @@ const rememberedCommits = 256;
 /** The one row that sessions share: the highest event number of deleted sessions. */
 const eventFloorRow = "floor";
 
-/** What subscribers are told when a call's changes commit. */
+/** The notification for subscribers when a call's changes commit. */
 export type Notice = readonly [key: string, last: number, events: Uint8Array[], deleted: boolean];
 
 /** A transaction's changes to one shard. */

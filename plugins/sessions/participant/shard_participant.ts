@@ -36,14 +36,14 @@ const maxBranchBytes = 3 * 1024 * 1024;
 const markGraceMs = 10_000;
 const noResult = new Uint8Array();
 
-/** What shards need from the sessions plugin to take part in transactions. */
+/** The dependencies that shards need to take part in transactions. */
 export interface TransactionParts {
   readonly transactions: LiveList<Transactions>;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
 
-/** What the participant of a term works with. */
+/** The dependencies of a term's participant. */
 export interface ParticipantParts extends TransactionParts {
   readonly type: SessionType;
   readonly term: Term;

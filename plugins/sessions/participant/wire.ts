@@ -1,5 +1,5 @@
 /**
- * What a coordinator and a shard's primary exchange.
+ * The messages between a transaction's coordinator and a shard's primary.
  *
  * A transaction's calls to one shard are sent one at a time, each with a header in
  * `SessionCall.transaction`. Prepare, commit and abort are calls of one more method of the session

@@ -24,7 +24,7 @@ export interface PostgresTransaction {
   ): Promise<PostgresResult<Row>>;
 }
 
-/** What the branches of a participant share. */
+/** The state that the branches of a participant share. */
 export interface Database {
   readonly name: string;
   readonly pool: Pool;
@@ -36,7 +36,7 @@ export interface Database {
   readonly held: Map<string, { connection?: Connection; readonly position?: LogPosition }>;
 }
 
-/** What the server has reported at the start of a transaction. */
+/** The values that the server reported at the start of a transaction. */
 interface Started {
   readonly server: Server;
   readonly id: string;

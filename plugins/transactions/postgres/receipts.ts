@@ -27,7 +27,7 @@ export interface LogPosition {
   readonly lsn: string;
 }
 
-/** What a server reveals about itself. */
+/** A server's identity and timeline, as far as it reveals them. */
 export interface Server {
   /** Its system identifier, or "". Another cluster may use the participant's name for another. */
   readonly id: string;
