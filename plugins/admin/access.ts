@@ -1,14 +1,17 @@
 /**
- * Who asks, and what they may.
+ * Authentication and scopes for the admin endpoint.
  *
- * A token has a name and a scope. One that stands in a file is read again while the node runs, so it
- * is rotated by writing the file, and revoked by removing it.
+ * A token has a name and a scope. Token files are reloaded while the node runs, so a token is
+ * rotated by writing its file and revoked by removing the file.
  *
- * A browser never holds a token. Whoever has one asks for a code, which is good once and for ten
- * minutes, and the page exchanges it for a cookie. The cookie is its own scope and end, signed with
- * that token: nothing is kept of it here, it outlasts a restart, and it ends with the token. Browsers
- * send cookies to all ports of a host, and for any page of the same site, so a cookie counts only if
- * nothing says that another origin asks, and for a change only if `Origin` says that this one does.
+ * A browser never holds a token. A token's holder requests a single-use code that is valid for ten
+ * minutes, and the page exchanges the code for a cookie. The cookie contains its scope and expiry,
+ * signed with the token. It therefore needs no server-side state, survives a restart, and is
+ * revoked with the token.
+ *
+ * Browsers send cookies to all ports of a host, and from any page of the same site. A cookie is
+ * therefore rejected if a header indicates another origin, and a mutating request must have this
+ * endpoint as its `Origin`.
  */
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import { createHmac, hash, timingSafeEqual } from "node:crypto";
@@ -17,19 +20,22 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { makeToken } from "../shared/http/token_files.ts";
 
-/** The name of the node's own token, which operates and is held to no rate. */
+/** The name of the node's own token, which has the scope `operate` and no rate limit. */
 export const ownToken = "admin";
 const codeMs = 10 * 60_000;
 const maxCodes = 64;
 const cookieSeconds = 12 * 3600;
 
-/** Whose token it is, and what it may. */
+/** The name and scope of an authenticated token. */
 export interface Grant {
   readonly name: string;
   readonly scope: AdminScope;
 }
 
-/** Whose requests and streams are counted: a cookie that only reads takes nothing from its operator. */
+/**
+ * Returns the key for request and stream limits. It includes the scope, so that a read-only cookie
+ * does not use up its operator's limits.
+ */
 export function accountOf({ name, scope }: Grant): string {
   return `"${name}" (${scope})`;
 }
@@ -56,12 +62,12 @@ export class Access {
     this.#rate = new RateLimiter(rate);
   }
 
-  /** These tokens hold from now on, and no others. */
+  /** Replaces the set of valid tokens. */
   take(tokens: readonly (Grant & { readonly token: string })[]): void {
     this.#keys = tokens.map(({ name, scope, token }) => ({ name, scope, digest: digestOf(token) }));
   }
 
-  /** @throws `unauthenticated`; `permission_denied` for a cookie that another origin has sent. */
+  /** @throws `unauthenticated`, or `permission_denied` for a cookie in a cross-origin request. */
   check({ headers, method }: Pick<Request, "headers" | "method">): Grant {
     const header = headers.get("authorization");
     if (header !== null) {
@@ -83,7 +89,7 @@ export class Access {
     return { name, scope: scope === "operate" ? key.scope : "read" };
   }
 
-  /** As {@linkcode check}; undefined for whoever is refused. */
+  /** Like {@linkcode check}, but returns undefined instead of throwing. */
   grantOf(request: Pick<Request, "headers" | "method">): Grant | undefined {
     try {
       return this.check(request);
@@ -105,9 +111,9 @@ export class Access {
     throw Object.assign(error, { details: { retryAfterMs } });
   }
 
-  /** A code for a browser, which may then do what the request's token may, or only read. */
+  /** Creates a sign-in code for a browser, with the scope of the request's token or with `read`. */
   invite(request: Request, scope: AdminScope | undefined): string {
-    // Or else a cookie could be renewed for ever.
+    // Otherwise a cookie could be renewed indefinitely.
     if (!request.headers.has("authorization")) {
       throw signedOut("a sign-in code can only be requested with a bearer token");
     }
@@ -121,7 +127,9 @@ export class Access {
     return code;
   }
 
-  /** `Set-Cookie` for a request's `Mycnet-Code`, or with DELETE that which signs out. */
+  /**
+   * Returns the `Set-Cookie` value for a request's `Mycnet-Code`. For DELETE, it clears the cookie.
+   */
   cookieFor(request: Request): string {
     checkOrigin(request);
     const secure = request.headers.get("origin")!.startsWith("https:") ? "; Secure" : "";

@@ -57,7 +57,7 @@ function pattern(path: string): string {
   return path === "/" ? "/*" : `${path}/*`;
 }
 
-/** True if some request could go to both. */
+/** True if a request could match both mount points. */
 function overlap(a: string, b: string): boolean {
   const under = (inner: string, outer: string) =>
     outer === "/" || inner === outer || inner.startsWith(`${outer}/`);
@@ -330,7 +330,7 @@ export class AdminApp {
     try {
       response.headers.set("x-request-id", requestId);
     } catch {
-      // The headers of a plugin's redirect, or of what it fetched, cannot be changed.
+      // The headers of a redirect or of a fetched response are immutable.
     }
     return response;
   }

@@ -1,4 +1,4 @@
-/** Reads the call that a request asks the route of. */
+/** Parses the description of a call in a request to explain its route. */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { RouteOptions } from "../../core/contracts/services.ts";

@@ -1,7 +1,7 @@
 /**
- * What happens to the node, as server-sent events: GET /api/v1/network/events.
- * Each `item` is one NodeEvent; a client that reads too slowly misses the oldest
- * and is told so by one of type `lagged`.
+ * The route GET /api/v1/network/events, which streams the node's events as server-sent events. Each
+ * `item` is one NodeEvent. A slow client misses the oldest events and receives a `lagged` event
+ * instead.
  */
 import type { NodeState } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -12,20 +12,20 @@ import { eventHeaders, eventStream } from "../shared/http/event_stream.ts";
 import { problemOf } from "../shared/http/problem.ts";
 import { type AdminRoute, route } from "../shared/http/router.ts";
 
-/** Clients that listen at a time. */
+/** The maximum number of concurrent event streams. */
 export const maxListeners = 64;
 
-/** What the route needs. */
+/** The dependencies of the route. */
 export interface EventsRouteParts {
   readonly host: Host;
   readonly access: Pick<Access, "check">;
-  /** What membership says of a node. */
+  /** Returns a node's membership state. */
   readonly stateOf: (id: string) => NodeState | undefined;
   /** Aborts when the endpoint stops. */
   readonly signal: AbortSignal;
 }
 
-/** The route. */
+/** Creates the route. */
 export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts): AdminRoute {
   let listeners = 0;
   return route("GET", "/api/v1/network/events", {

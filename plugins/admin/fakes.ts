@@ -1,4 +1,7 @@
-/** What the tests of admin and of what hangs on it share: a node without a network. */
+/**
+ * Test fixtures for the admin plugin and the plugins that add routes to it: a node without a
+ * network.
+ */
 import { z } from "zod";
 import { type Admin, admin, type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
 import {
@@ -25,7 +28,7 @@ import { adminPlugin } from "./plugin.ts";
 /** The token of every test. */
 export const token = "0123456789abcdef-test";
 
-/** A peer that is alive, with one link, except for what is said. */
+/** Creates a live peer with one link. `other` overrides its fields. */
 export function peer(id: string, other: Partial<PeerInfo> = {}): PeerInfo {
   return {
     id,
@@ -69,7 +72,7 @@ export function peer(id: string, other: Partial<PeerInfo> = {}): PeerInfo {
   };
 }
 
-/** Peers that were told to a test. */
+/** A list of peers that the test fills. */
 export class FakePeers {
   readonly known: PeerInfo[] = [];
 
@@ -83,12 +86,12 @@ export class FakePeers {
   }
 }
 
-/** What a test may change while the node runs. */
+/** Node state that a test can change while the node runs. */
 export class FakeNode {
   readonly peers = new FakePeers();
   readonly logged: { level: string; message: string; fields: LogFields }[] = [];
   readonly left: string[] = [];
-  /** Which seeds answer, and who answers there. */
+  /** The node id at each reachable seed address. */
   readonly reachable = new Map<string, string>();
   ready = true;
   health: NodeHealth = { status: "healthy", reasons: [], reports: {} };
@@ -150,7 +153,7 @@ export class FakeNode {
   }
 }
 
-/** A plugin that hangs one group of routes on admin. */
+/** Creates a plugin that contributes one group of admin routes. */
 export function routesPlugin(name: string, group: AdminRoutes): Plugin<AdminRoutes> {
   return definePlugin({
     name,
@@ -173,7 +176,7 @@ export class AdminFixture implements AsyncDisposable {
   }));
   readonly #parts: Entry[] = [];
 
-  /** Makes the node run with these plugins beside admin. */
+  /** Runs the node with the admin plugin and `more`. */
   async run(config: object, more: readonly Entry[] = []): Promise<Admin> {
     if (this.#parts.length === 0) {
       const { node } = this;
@@ -201,7 +204,7 @@ export class AdminFixture implements AsyncDisposable {
     return this.kernel.get(admin);
   }
 
-  /** {@linkcode run} as a pure application. */
+  /** Like {@linkcode run}, without a socket. */
   runPure(more: readonly Entry[] = [], config: object = {}): Promise<Admin> {
     return this.run({ listen: false, token, ...config }, more);
   }
@@ -211,14 +214,14 @@ export class AdminFixture implements AsyncDisposable {
   }
 }
 
-/** Asks with the token. */
+/** Sends a request with the test token. */
 export function ask(app: Admin, path: string, init: RequestInit = {}): Promise<Response> {
   const headers = new Headers(init.headers);
   if (!headers.has("authorization")) headers.set("authorization", `Bearer ${token}`);
   return app.fetch(new Request(`http://localhost${path}`, { ...init, headers }));
 }
 
-/** A JSON body. */
+/** Returns the options of a POST request with a JSON body. */
 export function post(body: unknown): RequestInit {
   return {
     method: "POST",

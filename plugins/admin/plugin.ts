@@ -1,15 +1,14 @@
 /**
- * The plugin `admin`: a node's HTTP endpoint for people, scripts and the
- * command line.
+ * The `admin` plugin: a node's HTTP endpoint for operators, scripts and the command line.
  *
- * Theory of operation. It listens on loopback and asks for a bearer token,
- * always: the token is configured, or stands in a file that `mycnet init`
- * made, or is made here on first start. Beyond loopback it listens only when
- * told `insecure: true`, since HTTP shows the token to whoever is on the path.
- * Other plugins hang groups of routes on it by contributing `adminRoutes`; it
- * needs none of them, and neither do they need it. Whatever it tells is read
- * when asked. Where it listens is noted in the state folder, by which the
- * command line finds the node. With `listen: false` it is a pure application.
+ * - It always requires a bearer token. The token is configured, read from the file that
+ *   `mycnet init` created, or generated at the first start.
+ * - It listens on loopback. Other addresses require `insecure: true`, because plain HTTP exposes
+ *   the token to the network.
+ * - Other plugins add routes by contributing `adminRoutes`. Neither side depends on the other.
+ * - Responses are computed on request.
+ * - Its address is written to the state folder, where the command line finds it.
+ * - With `listen: false` it opens no socket and serves only in-process requests.
  */
 import { resolve } from "node:path";
 import { z } from "zod";
@@ -117,7 +116,7 @@ const config = z.strictObject({
   });
 });
 
-/** The token by the configuration, the file, or chance. */
+/** Returns the admin token: configured, read from a file, or generated. */
 async function tokenOf(
   host: Host,
   { token, tokenPath, listen }: z.output<typeof config>,
@@ -125,15 +124,17 @@ async function tokenOf(
 ): Promise<string> {
   if (token !== undefined) return token;
   if (tokenPath !== undefined) return await loadToken(host, resolve(baseDir, tokenPath));
-  // Without a socket nobody comes from outside, and the simulator has no files.
+  // Without a socket there are no outside clients, and the simulator has no files.
   if (!listen) return makeToken(host);
   const own = await loadToken(host, adminTokenPath(stateDir, id), true);
-  // Where it cannot be written, neither could the token, which was said.
+  // If this write fails, so did the token's, which has been logged.
   await ignoreFolder(stateDir).catch(() => {});
   return own;
 }
 
-/** Gives `access` the tokens. From the first request on, their files are read every second. */
+/**
+ * Loads the tokens into `access`. After the first request, their files are reloaded every second.
+ */
 async function keepTokens(
   scope: Scope<z.output<typeof config>, Needs>,
   settings: Settings,
@@ -157,11 +158,11 @@ async function keepTokens(
   );
   access.take([own, ...others]);
   if (!config.listen) return;
-  // What is wrong with a file was said at the start.
+  // Problems with a file were logged at startup.
   const read = (path: string) =>
     readToken({ log: createLogger(() => {}) }, path).catch(() => undefined);
   const reload = async () => {
-    // Without its file the node's own holds on: or else nobody could ask any more.
+    // Keep the node's own token if its file is gone. Otherwise every client could be locked out.
     own.token = config.token ?? await read(ownPath) ?? own.token;
     for (const it of others) it.token = await read(it.path) ?? "";
     access.take([own, ...others.filter(({ token }) => token !== "")]);
@@ -176,22 +177,24 @@ async function keepTokens(
   scope.own({ [Symbol.asyncDispose]: async () => await firstRead?.then(() => polling) });
 }
 
-/** The first of a list that changes. */
+/** Returns the current first element of a live list. */
 function first<T>(list: LiveList<T>): T | undefined {
   for (const value of list) return value;
   return undefined;
 }
 
-/** A wildcard is no address to dial; from this machine loopback reaches it. */
+/**
+ * Formats a bound address for local clients. A wildcard cannot be dialled, so it becomes loopback.
+ */
 function reachable({ host, port }: HostPort): string {
   const loopback = host.includes(":") ? "::1" : "127.0.0.1";
   return formatHostPort(isWildcard(host) ? loopback : host, port);
 }
 
-/** How long the answer to a join waits for gossip to have met the cluster, in ms. */
+/** How long a join request waits for gossip membership to learn of the cluster, in ms. */
 const introductionMs = 2000;
 
-/** The plugin. */
+/** The `admin` plugin, which serves the node's HTTP admin endpoint. */
 export const adminPlugin: Plugin<Admin> = definePlugin({
   name: "admin",
   summary:

@@ -1,7 +1,4 @@
-/**
- * What the endpoint tells of the network, computed from what the node knows
- * when it is asked. Nothing is kept here.
- */
+/** Computes the admin endpoint's network summaries from the node's current state. Stateless. */
 import type { Delivery } from "../../core/contracts/messenger.ts";
 import type { HealthStatus, NodeHealth } from "../../core/contracts/telemetry.ts";
 import type { NodeControl, Settings } from "../../core/contracts/node.ts";
@@ -13,13 +10,15 @@ import type { Views } from "../../core/contracts/views.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { currentRelease } from "../shared/release.ts";
 
-/** What the routes ask. Parts that may come and go are read anew each time. */
+/**
+ * The node state that the routes read. Plugins can be replaced, so they are looked up on each use.
+ */
 export interface NodeView {
   readonly settings: Settings;
   readonly control: NodeControl;
   /** Wall-clock time in ms. */
   wallTime(): number;
-  /** True if what the node keeps on disk is encrypted. */
+  /** True if the node's files are encrypted at rest. */
   encrypted(): boolean;
   /** True if the key is used only for secrets and messages. */
   secretsOnly(): boolean;
@@ -31,11 +30,14 @@ export interface NodeView {
   stalls?(): StallSummary | undefined;
 }
 
-/** What the endpoint has besides. */
+/** The additional state that only the admin endpoint reads. */
 export interface EndpointView extends NodeView {
   delivery(): Delivery | undefined;
   views(): Views | undefined;
-  /** Resolves once membership knows a node that was linked a moment ago, and by it the others; after two seconds in any case. */
+  /**
+   * Resolves once membership knows a newly linked node, and through it the others, or after two
+   * seconds.
+   */
   introduced(id: string): Promise<void>;
 }
 
@@ -50,12 +52,14 @@ export interface NetworkHealth {
   readonly unhealthyNodes: readonly string[];
 }
 
-/** True for a node of which others speak and that never came: it may have left before this one began. */
+/**
+ * True for a node known only from other nodes' reports. It may have left before this node started.
+ */
 export function isHearsay({ state, links, lastSeen }: PeerInfo): boolean {
   return state === "joining" && links.length === 0 && lastSeen === 0;
 }
 
-/** A peer that left on purpose is no trouble. */
+/** True if a peer is failing. A peer that left gracefully is not. */
 function isTrouble(peer: PeerInfo): boolean {
   return peer.state !== "left" && (peer.state !== "alive" || peer.health !== "healthy");
 }
@@ -65,7 +69,7 @@ function troubleOf({ state, health, vitals }: PeerInfo): string {
   return vitals?.reason === undefined ? health : `${health}, ${vitals.reason}`;
 }
 
-/** What nodes that are there say themselves of services that are not well on them. */
+/** Lists the service problems that live nodes report about themselves. */
 function servicesInTrouble({ services }: NodeView, nodes: readonly PeerInfo[]): string[] {
   const isThere = (id: string) => nodes.some((it) => it.id === id && it.state === "alive");
   return (services()?.records() ?? []).flatMap(({ node, troubles = {} }) =>
@@ -140,13 +144,13 @@ function edge(from: string, to: string, link: LinkInfo): Record<string, unknown>
   };
 }
 
-/** Members that are there, as far as this node knows; itself included. */
+/** Counts the alive and suspect members, including this node. */
 export function clusterSize(view: NodeView): number {
   const others = view.peers()?.list() ?? [];
   return 1 + others.filter(({ state }) => state === "alive" || state === "suspect").length;
 }
 
-/** Members and the links that this node has to them; and who reaches whom in the whole cluster. */
+/** Returns the members, this node's links to them, and reachability across the cluster. */
 export async function topology(view: EndpointView): Promise<Record<string, unknown>> {
   const { reach = {}, halfConnected = [], links = [] } = await view.views()?.cluster() ?? {};
   const { settings, control } = view;

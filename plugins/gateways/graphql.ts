@@ -1,10 +1,10 @@
 /**
- * The plugin `graphql`: the cluster's views at `/graphql` of the admin endpoint.
+ * The `graphql` plugin: serves the cluster's views at `/graphql` on the admin endpoint.
  *
- * Theory of operation. Admin says who asks: a token that reads may query and subscribe, one that
- * operates may mutate. Resolvers (graphql/schema.ts) keep nothing; they read what REST reads. A
- * document is weighed as it is parsed (graphql/cost.ts), and graphql-yoga speaks HTTP and
- * server-sent events (graphql/endpoint.ts).
+ * The admin plugin authenticates requests. The scope `read` allows queries and subscriptions, and
+ * `operate` allows mutations. Resolvers (graphql/schema.ts) are stateless and read the same data as
+ * the REST routes. A document's cost is checked when it is parsed (graphql/cost.ts). graphql-yoga
+ * handles HTTP and server-sent events (graphql/endpoint.ts).
  */
 import { z } from "zod";
 import { admin, type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
@@ -18,7 +18,7 @@ import {
   type Plugin,
 } from "../../core/kernel/plugin.ts";
 
-/** The GraphQL endpoint, as a group of admin's routes. */
+/** The GraphQL endpoint, as a group of admin routes. */
 export const graphql: Capability<AdminRoutes> = capability("graphql");
 
 /** The plugin. */
@@ -39,9 +39,9 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
     maxSubscriptions: z.int().min(1).max(10_000).default(128)
       .describe("Maximum concurrent subscriptions. One token may use at most half."),
   }).meta({ "x-remote": ["maxDepth", "maxCost", "maxSubscriptions"] }),
-  permissions: () => ({ env: ["DEBUG", "NODE_ENV"] }), // The libraries look at them.
+  permissions: () => ({ env: ["DEBUG", "NODE_ENV"] }), // Read by the libraries.
   async setup({ host, config, needs: { views, settings, control }, signal, contribute }) {
-    // Not above: `mycnet schema` loads every plugin, and has no use for the libraries.
+    // Imported lazily: `mycnet schema` loads every plugin and does not need the libraries.
     const { endpoint } = await import("./graphql/endpoint.ts");
     const fetch = endpoint({ host, views, control, self: settings.id }, config, signal);
     const routes: AdminRoutes = {

@@ -1,6 +1,6 @@
 /**
- * The plugin `http-gateway`: every service, for those who operate the node, under `/services` of
- * its admin endpoint. `mycnet call` and the dashboard go this way; clients have public.ts.
+ * The `http-gateway` plugin: exposes every service to operators under `/services` on the admin
+ * endpoint. `mycnet call` and the dashboard use it. Application clients use public.ts.
  */
 import { z } from "zod";
 import {
@@ -22,7 +22,7 @@ import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls, limitsConfig } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
 
-/** A gateway: the group of routes that it hangs on admin. */
+/** The HTTP gateway, as a group of admin routes. */
 export const gateway: Capability<AdminRoutes> = capability("gateway");
 
 function operator(visitor: AdminVisitor): Caller {
@@ -42,7 +42,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
   name: "http-gateway",
   summary: "Exposes service calls over HTTP under /services on the admin endpoint.",
   provides: gateway,
-  // The endpoint outlives the gateway, so that what is under way can still be answered.
+  // The endpoint outlives the gateway, so that in-flight calls can still be answered.
   needs: { services, endpoint: live(admin) },
   config: z.strictObject(limitsConfig).meta({
     "x-remote": ["maxCalls", "maxBodyBytes", "drainTimeout"],

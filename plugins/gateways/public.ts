@@ -1,13 +1,13 @@
 /**
- * The plugin `public-gateway`: the services that are named, for browsers and whatever else speaks
- * HTTP, at an address of its own.
+ * The `public-gateway` plugin: exposes selected services to browsers and other HTTP clients on a
+ * separate address.
  *
- * Theory of operation. It shares neither port nor token with admin, so that nothing which
- * administers is ever within a client's reach. public/access.ts says who a request is of and what
- * that client sees; http/calls.ts makes the call. `/readyz` is for balancers in front. A changed
- * configuration counts from the next request on; only another address, other paths of
- * certificates or another bound on connections (public/front.ts) start the plugin anew.
- * public/listener.ts opens and closes the port.
+ * It shares no port or token with the admin endpoint, so clients can never reach administration.
+ * public/access.ts authenticates and authorizes requests, http/calls.ts makes the calls, and
+ * public/listener.ts opens and closes the port. `/readyz` is for load balancers.
+ *
+ * Configuration changes apply from the next request. Only a change of the address, the certificate
+ * paths or the connection limit (public/front.ts) restarts the plugin.
  */
 import { resolve } from "node:path";
 import { tokenFiles } from "../shared/http/token_files.ts";
@@ -41,7 +41,7 @@ function tokenPaths({ tokens }: Config): string[] {
   return Object.values(tokens).flatMap((it) => it.tokenPath ?? []);
 }
 
-/** What answers requests, and counts them. It never rejects. */
+/** Creates the request handler, which counts responses by status and never rejects. */
 function answering(scope: GatewayScope, calls: HttpCalls, access: () => Access): Answer {
   const { control, settings: { id: node_id } } = scope.needs;
   const log = new RareLog(scope.host);
@@ -132,13 +132,14 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     if (config.tls) scope.contribute(privatePaths, resolve(baseDir, config.tls.keyPath));
     let closed: Promise<void> | undefined;
     const close = () => closed ??= listener.close();
-    // A removed node can serve nobody, and a proxy moves on only from a closed port.
+    // A removed node cannot serve calls, and a proxy fails over only from a closed port.
     const closeIfRemoved = () => {
       if (scope.needs.control.health().reports.removal?.status === "unhealthy") void close();
     };
     scope.own(host.on(nodesRemoved, closeIfRemoved));
     closeIfRemoved();
-    // After the listener, so that it runs first and the last answers still leave.
+    // Registered after the listener, so that it is disposed first and the last responses can be
+    // sent.
     scope.own({
       async [Symbol.asyncDispose]() {
         await close();

@@ -1,34 +1,34 @@
 /**
- * A bag: what is under way, to be found again only all at once.
+ * An intrusive, unordered set for in-flight items, with insertion, removal and iteration but no
+ * lookup.
  *
- * Members come and go by the hundred thousand a second. A Set rebuilds its
- * table under such churn, and its old tables, each pointing to the next, keep
- * their members from being collected for long. A bag is one array; a member
- * knows its place, and the last one fills the gap of one that leaves.
+ * Hundreds of thousands of members are added and removed per second. Under such churn a Set
+ * rebuilds its table, and the chain of old tables keeps members from being collected for a long
+ * time. This set is one array: each member stores its index, and removal moves the last member into
+ * the gap.
  */
 
-/** What can be in a bag; in one at a time. */
+/** An item that can be in one set at a time. */
 export interface Member {
-  /** Its place, kept by the bag; -1 outside of it. */
+  /** The member's index, maintained by the set. -1 outside a set. */
   place: number;
 }
 
-/** Members in no order. As many as its users put into it: they mind the bound. */
+/** An unordered set of members. It is unbounded, so its users must limit its size. */
 export class Bag<T extends Member> implements Iterable<T> {
   readonly #members: T[] = [];
 
-  /** How many there are. */
   get size(): number {
     return this.#members.length;
   }
 
-  /** Puts one in that is in no bag. */
+  /** Adds a member, which must not be in any set. */
   add(member: T): void {
     member.place = this.#members.length;
     this.#members.push(member);
   }
 
-  /** Takes one out; nothing happens if it is in none. */
+  /** Removes a member. Does nothing if it is in no set. */
   delete(member: T): void {
     const { place } = member;
     if (place < 0) return;
@@ -39,7 +39,7 @@ export class Bag<T extends Member> implements Iterable<T> {
     last.place = place;
   }
 
-  /** Those that are in it now; they may leave meanwhile. */
+  /** Iterates over a snapshot, so members may be removed meanwhile. */
   [Symbol.iterator](): IterableIterator<T> {
     return this.#members.slice()[Symbol.iterator]();
   }

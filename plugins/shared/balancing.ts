@@ -1,6 +1,6 @@
 /**
- * What balancers are made of: the plugins of `plugins/balancers/` differ in a few numbers, or in
- * what they remember of each service.
+ * Building blocks for the plugins in `plugins/balancers/`, which differ only in a few exponents or
+ * in their per-service state.
  */
 import { cheaperOfTwo, costOf, type Exponents, RateLimiter } from "@mycnet/protocols/balancing";
 import { z } from "zod";
@@ -9,7 +9,7 @@ import type { MetricsSource } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { LruCache } from "./lru_cache.ts";
 
-/** Nothing counts. */
+/** Exponents that ignore every factor. */
 const nothing: Required<Exponents> = {
   connections: 0,
   latency: 0,
@@ -21,9 +21,9 @@ const nothing: Required<Exponents> = {
 };
 
 /**
- * The exponents of `adaptive`: 30 % connections, 30 % latency, 20 % load and 20 % distance, of
- * which only the proportions count. It stands here, and not with its plugin, since calls go by it
- * where no balancer runs.
+ * The exponents of `adaptive`: 30 % connections, 30 % latency, 20 % load and 20 % distance. Only
+ * the proportions matter. They are defined outside that plugin because calls use them when no
+ * balancer runs.
  */
 export const adaptiveExponents: Exponents = {
   ...nothing,
@@ -35,7 +35,7 @@ export const adaptiveExponents: Exponents = {
 };
 
 /**
- * A balancer by costs: the cheaper of two nodes drawn at random. See `protocols/balancing/cost.ts`.
+ * Creates a balancer that picks the cheaper of two random nodes. See `protocols/balancing/cost.ts`.
  */
 export function byCost(
   id: string,
@@ -49,12 +49,14 @@ export function byCost(
   };
 }
 
-/** A plugin of one, whose exponents may be configured, and changed while it runs. */
+/**
+ * Defines a cost-based balancer plugin, whose exponents can be configured and changed at runtime.
+ */
 export function costPlugin(
   { name, summary, exponents }: {
     readonly name: string;
     readonly summary: string;
-    /** Those left out are 0. */
+    /** Omitted exponents are 0. */
     readonly exponents: Partial<Exponents>;
   },
 ): Plugin<Balancer> {
@@ -90,8 +92,8 @@ export function costPlugin(
 }
 
 /**
- * What a balancer remembers of each service, made when it is first asked for. Of more than `most`
- * all are forgotten, which costs them their place and nothing else.
+ * Returns a lookup of a balancer's per-service state, which is created on first use. Beyond `most`
+ * entries all state is cleared, which only resets the balancer's position.
  */
 export function eachSubject<T>(most: number, make: () => T): (subject: string) => T {
   const known = new Map<string, T>();
@@ -104,14 +106,14 @@ export function eachSubject<T>(most: number, make: () => T): (subject: string) =
   };
 }
 
-/** For how long there may be too much before it spills, in seconds. */
+/** The period over which a call rate must exceed the limit before calls spill over, in seconds. */
 const hotAfterSeconds = 60;
-/** Hot spots that are remembered, so that each is counted once. */
+/** The maximum number of hot spots that are remembered, so that each is counted once. */
 const mostHot = 10_000;
-/** The load below which a node has room, whatever it gets. */
+/** Below this load a node has spare capacity, whatever its call rate. */
 const spareBelow = 0.8;
 
-/** The field of a balancer that says from when on {@linkcode HotSpots} spill. */
+/** The configuration field for the call rate above which {@linkcode HotSpots} spill over. */
 export const spillAbove: z.ZodDefault<z.ZodNumber> = z.number().min(1).default(1000).describe(
   "Maximum calls per second from this node for one affinity key or to one node, averaged " +
     "over a minute. Excess calls spill over to the next best node, unless the preferred node " +
@@ -119,11 +121,11 @@ export const spillAbove: z.ZodDefault<z.ZodNumber> = z.number().min(1).default(1
 );
 
 /**
- * Finds work that is too much for one node: of an affinity that everybody wants, or of many that met.
- * Either way it is too much at their node, so only nodes are counted, and only while they are busy.
+ * Detects nodes that get too many calls, from one hot affinity key or from many keys on the same
+ * node. Both overload the node, so calls are counted per node, and only while the node is busy.
  */
 export class HotSpots {
-  /** How many spilled. One that has spilled nothing for a minute is another when it does again. */
+  /** The number of hot spots that spilled. A node counts again after a minute without spilling. */
   readonly metrics: MetricsSource = {
     category: "load_balancer",
     read: () => ({ hotspots_spilled: this.#detected }),
@@ -142,7 +144,7 @@ export class HotSpots {
     this.#now = now;
   }
 
-  /** Whether a call is to go to the next best node rather than to the one that has its affinity. */
+  /** Whether a call should go to the next best node instead of its preferred node. */
   spills({ id, load }: Candidate): boolean {
     if (load < spareBelow) return false;
     const nowMs = this.#now();

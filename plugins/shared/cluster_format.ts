@@ -9,7 +9,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Capability, capability } from "../../core/kernel/plugin.ts";
 import { currentRelease } from "./release.ts";
 
-/** The place of the record. */
+/** The table and key of the record. */
 export const formatRecord = { table: "mycnet.format", key: "format" } as const;
 
 /** The format of a cluster without the record. */
@@ -42,7 +42,7 @@ export function notFinalized(format: number, feature: string): MycnetError {
   return new MycnetError("not_finalized", message);
 }
 
-/** Where an upgrade stands. */
+/** The status of an upgrade. */
 export interface UpgradeStatus {
   /** The release of the node that answers. */
   readonly release: number;

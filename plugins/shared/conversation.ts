@@ -1,14 +1,14 @@
 /**
- * Saying one thing at a time over a connection: for the few words before a machine is a node.
+ * A lock-step frame exchange over a connection, for the join protocol.
  *
- * Each side waits for what the other has to say next. So there is never more than one frame that
- * nobody has asked for yet; whoever sends more does not keep to the protocol, and is cut off.
+ * The sides take turns, so at most one unread frame is ever pending. A peer that sends more
+ * violates the protocol and is disconnected.
  */
 import { FrameReader, messageTypes } from "@mycnet/protocols/frame";
 import type { Connection } from "../../core/contracts/transport.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 
-/** Frames in turns over one connection. Disposing of it ends the connection at once. */
+/** Sends and receives frames in turns over one connection. Disposing it destroys the connection. */
 export class Conversation implements Disposable {
   readonly #connection: Connection;
   readonly #reader: FrameReader;
@@ -17,10 +17,10 @@ export class Conversation implements Disposable {
   #waits = true;
   #bytes = 0;
 
-  /** Begins to listen. */
+  /** Starts reading from the connection. */
   constructor(connection: Connection, maxFrameBytes: number) {
     this.#connection = connection;
-    this.#over.promise.catch(() => {}); // Whoever waits hears of it.
+    this.#over.promise.catch(() => {}); // Pending reads and writes get the rejection.
     this.#next.promise.catch(() => {});
     this.#reader = new FrameReader({
       frame: (_version, type, bytes, start, end) => {
@@ -53,12 +53,15 @@ export class Conversation implements Disposable {
     });
   }
 
-  /** Bytes that have come so far. */
+  /** The number of bytes received so far. */
   get bytesReceived(): number {
     return this.#bytes;
   }
 
-  /** What the other side says next. Rejects with `link_lost` or `refused` once nothing more can come. */
+  /**
+   * Receives the next frame's payload. Rejects with `link_lost` or `refused` once the connection
+   * has ended.
+   */
   async hear(): Promise<Uint8Array> {
     const payload = await Promise.race([this.#next.promise, this.#over.promise]);
     this.#next = Promise.withResolvers();
@@ -66,19 +69,19 @@ export class Conversation implements Disposable {
     return payload;
   }
 
-  /** Says something; resolves when it is on its way. Rejects as {@linkcode hear}. */
+  /** Sends a frame, and resolves when it is written. Rejects like {@linkcode hear}. */
   async say(frame: Uint8Array): Promise<void> {
     const written = new Promise<void>((resolve) => this.#connection.write(frame, resolve));
     await Promise.race([written, this.#over.promise]);
   }
 
-  /** Ends the connection at once; whoever waits hears why. */
+  /** Destroys the connection. Pending reads and writes reject with `reason`. */
   end(reason: unknown): void {
     this.#over.reject(reason);
     this.#connection.destroy();
   }
 
-  /** Ends the connection once everything said is through. */
+  /** Closes the connection after all frames have been sent. */
   close(): void {
     this.#connection.close();
   }

@@ -1,7 +1,6 @@
 /**
- * One attempt to connect: it settles exactly once, by success, failure, the time
- * limit or the caller's signal, and whatever was begun is told to stop unless it
- * succeeded.
+ * Helpers for dialling. A connection attempt settles exactly once: by success, failure, timeout or
+ * the caller's signal. Unless it succeeded, its work is aborted.
  */
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
@@ -11,23 +10,26 @@ import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../core/kit/address.ts";
 import { isShort } from "./listening.ts";
 
-/** What limits an attempt. */
+/** The address and limits of an attempt. */
 export interface AttemptOptions {
   readonly host: Host;
   /** Named in errors. */
   readonly address: string;
-  /** The caller's. */
+  /** The caller's abort signal. */
   readonly signal: AbortSignal;
   readonly timeoutMs: number;
 }
 
-/** An attempt as seen by whoever makes it. */
+/** The handle with which a transport settles an attempt. */
 export interface Attempt<T> {
   /** Aborts when the attempt has failed, for whatever reason. */
   readonly signal: AbortSignal;
-  /** It worked. False: too late, and the value is still the beginner's to dispose of. */
+  /**
+   * Reports success. Returns false if it is too late, in which case the caller must dispose of the
+   * value.
+   */
   succeed(value: T): boolean;
-  /** It did not. */
+  /** Reports failure. */
   fail(error: unknown): void;
 }
 
@@ -35,10 +37,10 @@ export interface Attempt<T> {
 const dialCodes: readonly unknown[] = ["unreachable", "timeout", "aborted", "address_invalid"];
 
 /**
- * Makes an attempt.
- * @throws {MycnetError} `aborted`, `timeout`, or what `fail` was given or `begin` threw: as it
- * is if its code is one of dialling's, as `overloaded` if this process is short of something, else as
- * `unreachable`.
+ * Runs a connection attempt.
+ * @throws {MycnetError} `aborted`, `timeout`, or the error that `fail` was given or `begin` threw.
+ * That error is kept if it has a dial error code, becomes `overloaded` if this process is out of
+ * resources, and otherwise becomes `unreachable`.
  */
 export function attempt<T>(
   { host, address, signal, timeoutMs }: AttemptOptions,
@@ -90,7 +92,7 @@ function asDialError(error: unknown, address: string): MycnetError {
   if (dialCodes.includes(codeOf(error)) && error instanceof Error) return error as MycnetError;
   const why = textOf(error);
   if (isShort(error)) {
-    // Nothing is said of the other side, which nobody is to avoid for it.
+    // A local problem, so the error must not make callers avoid the peer.
     const message =
       `cannot dial ${address} because this process or machine is out of resources: ${why}. ` +
       "Raise the open file limit (ulimit -n), or open fewer files";
@@ -104,12 +106,12 @@ function asDialError(error: unknown, address: string): MycnetError {
   );
 }
 
-/** Addresses of one name that are looked at. */
+/** The maximum number of addresses that are used for one name. */
 const maxAddresses = 16;
 
 /**
- * Every address that `host:port` leads to now, with literal hosts. Nothing is remembered: a name may
- * lead elsewhere the next time.
+ * Resolves `host:port` to its current addresses, with literal hosts. Nothing is cached, because DNS
+ * records change.
  * @throws {MycnetError} `unreachable` for a name that does not resolve, `timeout`, `aborted`.
  */
 export async function resolveHostPort(

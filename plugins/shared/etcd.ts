@@ -1,15 +1,15 @@
 /**
- * A client of etcd 3.4 and later, for whatever a plugin keeps there.
+ * A client for etcd 3.4 and later, shared by the plugins that use etcd.
  *
- * It speaks the JSON gateway that etcd serves beside gRPC: fetch does it all, and
- * a call costs half a millisecond more, which disappears behind the disk that etcd
- * waits for. Each watch takes a connection of its own.
+ * It uses the JSON gateway that etcd serves next to gRPC, so `fetch` is enough. That adds half a
+ * millisecond per call, which is negligible next to etcd's disk latency. Each watch uses its own
+ * connection.
  *
- * `call` is the whole of the API. Above it stand the two things that are easily got
- * wrong. A *lease* (`hold`) is lost by the clock of who holds it, whatever a half-open
- * connection pretends. A *mirror* keeps a copy of all keys with a prefix: it lists them
- * once and then follows the changes, and lists anew where it cannot have heard of all:
- * when its revision was compacted, or the store is not the one that it was.
+ * `call` covers the whole API. Two helpers on top of it handle the error-prone parts:
+ * - A *lease* (`hold`) counts as lost by its holder's clock, even on a half-open connection.
+ * - A *mirror* keeps a copy of all keys with a prefix. It lists them once and then watches them. It
+ *   lists them again if it may have missed changes, because its revision was compacted or the store
+ *   was replaced.
  */
 import { resolve } from "node:path";
 import { z } from "zod";
@@ -44,16 +44,19 @@ export const etcdFields = {
   ...tlsFields,
 };
 
-/** What {@linkcode etcdFields} says. */
+/** The parsed {@linkcode etcdFields}. */
 export type EtcdConfig = z.output<z.ZodObject<typeof etcdFields>>;
 
-/** What such a plugin touches. */
+/** Returns the permissions that an etcd plugin needs. */
 export function etcdPermissions(config: EtcdConfig): Permissions {
   const { endpoints, passwordPath, passwordEnv, caCertPath, certPath, keyPath } = config;
   return httpPermissions(endpoints, [passwordPath, caCertPath, certPath, keyPath], passwordEnv);
 }
 
-/** Makes a client by the settings of a plugin, which keeps its secrets to itself. @throws `config_invalid`. */
+/**
+ * Creates a client from a plugin's settings, and registers its secret files as private. @throws
+ * `config_invalid`.
+ */
 export async function connectEtcd(
   { config, host, own, contribute }: Pick<
     Scope<EtcdConfig, Needs>,
@@ -86,24 +89,24 @@ export async function connectEtcd(
 
 /** How long one answer may take, in ms. */
 const timeoutMs = 5000;
-/** A member that has not told how it does after so long counts as missing, in ms. */
+/** A member that does not answer a probe within this time counts as down, in ms. */
 const probeMs = 2000;
-/** A silent watch may be a dead connection, so it is begun anew after so long, in ms. */
+/** A silent watch may be a dead connection, so it is restarted after this time, in ms. */
 const renewMs = 60_000;
-/** What taking a lease back may take, in ms: it ends by itself. */
+/** The timeout for revoking a lease, in ms. An unrevoked lease expires by itself. */
 const revokeMs = 2000;
 /** Page sizes in keys, and the size in bytes that pages are adjusted to. */
 const paging = { first: 128, most: 10_000, factor: 8, bytes: maxAnswerBytes / 4 };
 /** The most events of one revision that a watch collects from fragments. */
 const maxRevisionEvents = 1_000_000;
 
-/** What a client works with. */
+/** The dependencies and settings of {@linkcode EtcdClient}. */
 export interface EtcdSetup {
   readonly host: Host;
   readonly http: HttpClient;
-  /** `http://host:port` of the members, one at least. One that does not answer is followed by the next. */
+  /** `http://host:port` of at least one member. If a member fails, the next is used. */
   readonly endpoints: readonly string[];
-  /** Who asks, where etcd wants to know. The password is asked for at each login. */
+  /** The user, if etcd requires authentication. `password` is called at each login. */
   readonly user?: { readonly name: string; password(): Promise<string> } | undefined;
 }
 
@@ -131,7 +134,7 @@ interface Login {
 export interface EtcdEntry {
   readonly key: string;
   readonly value: string;
-  /** The store's revision at which it was made. */
+  /** The store's revision at which the key was created. */
   readonly createRevision: number;
   /** The store's revision at which it was last written. */
   readonly revision: number;
@@ -143,30 +146,31 @@ type Answer = any;
 /** A client for the JSON gateway of etcd 3.4 and later. */
 export class EtcdClient {
   readonly #setup: EtcdSetup;
-  /** They end when their member is left: one that stands still would only look quiet. */
+  /** Aborted on failover to another member, because a hung member looks like a quiet one. */
   readonly #watches = new Set<AbortController>();
   #at: number;
   #login: Login | undefined;
   #token: string | undefined;
 
-  /** Asks nothing yet. */
+  /** Sends no request. */
   constructor(setup: EtcdSetup) {
     this.#setup = setup;
     this.#at = Math.floor(setup.host.random() * setup.endpoints.length);
   }
 
-  /** The member that is asked now. */
+  /** The member that requests currently go to. */
   get endpoint(): string {
     const { endpoints } = this.#setup;
     return endpoints[this.#at % endpoints.length]!;
   }
 
   /**
-   * Calls a method, e.g. `"kv/txn"`, with its request as the gateway has it: bytes in
-   * base64, large numbers as text. Where a member fails the others are asked, but for a write only
+   * Calls a method such as `"kv/txn"`. The request is in the gateway's format: bytes in base64,
+   * large numbers as strings. If a member fails the others are tried, but a write is retried only
    * if it cannot have arrived.
-   * @param ms how long one member may take.
-   * @throws {EtcdError} what etcd refuses; `unavailable` or `timeout` when nobody answers.
+   * @param ms the timeout for each member.
+   * @throws {EtcdError} if etcd refuses the request; `unavailable` or `timeout` if no member
+   * answers.
    */
   async call(
     method: string,
@@ -259,7 +263,7 @@ export class EtcdClient {
       const lines = http.lines({
         url: `${endpoint}/v3/watch`,
         method: "POST",
-        // Without a leader there are no changes to hear of: better be told.
+        // A member without a leader sees no changes, so make it fail the watch.
         headers: { ...headers, "grpc-metadata-hasleader": "true" },
         body: { create_request: { ...request, fragment: true } },
         timeoutMs,
@@ -297,11 +301,12 @@ export class EtcdClient {
   }
 
   /**
-   * Holds a lease until the signal aborts, and then gives it back.
-   * @param ttlMs after how long without this process it ends. etcd counts seconds, two at least.
-   * @param use is given the lease's id as soon as there is one, and when it was asked for.
-   * @param renewed is told when the lease was asked to be renewed, once it was.
-   * @throws what `use` throws, and `link_lost` once the lease has ended.
+   * Keeps a lease alive until the signal aborts, and then revokes it.
+   * @param ttlMs how long the lease outlives this process. etcd counts in seconds, with a minimum
+   * of two.
+   * @param use receives the lease's id once it is granted, and the time of the request.
+   * @param renewed is called after each successful renewal, with the time of the request.
+   * @throws what `use` throws, and `link_lost` once the lease has expired.
    */
   async hold(
     ttlMs: number,
@@ -310,7 +315,7 @@ export class EtcdClient {
     renewed: (askedMs: number) => void = () => {},
   ): Promise<void> {
     const { host, endpoints } = this.#setup;
-    // So that there is time left to ask another member.
+    // Leaves time to try another member.
     const patienceMs = endpoints.length > 1 ? Math.min(timeoutMs, ttlMs / 4) : timeoutMs;
     let renewedMs = host.now();
     const { ID: lease } = await this.call("lease/grant", { TTL: Math.ceil(ttlMs / 1000) }, signal);
@@ -393,7 +398,7 @@ export class EtcdClient {
     throw error;
   }
 
-  /** The next member is asked next, where it was this one that failed. */
+  /** Fails over to the next member if the current member caused the error, and rethrows it. */
   #failed(endpoint: string, error: unknown, signal: AbortSignal): never {
     if (signal.aborted || !isOfMember(error) || endpoint !== this.endpoint) throw error;
     this.#at++;
@@ -402,27 +407,30 @@ export class EtcdClient {
   }
 }
 
-/** True unless every member would have said the same. */
+/** True if an error is specific to one member, so that another might succeed. */
 const isOfMember = (error: unknown) =>
   error instanceof EtcdError ? error.status === 14 : codeOf(error) !== "too_large";
 
 const lost = (endpoint: string) =>
   new MycnetError("link_lost", `etcd at ${endpoint} ended the lease`);
 
-/** Bytes as the gateway has them. */
+/** Encodes a string as the gateway's base64. */
 export const toEtcd = (text: string): string => new TextEncoder().encode(text).toBase64();
-/** A text that the gateway gave. */
+/** Decodes a string from the gateway's base64. */
 export const fromEtcd = (text: unknown): string =>
   new TextDecoder().decode(Uint8Array.fromBase64(String(text ?? "")));
 
-/** The range of all keys that begin so; the last character must not be the last of all. */
+/** Returns the range of all keys with a prefix. Its last byte must not be the highest possible. */
 export function etcdPrefix(prefix: string): Required<EtcdRange> {
   const end = new TextEncoder().encode(prefix);
   end[end.length - 1]!++;
   return { key: toEtcd(prefix), range_end: end.toBase64() };
 }
 
-/** A copy of all keys with a prefix, or in a range. It may be followed again after following broke. */
+/**
+ * A local copy of all keys with a prefix, or in a range. `follow` may be called again after it
+ * fails.
+ */
 export class EtcdMirror {
   readonly entries: Map<string, EtcdEntry> = new Map();
   readonly #client: EtcdClient;
@@ -431,13 +439,13 @@ export class EtcdMirror {
   /** The length of all keys and values. */
   #size = 0;
 
-  /** Empty until it is followed. */
+  /** The mirror is empty until `follow` is called. */
   constructor(client: EtcdClient, keys: string | EtcdRange) {
     this.#client = client;
     this.#range = typeof keys === "string" ? etcdPrefix(keys) : keys;
   }
 
-  /** Of which revision of the store it is a copy; undefined before the first. */
+  /** The store revision that the copy reflects. Undefined before the first listing. */
   get revision(): number | undefined {
     return this.#revision;
   }
@@ -470,7 +478,10 @@ export class EtcdMirror {
     }
   }
 
-  /** True if the store, as it was at the copy's revision, was as the copy is: it may have been replaced since. */
+  /**
+   * True if the copy matches the store at the copy's revision. The store may have been replaced
+   * since.
+   */
   async #stands(signal: AbortSignal): Promise<boolean> {
     const latest = [...this.entries.values()].reduce<EtcdEntry | undefined>(
       (a, b) => a !== undefined && a.revision > b.revision ? a : b,
@@ -488,14 +499,14 @@ export class EtcdMirror {
       return Number(count) === this.entries.size &&
         JSON.stringify(kv && entryOf(kv)) === JSON.stringify(latest);
     } catch (error) {
-      // Compacted, or still to come in a store that began anew.
+      // The revision was compacted, or is in the future of a replaced store.
       if (isRevisionGone(error)) return false;
       throw error;
     }
   }
 
   async #list(signal: AbortSignal): Promise<void> {
-    // Until all of it made sense this is a copy of nothing.
+    // The copy has no revision until the whole listing has succeeded.
     this.#clear();
     let revision: number | undefined;
     for await (const page of this.#client.pages(this.#range, signal)) {
@@ -517,7 +528,10 @@ export class EtcdMirror {
     this.entries.delete(key);
   }
 
-  /** @throws `too_large` for more than a list could hold: changes come without end. */
+  /**
+   * @throws `too_large` beyond the size limit of a listing, because changes could grow the copy
+   * without bound.
+   */
   #set(entry: EtcdEntry): void {
     this.#delete(entry.key);
     this.entries.set(entry.key, entry);
@@ -528,7 +542,7 @@ export class EtcdMirror {
   }
 }
 
-/** @throws for what is none: to ask for the changes since then would fail for ever. */
+/** @throws if the header has no valid revision, because watching from it would fail forever. */
 function revisionOf(header: Answer): number {
   const revision = Number(header?.revision);
   if (Number.isSafeInteger(revision) && revision > 0) return revision;

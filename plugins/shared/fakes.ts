@@ -1,4 +1,4 @@
-/** What the tests of this room share: pairs of connections in memory, and text as bytes. */
+/** Test helpers: in-memory connection pairs, and conversion between strings and bytes. */
 import type {
   Connection,
   ConnectionHandlers,
@@ -26,7 +26,7 @@ export class FakeConnection implements Connection {
   readonly encryption = "none" as const;
   /** The other end. */
   other!: FakeConnection;
-  /** True: this end takes bytes off the wire. `stall()` makes it false. */
+  /** True while this end reads incoming bytes. `pause()` sets it to false. */
   reading = true;
   /** True once `closed` ran. */
   ended = false;
@@ -52,7 +52,7 @@ export class FakeConnection implements Connection {
 
   open(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
-    // One that ended before anybody listened still says so.
+    // A connection that ended before it was opened still reports that.
     if (this.ended) queueMicrotask(() => handlers.closed(this.#endedWith));
     else queueMicrotask(() => this.#deliver());
   }
@@ -98,13 +98,13 @@ export class FakeConnection implements Connection {
     this.other.#receiveEnd(new Error("connection reset"));
   }
 
-  /** Cuts the wire: both ends learn of it at once. */
+  /** Breaks the connection. Both ends notice immediately. */
   cut(): void {
     if (!this.ended) this.#end(new Error("cut"));
     if (!this.other.ended) this.other.#end(new Error("cut"));
   }
 
-  /** Cuts the wire without anybody noticing: bytes vanish from now on. */
+  /** Breaks the connection silently: no more bytes are delivered. */
   blackhole(): void {
     this.reading = false;
     this.other.reading = false;
@@ -151,7 +151,7 @@ export class FakeConnection implements Connection {
   }
 }
 
-/** Two ends of one wire: the dialler's and the acceptor's. */
+/** Creates the dialling and the accepting end of one connection. */
 export function connectionPair(
   host: FakeHost,
   options: {

@@ -1,30 +1,30 @@
 /** Staggered connection attempts over several addresses. */
 import type { Host } from "../../core/kernel/host.ts";
 
-/** How ways are tried. */
+/** Options of {@linkcode firstOf}. */
 interface FirstOfOptions<W, R> {
   readonly host: Pick<Host, "after" | "now">;
   readonly ways: readonly W[];
-  /** For all of them together, in ms. */
+  /** The timeout for all attempts together, in ms. */
   readonly timeoutMs: number;
-  /** The least that one gets, in ms. */
+  /** The minimum timeout of one attempt, in ms. */
   readonly leastMs: number;
-  /** The longest wait for one before the next is tried beside it, in ms. */
+  /** The longest wait for an attempt before the next starts in parallel, in ms. */
   readonly patienceMs: number;
-  /** Tries one way within a time. */
+  /** Makes one attempt with a timeout. */
   try(way: W, timeoutMs: number): Promise<R>;
-  /** True for a failure that no other way will change. */
+  /** True for a failure that would be the same on every path. */
   final(error: unknown): boolean;
-  /** Which of two failures tells more; the later one is `next`. */
+  /** Returns the more informative of two failures. `next` is the later one. */
   worse(before: unknown, next: unknown): unknown;
 }
 
 /**
- * The first of several ways that leads somewhere (RFC 8305, "happy eyeballs").
+ * Returns the result of the first path that succeeds (RFC 8305, "happy eyeballs").
  *
- * They are tried in order, the next one as soon as one fails, or when it has said
- * nothing for a while: an address that swallows packets costs that while, and not its
- * whole time limit. What is under way when another has won runs to its end.
+ * Paths are tried in order. The next attempt starts as soon as one fails or after a short delay, so
+ * an address that drops packets costs only that delay instead of a whole timeout. Attempts in
+ * flight are not cancelled when another succeeds.
  */
 export function firstOf<W, R>(options: FirstOfOptions<W, R>): Promise<R> {
   const { host, ways, timeoutMs, leastMs, patienceMs } = options;

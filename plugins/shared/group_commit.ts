@@ -1,57 +1,56 @@
 /**
- * Group commit: what is written in one turn of the event loop goes to disk together.
+ * Group commit: the writes of one event loop turn go to disk together.
  *
- * A commit waits for the disk, however little is in it. So all who write in one turn share one, and
- * each is told when its work is safe, or that it is not. A disk may be waited for in either way: with
- * a promise, while the next group gathers, or at once, as SQLite does it. The latter stops the event
- * loop; where such commits are slow they are held apart, so that they take at most a quarter of it.
+ * A commit waits for the disk however small it is, so all writers of one turn share a commit, and
+ * each is notified of the outcome. A commit may be asynchronous, while the next group collects, or
+ * synchronous, as in SQLite. Synchronous commits block the event loop, so slow ones are spaced out
+ * to use at most a quarter of its time.
  */
 import type { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 
 /** A commit that takes longer than this is followed by a pause, in ms. */
 const quickMs = 2;
-/** The pause after a slow commit, as a multiple of what it took. */
+/** The pause after a slow commit, as a multiple of its duration. */
 const pauseFactor = 3;
 
-/** What is written to in groups. */
+/** Storage that commits writes in groups. */
 export interface GroupedDisk {
-  /** What is written from now on is one group. @throws if nothing can be written. */
+  /** Starts a group. @throws if nothing can be written. */
   begin(): void;
   /**
-   * Puts the group on disk: it is safe when this returns, or when its promise resolves. If it throws,
-   * or the promise rejects, nothing of the group remains.
+   * Commits the group, which is durable when this returns or its promise resolves. If it throws or
+   * rejects, the whole group is discarded.
    */
   commit(): void | Promise<void>;
 }
 
-/** Told once what was written is on disk, or with the error that it is not. Must not throw. */
+/** Called once a write is durable, or with the error if it failed. Must not throw. */
 export type CommitCallback = (error?: MycnetError) => void;
 
 /** Batches the writes of one event loop turn into one disk commit. */
 export class GroupCommit implements Disposable {
   readonly #host: Pick<Host, "now" | "after">;
   readonly #disk: GroupedDisk;
-  /** Those who wrote into the group that is open. */
+  /** The callbacks of the open group's writers. */
   #writers: CommitCallback[] = [];
   #open = false;
-  /** An earlier group is on its way to disk. */
+  /** True while an earlier group is being committed. */
   #busy = false;
   #pause: Timer | undefined;
   #quietUntilMs = -Infinity;
 
-  /** Nothing is open. */
   constructor(host: Pick<Host, "now" | "after">, disk: GroupedDisk) {
     this.#host = host;
     this.#disk = disk;
   }
 
-  /** How many wait for the group that is open. */
+  /** The number of writers that wait for the open group. */
   get waiting(): number {
     return this.#writers.length;
   }
 
-  /** Opens the group of this turn, if that was not done. @throws what the disk does. */
+  /** Opens this turn's group, unless it is open. @throws the storage's error. */
   begin(): void {
     if (this.#open) return;
     this.#disk.begin();
@@ -61,7 +60,7 @@ export class GroupCommit implements Disposable {
     else queueMicrotask(() => this.flush());
   }
 
-  /** Has `committed` told of the group of this turn. @throws as {@linkcode GroupCommit.begin}. */
+  /** Registers a callback for this turn's group. @throws as {@linkcode GroupCommit.begin}. */
   tell(committed: CommitCallback): void {
     this.begin();
     this.#writers.push(committed);
@@ -74,7 +73,7 @@ export class GroupCommit implements Disposable {
     );
   }
 
-  /** Commits the group that is open, now, or as soon as the one before it is on disk. */
+  /** Commits the open group now, or as soon as the previous group is on disk. */
   flush(): void {
     this.#pause?.[Symbol.dispose]();
     this.#pause = undefined;
@@ -102,17 +101,17 @@ export class GroupCommit implements Disposable {
     later.then(() => done(), done);
   }
 
-  /** The group that is open is over, with an error if nothing of it remains. */
+  /** Closes the open group and notifies its writers, with an error if the group was discarded. */
   end(error?: MycnetError): void {
     for (const committed of this.#close()) committed(error);
   }
 
-  /** Tells all but the first so many who wait that what they wrote was undone. */
+  /** Notifies all waiting writers except the first `but` that their writes were rolled back. */
   undo(but: number, error: MycnetError): void {
     for (const committed of this.#writers.splice(but)) committed(error);
   }
 
-  /** Commits no more by itself. */
+  /** Cancels the scheduled commit. */
   [Symbol.dispose](): void {
     this.#pause?.[Symbol.dispose]();
   }

@@ -1,9 +1,8 @@
 /**
- * HTTP with a server that keeps something for this node: JSON both ways, bounded in
- * time and size, credentials out of files or the environment.
+ * A JSON HTTP client for external servers such as etcd and Consul, with time and size limits.
  *
- * Those are read again whenever they are needed, so that a rotated token counts, and
- * they stand in no configuration, address, message or log.
+ * Credentials come from files or the environment, and are read again on each use so that a rotated
+ * token takes effect. They never appear in configuration, URLs, messages or logs.
  */
 import { resolve } from "node:path";
 import { z } from "zod";
@@ -33,7 +32,7 @@ export const serverField = (example: string): z.ZodString =>
       "credentials",
   );
 
-/** Fields for TLS with a server that has a certificate of one's own authority, or asks for one. */
+/** Configuration fields for a server that uses a private CA or requires a client certificate. */
 export const tlsFields = {
   caCertPath: z.string().optional()
     .describe(
@@ -45,24 +44,27 @@ export const tlsFields = {
   keyPath: z.string().optional().describe("Path of the client certificate's private key (PEM)."),
 };
 
-/** Which files hold what TLS needs. */
+/** The paths of the TLS files. */
 export interface TlsFiles {
   readonly caCertPath?: string | undefined;
   readonly certPath?: string | undefined;
   readonly keyPath?: string | undefined;
 }
 
-/** Where a secret is: in a file, or in a variable of the environment. */
+/** The location of a secret: a file or an environment variable. */
 export interface SecretPlace {
-  /** The fields that say so, as a user writes them, for errors. */
+  /** The names of the two configuration fields, for errors. */
   readonly fields: readonly [path: string, env: string];
   readonly path: string | undefined;
   readonly env: string | undefined;
-  /** What a relative path is relative to. */
+  /** The base of relative paths. */
   readonly baseDir: string;
 }
 
-/** Reads a secret, without the space around it; undefined where none is declared. @throws `config_invalid`, naming the field. */
+/**
+ * Reads and trims a secret. Returns undefined if none is configured. @throws `config_invalid`,
+ * naming the field.
+ */
 export async function readSecret(
   { fields: [pathField, envField], path, env, baseDir }: SecretPlace,
 ): Promise<string | undefined> {
@@ -96,7 +98,7 @@ async function readField(
   }
 }
 
-/** What a plugin touches that asks such servers. */
+/** Returns the permissions that a plugin needs to reach these servers. */
 export function httpPermissions(
   servers: readonly string[],
   paths: readonly (string | undefined)[],
@@ -113,7 +115,7 @@ export function httpPermissions(
   };
 }
 
-/** A question. */
+/** An HTTP request. */
 export interface HttpQuestion {
   readonly url: string;
   readonly method: "GET" | "POST" | "PUT";
@@ -125,15 +127,15 @@ export interface HttpQuestion {
   readonly signal: AbortSignal;
 }
 
-/** An answer. */
+/** An HTTP response. */
 export interface HttpAnswer {
   readonly status: number;
   readonly headers: Headers;
-  /** What the body says as JSON, else its text. */
+  /** The body parsed as JSON, or its text if it is not JSON. */
   readonly body: unknown;
 }
 
-/** What the files of TLS say: the authority, the certificate and its key. */
+/** The contents of the TLS files: the CA, the certificate and its key. */
 type TlsTexts = readonly [
   ca: string | undefined,
   cert: string | undefined,
@@ -180,7 +182,7 @@ export function neverConnected(error: unknown): boolean {
   return statedReason(error) === "not_connected";
 }
 
-/** Asks servers. Dispose of it to close its connections. */
+/** Sends JSON requests. Dispose of it to close its connections. */
 export class HttpClient implements Disposable {
   readonly #host: Host;
   readonly #files: TlsFiles;
@@ -197,12 +199,15 @@ export class HttpClient implements Disposable {
     this.#client = connect(texts, files);
   }
 
-  /** Makes one. @throws `config_invalid`, naming the file that cannot be read or is none. */
+  /** Creates a client. @throws `config_invalid`, naming the file that is unreadable or invalid. */
   static async open(host: Host, files: TlsFiles, baseDir: string): Promise<HttpClient> {
     return new HttpClient(host, files, baseDir, await readTls(files, baseDir));
   }
 
-  /** Asks for one answer. @throws `timeout`, `unavailable`, or what the signal aborted with. */
+  /**
+   * Sends a request and reads the whole response. @throws `timeout`, `unavailable`, or the signal's
+   * reason.
+   */
   async ask(question: HttpQuestion): Promise<HttpAnswer> {
     const { url, timeoutMs: ms, signal } = question;
     return await within(
@@ -227,7 +232,7 @@ export class HttpClient implements Disposable {
       const response = await within(
         { host: this.#host, ms, what: new URL(url).origin, signal: ended },
         async (late) => {
-          // What ends the wait for the beginning must not end what comes after it.
+          // The timeout applies only until the response starts, not to its body.
           late.addEventListener("abort", () => end.abort(late.reason), { once: true });
           const response = await this.#fetch(question, ended);
           if (!response.ok && refusal !== undefined) throw refusal(await answerOf(response));
@@ -237,7 +242,7 @@ export class HttpClient implements Disposable {
       let rest = "";
       for await (const part of textParts(response, Infinity)) {
         const end = part.lastIndexOf("\n");
-        if (end !== -1) { // Else a line without end would be looked through with each of its parts.
+        if (end !== -1) { // Otherwise a very long line would be scanned again for each chunk.
           const lines = (rest + part.slice(0, end)).split("\n");
           for (const line of lines) if (line !== "") yield jsonOr(line, line);
           rest = "";
@@ -280,7 +285,7 @@ export class HttpClient implements Disposable {
     }
   }
 
-  /** Takes over files that were changed: a certificate that ran out may be why nobody could be asked. */
+  /** Reloads changed TLS files, because an expired certificate may have caused the failure. */
   async #renew(): Promise<void> {
     try {
       const texts = await readTls(this.#files, this.#baseDir);
@@ -290,7 +295,7 @@ export class HttpClient implements Disposable {
       this.#client = client;
       this.#texts = texts;
     } catch {
-      // Half written, or gone: those that were read before stay.
+      // The files are half written or missing, so keep the previous ones.
     }
   }
 
@@ -306,7 +311,7 @@ async function answerOf(response: Response): Promise<HttpAnswer> {
   return { status: response.status, headers: response.headers, body: jsonOr(text, text) };
 }
 
-/** The end of what the platform says, which begins with the whole URL. */
+/** Returns the platform's error message without its prefix, which contains the whole URL. */
 const reasonOf = (error: unknown) => textOf(Object(error).cause ?? error).replace(/^.*?\): /s, "");
 
 async function* textParts({ body }: Response, maxBytes: number): AsyncGenerator<string> {

@@ -1,50 +1,55 @@
 /**
- * How much of this process's time the input of one peer may take before everybody else has a turn.
+ * Fair scheduling of the CPU time spent on each peer's input.
  *
- * What input costs does not show in its size: 500 bytes can be 16 MiB once decompressed, and a
- * small question can have a long answer. So nothing is weighed beforehand. What is measured is the
- * time that handling takes, which covers decompression, fragments, signatures, handlers and what
- * nobody has thought of yet, and between two messages the reader asks whether it was enough.
+ * Size does not predict the cost of input: 500 bytes can decompress to 16 MiB, and a small request
+ * can have a long response. So the budget measures handling time, which covers decompression,
+ * fragments, signatures, handlers and any other cost. A reader checks the budget between messages.
  *
- * Time is given out in rounds. In one round a peer, with all of its links together, may take
- * `peerMs`, and all peers together `roundMs`. Whoever wants more keeps the rest of its input and
- * stops reading, so that the peer feels it, and waits for the next round. Between two rounds the
- * runtime serves everything else: timers, sockets, health checks. The next round then goes on with
- * those who wait, and first with those who have taken the least of late, so that a peer with little
- * to say waits for none that has much (the aim of fair queuing: Demers, Keshav and Shenker,
- * "Analysis and simulation of a fair queueing algorithm", 1989). Nobody is cut off for being heavy.
+ * Time is allocated in rounds. In one round a peer may use `peerMs` across all its links, and all
+ * peers together `roundMs`. A reader over budget buffers its remaining input, stops reading to
+ * apply backpressure, and waits for the next round. Between rounds the runtime serves timers,
+ * sockets and health checks. The next round resumes the waiting peers, lowest recent usage first,
+ * so that a light peer never waits for a heavy one. This is the aim of fair queuing (Demers, Keshav
+ * and Shenker, "Analysis and simulation of a fair queueing algorithm", 1989). Heavy peers are never
+ * disconnected.
  *
- * While the process has as much time for other things as input takes, no round ever ends by force:
- * then light traffic pays for one reading of the clock a chunk. One message is never interrupted,
- * so whoever handles messages bounds what a single one can cost.
+ * While input uses at most half of the process's time, no round is ended by force, and light
+ * traffic pays one clock read per chunk. A message is never interrupted, so message handlers must
+ * bound the cost of a single message.
  *
- * In virtual time handling takes none, and so all of this stands still.
+ * In virtual time handling takes no time, so the budget has no effect.
  */
 import type { Host } from "../../core/kernel/host.ts";
 
-/** What one peer may take in a round, in ms. */
+/** The budget of one peer per round, in ms. */
 const peerMs = 5;
-/** What all may take in a round, in ms. */
+/** The budget of all peers per round, in ms. */
 const roundMs = 20;
 /**
- * Turns of the event loop in which sockets are surely looked at. While there is other work the
- * runtime (tokio, under Deno 2.9) does that in one of 61 only: a chain of single barriers
- * of 4 ms each left a connection 8 of 10,000 round trips. So many empty ones take 0.1 ms.
+ * The number of event loop turns that guarantees a poll of the sockets. While it has other work,
+ * the runtime (tokio, under Deno 2.9) polls them in only one turn of 61: a chain of single barriers
+ * of 4 ms each left a connection 8 of 10,000 round trips. 61 empty turns take 0.1 ms.
  */
 const socketTurns = 61;
-/** Where others fill those turns with work of theirs, a rest ends after this time all the same, in ms. */
+/** The maximum pause between rounds if other work fills those turns, in ms. */
 const restMs = 20;
-/** Messages at most between two looks at the clock, which costs 100 ns and more, and only while so many take less than this, in ms. */
+/**
+ * The most messages between two clock reads, which cost 100 ns or more. The stride grows only while
+ * it takes less than `shortMs`.
+ */
 const longestStride = 32;
 const shortMs = 0.25;
 
-/** Somebody who keeps input that was too much for a round. */
+/** A reader that has buffered input beyond a round's budget. */
 export interface InputReader {
-  /** Goes on, until it has nothing left or `enough` says so; then it asks to be called again, with `wait`. */
+  /**
+   * Continues until the input is exhausted or `enough` returns true. In the latter case it calls
+   * `wait` again.
+   */
   readOn(): void;
 }
 
-/** Lets everything else have its turn: timers that are due, sockets that can be read or written. */
+/** Yields to the event loop long enough for due timers and ready sockets to be served. */
 export async function rest(host: Pick<Host, "now" | "barrier">): Promise<void> {
   const sinceMs = host.now();
   for (let turn = 0; turn < socketTurns && host.now() - sinceMs < restMs; turn++) {
@@ -62,7 +67,6 @@ export class InputBudget {
   #endedMs = 0;
   #resting = false;
 
-  /** Nobody has taken anything. */
   constructor(host: Pick<Host, "now" | "barrier">) {
     this.#host = host;
   }
@@ -72,7 +76,10 @@ export class InputBudget {
     return this.#waiting.size;
   }
 
-  /** The part of one peer, shared by all who read from it. To be left when that is over. */
+  /**
+   * Returns a peer's budget, shared by all its readers. Each reader must call `leave` when it is
+   * done.
+   */
   join(peer: string): PeerInput {
     let input = this.#peers.get(peer);
     if (input === undefined) {
@@ -92,7 +99,7 @@ export class InputBudget {
     return input;
   }
 
-  /** False once all together have had enough. Time that went to other things since is taken off. */
+  /** False once the round's total budget is spent. Time spent on other work since is credited. */
   #admits(nowMs: number): boolean {
     if (this.#resting) return this.#spentMs < roundMs;
     this.#spentMs -= nowMs - this.#endedMs;
@@ -127,7 +134,7 @@ export class InputBudget {
   }
 }
 
-/** What a peer's part needs of the whole. */
+/** The operations of {@linkcode InputBudget} that a peer's budget uses. */
 interface Rounds {
   round(): number;
   admits(nowMs: number): boolean;
@@ -136,9 +143,9 @@ interface Rounds {
   left(): void;
 }
 
-/** The part of one peer. Made by {@linkcode InputBudget.join}. */
+/** The budget of one peer. Created by {@linkcode InputBudget.join}. */
 export class PeerInput {
-  /** How many read from it. */
+  /** The number of readers that share it. */
   users = 0;
   readonly #host: Pick<Host, "now">;
   readonly #rounds: Rounds;
@@ -151,19 +158,21 @@ export class PeerInput {
   #stride = 1;
   #unseen = 1;
 
-  /** Has taken nothing. */
   constructor(host: Pick<Host, "now">, rounds: Rounds) {
     this.#host = host;
     this.#rounds = rounds;
   }
 
-  /** What it has taken of late, in ms: half as much counts with each round. */
+  /** The peer's recent usage, in ms. It decays by half with each round. */
   get recentMs(): number {
     this.#follow();
     return this.#recentMs + this.#spentMs;
   }
 
-  /** Input arrived and is about to be handled. False: not in this round; keep it, read no more, and `wait`. */
+  /**
+   * Starts handling input. Returns false if the budget is spent: buffer the input, stop reading,
+   * and call `wait`.
+   */
   begin(nowMs: number): boolean {
     const admitted = this.#rounds.admits(nowMs);
     this.#follow();
@@ -172,7 +181,9 @@ export class PeerInput {
     return true;
   }
 
-  /** To be asked between two messages. True: keep the rest and `wait`. */
+  /**
+   * Call between messages. Returns true if the budget is spent: buffer the rest and call `wait`.
+   */
   enough(): boolean {
     if (--this.#unseen > 0) return false;
     const nowMs = this.#host.now();
@@ -182,12 +193,12 @@ export class PeerInput {
     return this.#spentMs + nowMs - this.#beganMs >= peerMs;
   }
 
-  /** The message that is being handled is a heavy one: the clock is looked at after it. */
+  /** Marks the current message as expensive, so that the clock is read after it. */
   heavy(): void {
     this.#unseen = this.#stride = 1;
   }
 
-  /** What was begun is handled, or as much of it as there was time for. */
+  /** Ends the handling that `begin` started, and charges its time. */
   end(): void {
     const nowMs = this.#host.now();
     const ms = nowMs - this.#beganMs;
@@ -201,7 +212,7 @@ export class PeerInput {
     this.#rounds.wait(this);
   }
 
-  /** For the budget: its readers have their turns, as long as there is time. */
+  /** Called by the budget: resumes the waiting readers while time remains. */
   readOn(): void {
     this.#follow();
     for (const reader of this.#readers) {
@@ -213,7 +224,7 @@ export class PeerInput {
     }
   }
 
-  /** One who read from it does so no more. */
+  /** Unregisters a reader. */
   leave(reader: InputReader): void {
     this.#readers.delete(reader);
     if (--this.users === 0) this.#rounds.left();

@@ -1,16 +1,14 @@
 /**
- * Requests with an idempotency key, between a link and whoever handles them.
+ * Deduplicates requests by idempotency key, between a link and the request's handler.
  *
- * The first request of a key goes on to its handler, and its response is
- * recorded. It outlives its link: when the link
- * is lost, the handler goes on, and the caller that comes back gets what it
- * found. A repeat never reaches the handler.
+ * The first request with a key runs its handler, and its response is cached. The handler continues
+ * if the link is lost, so a caller that retries gets the result. A repeated request never reaches
+ * the handler.
  *
- * A key belongs to the node that calls (its id, from the handshake) and to what
- * it asks for; two callers may use the same one. It is remembered as long as
- * this start of the node lives, whatever a reload restarts, within bounds. Each caller has them to
- * itself as long as there is room for everybody: its keys and answers push out its own, and
- * never those of another.
+ * A key is scoped to the calling node (its id from the handshake) and to the subject, so two
+ * callers may use the same key. Keys are remembered, within limits, for the life of the process,
+ * and survive reloads. The limits are per caller while there is space for all: a caller's keys and
+ * responses evict only its own.
  */
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
@@ -26,7 +24,7 @@ export const defaultResultLimits: ResultLimits = Object.freeze({
   maxAgeMs: 10 * 60_000,
 });
 
-/** What a failure says that decides whether it is remembered. */
+/** The fields of a failure that decide whether it is cached. */
 interface FailureHead {
   readonly code: string;
   /** False: the handler did not run. */
@@ -51,19 +49,19 @@ const transient: ReadonlySet<string> = new Set([
   "link_lost",
 ]);
 
-/** The keys that one layer of a node has seen. */
+/** The idempotency cache of one layer of a node. */
 export class KeyedRequests {
-  /** By caller; who was looked at longest ago first. */
+  /** By caller, least recently swept first. */
   readonly #callers = new Map<string, Results>();
   readonly #totals: Totals = { entries: 0, bytes: 0 };
-  /** Read at each use. A layer that takes the keys of an earlier one over puts its own in place. */
+  /** Read at each use. A layer that inherits the cache after a reload replaces it with its own. */
   limits: () => ResultLimits;
   readonly #now: () => number;
   readonly #headOf: (failure: Uint8Array) => FailureHead;
 
   /**
    * @param now monotonic milliseconds.
-   * @param headOf reads an encoded failure. Default: as nodes tell each other.
+   * @param headOf decodes a failure. Default: the encoding used between nodes.
    */
   constructor(
     parts: {
@@ -131,7 +129,10 @@ export class KeyedRequests {
     return results;
   }
 
-  /** Looks at one caller or two, so that all have their turn and those that are gone leave nothing. */
+  /**
+   * Expires the entries of up to two callers, round robin, so that departed callers leave nothing
+   * behind.
+   */
   #forgetAbsent(): void {
     const now = this.#now();
     for (const [caller, results] of [...this.#callers.entries().take(2)]) {
@@ -210,7 +211,7 @@ export class KeyedRequest {
 
 const longestKeyBytes = 64;
 
-/** @throws {MycnetError} `invalid_argument` if it is no key that can be sent. */
+/** @throws {MycnetError} `invalid_argument` unless the key is a string of 1 to 64 UTF-8 bytes. */
 export function checkIdempotencyKey(key: unknown): void {
   if (typeof key === "string" && key !== "" && utf8Length(key) <= longestKeyBytes) return;
   const shown = typeof key === "string" ? `has ${utf8Length(key)} bytes` : `is ${typeof key}`;
@@ -220,7 +221,7 @@ export function checkIdempotencyKey(key: unknown): void {
   );
 }
 
-/** What a repeat is told when the first request came to nothing. */
+/** Returns the refusal for a repeated request whose first request was abandoned. */
 export function cameToNothing(subject: string): Refusal {
   return {
     code: "unavailable",
@@ -235,15 +236,15 @@ function utf8Length(text: string): number {
 
 /** Bounds of {@linkcode Results}. */
 export interface ResultLimits {
-  /** Keys remembered, those under way included. */
+  /** The maximum number of keys, including those in flight. */
   readonly maxEntries: number;
-  /** Bytes of all results that are kept. A larger one is not. */
+  /** The maximum total size of cached results, in bytes. A single larger result is not cached. */
   readonly maxBytes: number;
   /** How long a result is kept after it was last asked for, in milliseconds. */
   readonly maxAgeMs: number;
 }
 
-/** What the results of several callers come to together. */
+/** Totals over the caches of all callers. */
 interface Totals {
   entries: number;
   bytes: number;
@@ -259,12 +260,12 @@ export interface Outcome {
 export class KeyedEntry {
   /** Caller, subject and key. */
   readonly id: string;
-  /** Of the input that the first request had. */
+  /** The digest of the first request's input. */
   readonly digest: string;
   /** The result, while it is kept. */
   outcome: Outcome | undefined;
   usedAtMs = 0;
-  /** Told what it comes to, unless they are taken out before. */
+  /** Callbacks of repeated requests that wait for the outcome. */
   readonly waiting: Set<(outcome: Outcome | undefined) => void> = new Set();
 
   constructor(id: string, digest: string) {
@@ -273,41 +274,37 @@ export class KeyedEntry {
   }
 }
 
-/** What a request with a key is told. */
+/** The result of claiming a key. */
 type Claim =
-  /** It is the first: run it, and `keep` or `drop` the entry. */
+  /** The first request: run it, and `keep` or `drop` the entry. */
   | { readonly kind: "first"; readonly entry: KeyedEntry }
-  /** The first is under way: add to its `waiting`. */
+  /** The first request is in flight: add a callback to its `waiting`. */
   | { readonly kind: "running"; readonly entry: KeyedEntry }
-  /** It was done. */
+  /** The first request has completed. */
   | { readonly kind: "done"; readonly outcome: Outcome }
-  /** It was done, and its result is not there any more. */
+  /** The first request has completed, but its result is no longer cached. */
   | { readonly kind: "gone" }
   /** The key was used with another input. */
   | { readonly kind: "differs" }
-  /** No place for another key. */
+  /** The cache is full of in-flight keys. */
   | { readonly kind: "full" };
 
 /**
- * What requests with an idempotency key came to: the memory behind "at most once".
+ * Caches the results of requests by idempotency key, for at-most-once execution.
  *
- * A caller gives a request a key of its own choosing. The first request with it
- * runs; a repeat gets the first one's result, at once if it is there, else when
- * it comes. An entry is in one of these states:
+ * The caller chooses the key. The first request with a key runs. A repeat gets that result,
+ * immediately or when it arrives. An entry has these transitions:
+ * - absent to running, by `claim`.
+ * - running to done, by `keep`.
+ * - running to absent, by `drop`. This is for outcomes that say nothing about the request, such as
+ *   refusal, cancellation or overload, where a retry may succeed.
+ * - done to gone, when its result is evicted or too large. The entry still records that the request
+ *   ran, so that it is not run again.
+ * - done or gone to absent, by age or by count. A repeat is then a new request.
  *
- *     absent --claim--> running --keep--> done --(bytes wanted)--> gone
- *        ^                 |                |                        |
- *        +------drop-------+                +-- (age, count) --------+--> absent
- *
- * `drop` is for what says nothing about the request (it was refused, cancelled,
- * the node was overloaded): whoever repeats it may well have more luck. `gone`
- * remembers that it ran and no more, so that a result that is too large to keep,
- * or that others pushed out, is never made up for by running it again. Once the
- * entry itself is forgotten, by age or number, a repeat is a new request.
- *
- * Kept are so many entries and so many bytes of results, for so long after they
- * were last asked for; the least recently used go first. Running ones are not
- * pushed out: when they alone fill the memory, no further key is taken.
+ * The cache is bounded in entries, bytes and time since last use, and evicts the least recently
+ * used entries first. Running entries are never evicted: if they alone fill the cache, new keys are
+ * refused.
  *
  * Times are monotonic milliseconds.
  */
@@ -316,14 +313,14 @@ export class Results {
   readonly #running = new Map<string, KeyedEntry>();
   /** Done or gone; the least recently used first. */
   readonly #settled = new Map<string, KeyedEntry>();
-  /** Those of them that have their result; the least recently used first. */
+  /** The settled entries that still have their result, least recently used first. */
   readonly #kept = new Set<KeyedEntry>();
   readonly #totals: Totals;
   #bytes = 0;
 
   /**
    * @param limits read at each use, so that they may be changed.
-   * @param totals to which these are added.
+   * @param totals shared totals that this cache updates.
    */
   constructor(limits: () => ResultLimits, totals: Totals = { entries: 0, bytes: 0 }) {
     this.#limits = limits;
@@ -341,9 +338,9 @@ export class Results {
   }
 
   /**
-   * A request with a key is here.
-   * @param id caller, subject and key, in one text.
-   * @param digest of its input.
+   * Looks up a key, and registers it if it is new.
+   * @param id caller, subject and key, in one string.
+   * @param digest of the request's input.
    */
   claim(id: string, digest: string, nowMs: number): Claim {
     this.forgetOld(nowMs);
@@ -369,7 +366,7 @@ export class Results {
     return { kind: "first", entry };
   }
 
-  /** It is done: tells whoever waits, and remembers it. The body is kept as it is. */
+  /** Caches a result and notifies the waiting requests. The body is not copied. */
   keep(entry: KeyedEntry, outcome: Outcome, nowMs: number): void {
     if (!this.#running.delete(entry.id)) return;
     this.#settled.set(entry.id, entry);
@@ -387,14 +384,14 @@ export class Results {
     this.#tell(entry, outcome);
   }
 
-  /** It came to nothing that is worth remembering: a repeat is a new request. */
+  /** Removes a running entry without a result, so that a repeat is a new request. */
   drop(entry: KeyedEntry): void {
     if (!this.#running.delete(entry.id)) return;
     this.#totals.entries--;
     this.#tell(entry, undefined);
   }
 
-  /** Forgets what nobody has asked for in a long time. */
+  /** Removes the expired entries. */
   forgetOld(nowMs: number): void {
     const untilMs = nowMs - this.#limits().maxAgeMs;
     for (const entry of this.#settled.values()) {
@@ -431,10 +428,9 @@ export class Results {
 }
 
 /**
- * The bytes of a value, the same for all that say the same: what tells one input from another where it
- * is asked for again under an idempotency key: what it says, and not the order in which an object's
- * keys happen to stand. A client in another language, or the next version of one, writes the same order
- * of goods in another order.
+ * Encodes a value canonically, with object keys sorted, to compare the inputs of requests with the
+ * same idempotency key. A client in another language, or a later version of it, may order the keys
+ * differently.
  */
 export function inputBytes(value: unknown): Uint8Array {
   return encode(sorted(value));

@@ -1,14 +1,13 @@
 /**
- * How long the requests of this node wait for their answers.
+ * Measures the latency of this node's outgoing requests.
  *
- * A request's time runs from the turn in which it was queued to the moment at
- * which the bytes that hold its answer were read. The link reads the clock once
- * at both moments anyway, for all requests and answers in them, so nothing is
- * sampled and no clock is read for a measurement: recording costs an increment.
- * Two things come of it: a histogram for each type of message since the node
- * started, and percentiles over all types of the recent past. The past is two
- * windows of 30 s, of which the older is dropped when the newer is full: what is
- * told covers the last 30 to 60 s.
+ * A request's latency runs from the event loop turn in which it was queued until its response's
+ * bytes were read. The link already reads the clock once at each of those points, so every request
+ * is measured without sampling or extra clock reads, and recording costs an increment.
+ *
+ * There are two outputs: a histogram per message type since the node started, and recent
+ * percentiles across all types. The percentiles use two rotating windows of 30 s, and so cover the
+ * last 30 to 60 s.
  */
 import { typeSlot, typeSlotName, typeSlots } from "@mycnet/protocols/link";
 import type { HistogramValue } from "../../core/contracts/telemetry.ts";
@@ -16,11 +15,11 @@ import type { HistogramValue } from "../../core/contracts/telemetry.ts";
 /** How long a window is, in ms. */
 export const windowMs = 30_000;
 
-/** The bounds that are told, in microseconds: 64 µs to 8.4 s. */
+/** The reported bucket bounds, in microseconds: 64 µs to 8.4 s. */
 const boundsUs: readonly number[] = Array.from({ length: 18 }, (_, i) => 2 ** (6 + i));
 const boundsSeconds: readonly number[] = boundsUs.map((us) => us / 1e6);
 
-/** A histogram as metrics have it, in seconds. */
+/** Converts a histogram to a metric value, in seconds. */
 export function histogramValue(histogram: Histogram): HistogramValue {
   return {
     bounds: boundsSeconds,
@@ -35,13 +34,16 @@ export class LatencyMeter {
   readonly #byType: (Histogram | undefined)[] = new Array(typeSlots).fill(undefined);
   readonly #recent = new RecentDurations();
 
-  /** So many requests of this type were answered after `ms`, at the monotonic time `nowMs`. */
+  /**
+   * Records that `times` requests of a type were answered after `ms`, at the monotonic time
+   * `nowMs`.
+   */
   record(type: number, ms: number, nowMs: number, times = 1): void {
     (this.#byType[typeSlot(type)] ??= new Histogram()).record(ms, times);
     this.#recent.record(ms, nowMs, times);
   }
 
-  /** Of all types: see {@linkcode RecentDurations.percentilesMs}. */
+  /** Percentiles across all types: see {@linkcode RecentDurations.percentilesMs}. */
   percentilesMs(shares: readonly number[], nowMs: number): (number | undefined)[] {
     return this.#recent.percentilesMs(shares, nowMs);
   }
@@ -60,13 +62,16 @@ export class RecentDurations {
   #before = new Histogram();
   #windowEndMs = -Infinity;
 
-  /** Counts a duration so many times, at the monotonic time `nowMs`. */
+  /** Records a duration `times` times, at the monotonic time `nowMs`. */
   record(ms: number, nowMs: number, times: number): void {
     if (nowMs >= this.#windowEndMs) this.#turn(nowMs);
     this.#recent.record(ms, times);
   }
 
-  /** Percentiles of the recent past in milliseconds; each undefined when nothing was answered in it. */
+  /**
+   * Returns recent percentiles in milliseconds. They are undefined if nothing was recorded
+   * recently.
+   */
   percentilesMs(shares: readonly number[], nowMs: number): (number | undefined)[] {
     if (nowMs >= this.#windowEndMs) this.#turn(nowMs);
     const both = new Histogram();
@@ -75,30 +80,29 @@ export class RecentDurations {
     return shares.map((share) => both.quantileMs(share));
   }
 
-  /** The newer window is over. */
+  /** Rotates the windows. */
   #turn(nowMs: number): void {
     const oldest = this.#before;
     this.#before = this.#recent;
     this.#recent = oldest;
     oldest.clear();
-    // Nothing happened for longer than a window: the one before is of another time.
+    // After more than a window without activity, the previous window is stale too.
     if (nowMs >= this.#windowEndMs + windowMs) this.#before.clear();
     this.#windowEndMs = nowMs + windowMs;
   }
 }
 
-// How often each duration was seen: a log-linear histogram in whole microseconds.
+// The code below is a log-linear histogram of durations in whole microseconds.
 //
-// Each power of two is divided into eight equal buckets, so a duration is known
-// to an eighth of itself from 1 µs to 134 s, in 200 fixed buckets: recording is a
-// bit count, a shift and an increment, and never allocates. It is the layout of
-// HdrHistogram (Gil Tene) with three significant bits. Upper bounds are
-// inclusive, as Prometheus has them, so a power of two is an exact bound.
+// Each power of two is divided into eight equal buckets, so 200 fixed buckets cover 1 µs to 134 s
+// with an error of at most an eighth. Recording is a bit count, a shift and an increment, and never
+// allocates. This is the layout of HdrHistogram (Gil Tene) with three significant bits. Upper
+// bounds are inclusive, as in Prometheus, so a power of two is an exact bound.
 
-/** Buckets in each power of two, as a power of two. */
+/** The base-2 logarithm of the number of buckets per power of two. */
 const subBits = 3;
 const sub = 1 << subBits;
-/** The longest duration that is told apart, in microseconds; what is above counts as that. */
+/** The longest distinguishable duration, in microseconds. Longer durations are clamped to it. */
 const longestUs = 2 ** 27;
 
 /** How many buckets there are. */
@@ -135,7 +139,9 @@ export class Histogram {
     return this.#sumMs;
   }
 
-  /** Counts a duration in milliseconds, so many times. One that is negative or not finite is none. */
+  /**
+   * Records a duration in milliseconds, `times` times. Negative and non-finite values are ignored.
+   */
   record(ms: number, times = 1): void {
     if (!(ms >= 0 && ms < Infinity)) return;
     const us = ms * 1000;
@@ -145,7 +151,7 @@ export class Histogram {
     this.#sumMs += ms * times;
   }
 
-  /** Adds what another has counted. */
+  /** Adds the counts of another histogram. */
   add(other: Histogram): void {
     for (let bucket = 0; bucket < bucketCount; bucket++) {
       this.#counts[bucket]! += other.#counts[bucket]!;
@@ -162,7 +168,7 @@ export class Histogram {
   }
 
   /**
-   * The duration in milliseconds that a share of all does not exceed; at most an eighth too long.
+   * Returns a quantile in milliseconds, overestimated by at most an eighth.
    * @param share 0 to 1.
    * @returns undefined when nothing was recorded.
    */
@@ -178,9 +184,9 @@ export class Histogram {
   }
 
   /**
-   * For each bound how many durations were at most that.
-   * @param boundsUs powers of two in microseconds below the longest, ascending: other bounds lie
-   * within a bucket.
+   * Returns, for each bound, the number of durations that do not exceed it.
+   * @param boundsUs ascending powers of two in microseconds, below the longest duration. Other
+   * bounds would fall inside a bucket.
    */
   cumulative(boundsUs: readonly number[]): number[] {
     const found: number[] = [];

@@ -1,27 +1,28 @@
 /**
- * Finding a link to send on.
+ * Finds a link to send on.
  *
- * What a healthy cluster always finds is a usable link with room, at once. Otherwise
- * one is dialled, and the sender waits while it is full. Thousands may wait at once, so
- * none of them listens to a signal that they share: a listener costs a look at all that
- * are there already. Those without a signal of their own share a dial, and whoever was
- * let go looks whether the finder's owner still runs.
+ * In a healthy cluster a usable link with buffer space is available immediately. Otherwise one is
+ * dialled, and the sender waits while the link is full.
+ *
+ * Thousands of senders may wait at once, so none of them listens to a shared signal: adding a
+ * listener scans all existing listeners. Senders without their own signal share one dial, and each
+ * checks after waking whether the finder's owner has stopped.
  */
 import type { SendOptions } from "../../core/contracts/messenger.ts";
 import type { LinkUse, PeerLink, Peers } from "../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { abortedError, anySignal } from "../../core/kit/within.ts";
 
-/** Links that are tried when each breaks before anything was queued on it. */
+/** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;
 
-/** Finds links to nodes that are named; who may choose among nodes has services/routing.ts. */
+/** Finds links to specific nodes. For choosing among nodes, see services/routing.ts. */
 export class LinkFinder {
   readonly #peers: Peers;
   readonly #stop: AbortSignal;
   readonly #dials = new Map<string, Promise<PeerLink>>();
 
-  /** @param stop aborts, with an error, when whoever sends here stops. */
+  /** @param stop aborts, with an error, when the finder's owner stops. */
   constructor(peers: Peers, stop: AbortSignal) {
     this.#peers = peers;
     this.#stop = stop;
@@ -34,7 +35,7 @@ export class LinkFinder {
   }
 
   /**
-   * A usable link with room: dials if there is none, waits while it is full.
+   * Returns a usable link with buffer space. Dials if there is none, and waits while it is full.
    * @param late ends the search with its reason.
    */
   async find(
@@ -48,7 +49,7 @@ export class LinkFinder {
     const signal = own.length > 1 ? AbortSignal.any(own) : own[0];
     for (let attempt = 1;; attempt++) {
       try {
-        // Bytes are worth the wait for a link of their own.
+        // Bulk data is worth the wait for a dedicated link.
         const present = use === "bulk" ? undefined : this.#peers.link(node, use);
         const link = present ?? await this.#dial(node, use, signal, timeoutMs);
         this.check(undefined);

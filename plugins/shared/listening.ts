@@ -1,14 +1,14 @@
 /**
- * Taking connections: listeners that a shortage does not end, inbound connections on their way from
- * a transport to its one subscriber, and room for those who have not shown yet who they are.
+ * Accepting connections: backoff after accept errors, a queue from a transport to its one
+ * subscriber, and a bound on unauthenticated connections.
  *
- * Accepting fails when this process or its machine has no file descriptor, memory or buffer left, or
- * because somebody had gone before their turn came. All of that passes, so no listener ends over it:
- * it tries again after longer and longer waits, health says why for as long as it lasts, and the log
- * says so once a minute, since a log that fills the disk is worse than what it tells of.
+ * Accepting fails when the process or machine is out of file descriptors, memory or buffers, or
+ * when a client disconnects while queued. These errors are transient, so a listener retries with
+ * growing delays. Health reports the reason meanwhile. It is logged only once a minute, so that the
+ * log cannot fill the disk.
  *
- * What is short is wanted by somebody who matters more than a stranger who has said nothing yet.
- * So every listener of the node hears of it (`shortage`) and lets half of its newcomers go.
+ * Other users of the exhausted resource matter more than unauthenticated clients. Every listener of
+ * the node is therefore notified (`shortage`), and closes half of its pending handshakes.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
@@ -18,19 +18,24 @@ import { errorFields, type Host, type Timer, type Topic, topic } from "../../cor
 import { holderOf } from "../../core/kit/address.ts";
 import { backoffMs } from "../../core/kit/time.ts";
 
-/** A listener cannot take connections now; who holds descriptors for strangers closes some. */
+/**
+ * Emitted when a listener cannot accept connections. Subscribers close some unauthenticated
+ * connections.
+ */
 export const shortage: Topic<void> = topic("net.shortage");
 
 const remedy = "; raise the open file limit (ulimit -n, or LimitNOFILE in systemd)";
 
-/** Between two tries to accept. */
+/** The backoff between attempts to accept. */
 const backoff = { initial: 50, cap: 1000, least: 1 };
-/** Between two lines in the log, in ms. */
+/** The minimum interval between log lines, in ms. */
 const quietMs = 60_000;
-/** What is added to a wait before a listener counts as well again, for a process that is busy, in ms. */
+/**
+ * Added to a wait before a listener counts as healthy again, to allow for a busy process, in ms.
+ */
 const slackMs = 1500;
 
-/** Keeps a listener going. */
+/** Handles a listener's accept errors with backoff, health reports and logging. */
 export class Reception {
   readonly #host: Host;
   readonly #address: () => string;
@@ -46,13 +51,13 @@ export class Reception {
     prepareForShortage();
   }
 
-  /** Why no connections are taken, while that lasts. */
+  /** Degraded while connections cannot be accepted. */
   health(): HealthReport {
     if (this.#host.now() >= this.#untilMs) return { status: "healthy" };
     return { status: "degraded", reason: `cannot accept connections: ${this.#trouble}` };
   }
 
-  /** Accepting failed. Gives how long to wait before it is tried again, in ms. */
+  /** Records an accept error, and returns the delay before the next attempt, in ms. */
   failed(error: unknown): number {
     const now = this.#host.now();
     if (now >= this.#untilMs) this.#failures = 0;
@@ -71,7 +76,7 @@ export class Reception {
     return waitMs;
   }
 
-  /** Hands over every connection that comes, until the signal aborts. Never rejects. */
+  /** Passes each accepted connection to `take`, until the signal aborts. Never rejects. */
   async accept(
     listener: Deno.TcpListener,
     signal: AbortSignal,
@@ -84,7 +89,8 @@ export class Reception {
         take(socket);
       } catch (error) {
         if (signal.aborted) return;
-        // Anybody can reset a connection before its turn comes, and nothing is short for that.
+        // Any client can reset a queued connection, which does not mean that resources are
+        // exhausted.
         if (error instanceof Deno.errors.NotConnected) continue;
         await this.#host.sleep(this.failed(error), signal).catch(() => {});
       }
@@ -92,20 +98,24 @@ export class Reception {
   }
 }
 
-/** True if something was refused because this process or its machine has no descriptor, memory or buffer left. */
+/**
+ * True for an error caused by the process or machine running out of descriptors, memory or buffers.
+ */
 export function isShort(error: unknown): boolean {
   return shortages.has(codeOf(error) ?? "") || isWithoutDescriptor(error);
 }
 
 const shortages: ReadonlySet<string> = new Set(["EMFILE", "ENFILE", "ENOBUFS", "ENOMEM"]);
 
-/** Deno.serve tells it in words alone. */
+/** Also matches the message, because errors of Deno.serve have no code. */
 function isWithoutDescriptor(error: unknown): boolean {
   return ["EMFILE", "ENFILE"].includes(codeOf(error) ?? "") ||
     /too many open files/i.test(textOf(error));
 }
 
-/** Turns a failure to listen into an error that names the address and what helps; others pass through. */
+/**
+ * Converts a listen failure into an error with the address and a remedy. Other errors pass through.
+ */
 export function asListenError(error: unknown, address: string): unknown {
   const code = codeOf(error);
   if (error instanceof Deno.errors.AddrInUse || code === "EADDRINUSE") {
@@ -118,7 +128,7 @@ export function asListenError(error: unknown, address: string): unknown {
   }
   if (
     error instanceof Deno.errors.AddrNotAvailable || code === "ENOTFOUND" ||
-    // node:net says EINVAL of an address that another machine has.
+    // node:net reports EINVAL for another machine's address.
     code === "EADDRNOTAVAIL" || code === "EINVAL"
   ) {
     return new MycnetError(
@@ -131,14 +141,15 @@ export function asListenError(error: unknown, address: string): unknown {
   return error;
 }
 
-/** How many inbound connections are held while nobody accepts. */
+/** The maximum number of inbound connections that are held while there is no subscriber. */
 export const maxHeldConnections = 128;
 
 /**
- * Hands inbound connections over, or holds them. A transport listens from its set-up on, and
- * whoever accepts comes later: until then connections are held, up to a bound that nobody fills
- * alone. When the subscriber leaves, holding begins again; when the transport stops, what is held
- * is destroyed.
+ * Passes inbound connections to a subscriber, or holds them until there is one.
+ *
+ * A transport listens from its setup on, and its subscriber comes later. Connections are held up to
+ * a limit that no single client can monopolize. Holding resumes when the subscriber leaves, and
+ * held connections are destroyed when the transport stops.
  */
 export class AcceptQueue implements Disposable {
   readonly #host: Host;
@@ -152,12 +163,12 @@ export class AcceptQueue implements Disposable {
     this.#newcomers = new Newcomers(host, () => maxHeldConnections);
   }
 
-  /** How many are held now. */
+  /** The number of held connections. */
   get held(): number {
     return this.#held.size;
   }
 
-  /** Hands a connection over, or holds it. */
+  /** Passes a connection to the subscriber, or holds it. */
   push(connection: Connection): void {
     if (this.#disposed) connection.destroy();
     else if (this.#handler === undefined) this.#hold(connection);
@@ -172,7 +183,10 @@ export class AcceptQueue implements Disposable {
     this.#newcomers.delete(newcomer);
   }
 
-  /** Subscribes; what is held comes first. @throws {MycnetError} `duplicate_handler` if there is a subscriber. */
+  /**
+   * Subscribes, and delivers the held connections first. @throws {MycnetError} `duplicate_handler`
+   * if there is a subscriber.
+   */
   accept(handler: (connection: Connection) => void): Disposable {
     if (this.#handler !== undefined) {
       throw new MycnetError(
@@ -192,7 +206,7 @@ export class AcceptQueue implements Disposable {
     };
   }
 
-  /** Destroys what is held, and from now on everything that is pushed. */
+  /** Destroys the held connections, and all that are pushed later. */
   [Symbol.dispose](): void {
     this.#disposed = true;
     this.#newcomers[Symbol.dispose]();
@@ -202,7 +216,7 @@ export class AcceptQueue implements Disposable {
   #hold(connection: Connection): void {
     const newcomer: Newcomer = {
       from: holderOf(connection),
-      progress: () => 0, // Nothing is read before somebody accepts it.
+      progress: () => 0, // Nothing is read from a held connection.
       leave: () => {
         this.#held.delete(connection);
         connection.destroy();
@@ -225,24 +239,27 @@ export class AcceptQueue implements Disposable {
   }
 }
 
-// Anybody may connect, and one who then says nothing holds a place for as long as the handshake may
-// take. So nobody is turned away because the room is full. A newcomer always enters, and if that makes
-// too many, those leave that get on least, as SYN caches and the MaxStartups of sshd have it: first
-// those of which nothing came within the last second; among equals those whose address holds the most
-// places; and of one address those that have stood still for longest. Whoever really shakes hands is
-// through long before that, even beside hundreds that reconnect all the time from the same address.
+// The code below bounds unauthenticated connections.
 //
-// Who has just come cannot have said anything yet. So who leaves is decided a moment later, and for
-// that moment there may be up to twice as many.
+// Anyone can connect and stay silent, which holds a slot until the handshake times out. So a new
+// connection is never refused. If it exceeds the limit, those with the least progress are evicted,
+// as with SYN caches and sshd's MaxStartups. The order of eviction is:
+// - connections that sent nothing in the last second;
+// - among equals, those whose address holds the most slots;
+// - within one address, those that have been idle longest.
+//
+// A real handshake finishes long before its eviction, even among hundreds of clients that keep
+// reconnecting from the same address. A new connection cannot have sent anything yet, so eviction
+// is delayed briefly, during which the count may reach twice the limit.
 
-/** How long newcomers have to say something before it is decided who leaves, in ms. */
+/** How long new connections have to send something before eviction, in ms. */
 const momentMs = 50;
-/** For how long somebody of whom something came counts as getting on, in ms. */
+/** How long a connection counts as making progress after it sent something, in ms. */
 const movingMs = 1000;
 
 /**
  * Deno 2.9 panics if an error's stack is read while no descriptor is left: it cannot open the cached
- * source map and parses the module anew, and a thread's first parse opens /proc/self/maps. So that
+ * source map and parses the module again, and a thread's first parse opens /proc/self/maps. So that
  * first parse is done before any stranger can connect. An executable carries its maps in itself.
  */
 function prepareForShortage(): void {
@@ -250,13 +267,13 @@ function prepareForShortage(): void {
   process.getBuiltinModule("node:module").stripTypeScriptTypes("if (true) {}");
 }
 
-/** Somebody who has not shown yet who it is. */
+/** A connection that has not authenticated yet. */
 export interface Newcomer {
-  /** Who answers for the place: a network address, or whom a certificate names. */
+  /** The owner of its slot: a network address, or the name in a certificate. */
   readonly from: string;
-  /** What has come from it so far, in any measure that grows. */
+  /** The amount received so far, in any increasing measure. */
   progress(): number;
-  /** Ends it; it is forgotten already. */
+  /** Closes the connection after its eviction. */
   leave(): void;
 }
 
@@ -267,37 +284,38 @@ interface Place {
   movedAtMs: number;
 }
 
-/** Room for those who have not shown yet who they are. */
+/** A bounded set of unauthenticated connections, which evicts the slowest. */
 export class Newcomers implements Disposable {
   readonly #host: Pick<Host, "now" | "after" | "barrier">;
   readonly #most: () => number;
   readonly #places = new Map<Newcomer, Place>();
   #deciding: Timer | undefined;
 
-  /** @param most how many there may be for longer than a moment, read at each use. */
+  /** @param most the limit, which may be exceeded briefly. It is read at each use. */
   constructor(host: Pick<Host, "now" | "after" | "barrier">, most: () => number) {
     this.#host = host;
     this.#most = most;
   }
 
-  /** How many there are. */
   get size(): number {
     return this.#places.size;
   }
 
-  /** Somebody came. */
+  /** Adds a new connection. */
   enter(newcomer: Newcomer): void {
     this.#places.set(newcomer, { newcomer, progress: 0, movedAtMs: this.#host.now() });
     if (this.#places.size > 2 * this.#most()) this.thin(this.#most());
     else if (this.#places.size > this.#most()) this.#decideSoon();
   }
 
-  /** It has shown who it is, or is gone. False: it had to leave before. */
+  /**
+   * Removes a connection that has authenticated or closed. Returns false if it was already evicted.
+   */
   delete(newcomer: Newcomer): boolean {
     return this.#places.delete(newcomer);
   }
 
-  /** Has so many leave that no more than `most` are left. */
+  /** Evicts connections until at most `most` remain. */
   thin(most: number): void {
     const excess = this.#places.size - most;
     if (excess <= 0) return;
@@ -307,7 +325,7 @@ export class Newcomers implements Disposable {
     }
   }
 
-  /** Ends all of them. */
+  /** Evicts all connections. */
   [Symbol.dispose](): void {
     this.#deciding?.[Symbol.dispose]();
     this.thin(0);
@@ -315,7 +333,7 @@ export class Newcomers implements Disposable {
 
   #decideSoon(): void {
     this.#deciding ??= this.#host.after(momentMs, () => {
-      // What has arrived meanwhile is read first, however busy this process was.
+      // Read pending input first, however busy this process was.
       this.#host.barrier().then(() => {
         this.#deciding = undefined;
         this.thin(this.#most());
@@ -323,7 +341,7 @@ export class Newcomers implements Disposable {
     });
   }
 
-  /** All of them, those that are to leave first in front. */
+  /** Returns all connections in eviction order. */
   #slowest(): Place[] {
     const now = this.#host.now();
     const held = new Map<string, number>();
@@ -344,7 +362,7 @@ export class Newcomers implements Disposable {
       held.set(key, rank + 1);
       ranked.push({ place, isMoving, rank });
     }
-    // Of an address that holds more than another, the places beyond go before any of the other's.
+    // If one address holds more slots than another, its excess goes before any of the other's.
     return ranked.reverse()
       .sort((a, b) => Number(a.isMoving) - Number(b.isMoving) || b.rank - a.rank)
       .map(({ place }) => place);

@@ -12,7 +12,7 @@ export interface StallSummary {
 /** Where the plugin that measures the event loop's lag offers its record. */
 export const loopStalls: Slot<LoopStalls> = slot("node.loop_stalls");
 
-/** A timer that is less late has met ordinary work, in ms. */
+/** A shorter delay is ordinary work rather than a stall, in ms. */
 const shortestMs = 100;
 const windowMs = 60_000;
 

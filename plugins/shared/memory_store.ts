@@ -13,7 +13,7 @@ export class MemoryStore implements Store {
   readonly #files = new Map<string, Uint8Array<ArrayBuffer>>();
   readonly #reserved = new Set<string>();
 
-  /** Empty. @param id the instance id of its plugin. */
+  /** @param id the instance id of its plugin. */
   constructor(id: string) {
     this.id = id;
   }
@@ -87,7 +87,7 @@ export class MemoryStore implements Store {
     };
   }
 
-  /** A file of zeros in place of what there was. @throws `too_large`. */
+  /** Replaces a file with zeros. @throws `too_large`. */
   #make(name: string, length: number): Uint8Array<ArrayBuffer> {
     if (length > storeLimits.maxFileBytes) {
       throw new MycnetError(
@@ -100,7 +100,9 @@ export class MemoryStore implements Store {
     return file;
   }
 
-  /** Does it now, and tells of it as a store on disk would. */
+  /**
+   * Validates the name and runs `work` synchronously, but returns a promise like a store on disk.
+   */
   #do<T>(name: string, work: () => T): Promise<T> {
     return new Promise((resolve) => {
       if (storeLimits.name.test(name)) return resolve(work());

@@ -28,7 +28,7 @@ export function configOf(partial: Record<string, unknown> = {}): PeersConfig {
   return peersConfig.parse(partial);
 }
 
-/** One wire of the network. */
+/** One connection of the network, with both its ends. */
 export interface Wire {
   readonly from: string;
   readonly to: string;
@@ -36,7 +36,7 @@ export interface Wire {
   readonly acceptor: FakeConnection;
 }
 
-/** The wires and who listens. */
+/** A fake network: its connections and listeners. */
 export class FakeNet {
   readonly host: FakeHost;
   readonly listeners = new Map<string, (connection: Connection) => void>();
@@ -45,11 +45,17 @@ export class FakeNet {
   readonly dials: { readonly address: string; readonly atMs: number }[] = [];
   /** One-way delay of new wires, in ms. */
   delayMs = 1;
-  /** What names lead to now. With any, every address but these is a place of its own. */
+  /**
+   * The addresses that each name resolves to. If there are any, all other addresses resolve to
+   * themselves.
+   */
   readonly names = new Map<string, readonly string[]>();
   /** Addresses whose dials hang until their timeout. */
   readonly silent = new Set<string>();
-  /** What transports know of who dials (as the acceptor sees it) and of who is dialled. Default: nothing. */
+  /**
+   * Returns the authentication that transports report for a node, at either end. Default:
+   * unauthenticated.
+   */
   authenticate: (node: string) => PeerAuthentication = () => ({ kind: "fiat" });
   #ports = 40_000;
 
@@ -71,7 +77,7 @@ export class FakeNet {
     return await promise;
   }
 
-  /** What a promise that must fail fails with, in virtual time. */
+  /** Waits in virtual time for a promise that must reject, and returns its error. */
   async fails(promise: Promise<unknown>): Promise<MycnetError> {
     try {
       await this.settled(promise);
@@ -137,12 +143,12 @@ export interface FakeNodeOptions {
   readonly maxConnections?: number;
   /** Where it listens. Default: its id. Null: nowhere. */
   readonly address?: string | null;
-  /** Others know of a later start of it. */
+  /** Called when other nodes know of a later incarnation of this node. */
   readonly surpass?: (generation: number, self: NodeDescription) => void;
-  /** Where it gossips now. */
+  /** Returns its current gossip address. */
   readonly gossip?: () => string | undefined;
   readonly authenticators?: readonly Authenticator[];
-  /** How suspect gossip finds the silence of others. Default: it knows nothing. */
+  /** Returns gossip's suspicion level for other nodes. Default: unknown. */
   readonly phi?: () => number | undefined;
 }
 
@@ -153,13 +159,13 @@ export class FakeNode {
   readonly self: NodeDescription;
   readonly policy: NodePolicy;
   readonly peers: NodePeers;
-  /** What was emitted, as text. */
+  /** The emitted events, as strings. */
   readonly events: string[] = [];
   readonly #accepting: Disposable;
 
   constructor(net: FakeNet, id: string, options: FakeNodeOptions = {}) {
     this.net = net;
-    // A view of the shared clock with topics and lines of its own.
+    // Shares the clock, but has its own topics and log.
     this.host = net.host.view();
     this.self = {
       cluster: options.cluster ?? "test",
@@ -204,12 +210,12 @@ export class FakeNode {
     return this.peers.link(id, use) as Link | undefined;
   }
 
-  /** Learns a seed to keep. */
+  /** Adds a seed that the node keeps reconnecting to. */
   keep(address: string, id?: string): Disposable {
     return this.peers.learn({ addresses: [`memory://${address}`], id, source: "test", keep: true });
   }
 
-  /** Learns where a node is. */
+  /** Adds a node's address without connecting to it. */
   hint(address: string, id?: string): Disposable {
     return this.peers.learn({
       addresses: [`memory://${address}`],
@@ -224,13 +230,13 @@ export class FakeNode {
     return this.peers.link(id) !== undefined;
   }
 
-  /** Says goodbye and stops. */
+  /** Stops gracefully. */
   async stop(code: "leaving" | "shutting_down" | "restarting" = "shutting_down"): Promise<void> {
     this.#accepting[Symbol.dispose]();
     await this.net.settled(this.peers.close(code, "the test is over"));
   }
 
-  /** Dies without a word; the other ends notice at once. */
+  /** Stops without notice. The other ends see their connections break immediately. */
   async crash(): Promise<void> {
     this.#accepting[Symbol.dispose]();
     for (const wire of this.net.open) {

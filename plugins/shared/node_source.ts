@@ -1,19 +1,17 @@
 /**
- * Discovery through a server: what DNS, etcd and Consul have in common.
+ * The shared logic of discovery through an external server: DNS, etcd or Consul.
  *
- * Theory of operation. A plugin says how its server is followed and how a node is
- * made known there (`Registry`); both run until they are told to stop, or throw.
- * This is what sees to it that they run for as long as the node does. One that broke
- * is begun again after a wait that is drawn, so that a server which comes back is not
- * met by everybody at once, and which grows until it has gone well for a while.
+ * A plugin supplies a `Registry`, which watches its server and registers a node there. Both
+ * operations run until aborted or until they throw. This file restarts them for as long as the node
+ * runs. The backoff is jittered, so that a recovering server is not hit by all nodes at once, and
+ * is reset only after a period of success.
  *
- * What a server said last stands while it is away: an address is only where to knock,
- * and to forget all of them because one server is down would turn its failure into
- * everybody's. Health says since when nothing was heard.
+ * The last list stays in use while the server is down. An address is only a hint, and forgetting
+ * all of them would turn one server's failure into a cluster-wide one. Health reports when the
+ * server last responded.
  *
- * The server is asked once, however many in this node watch, and those hear of changes
- * only. Each node has the list in an order of its own, so that the few that are linked
- * first are not the same for everybody.
+ * All watchers in a node share one subscription, and are notified only of changes. Each node
+ * shuffles the list, so that nodes do not all connect to the same few first.
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
@@ -28,9 +26,9 @@ import { RareLog } from "../../core/kit/rare_log.ts";
 import { backOff } from "../../core/kit/time.ts";
 import { Condition } from "../../core/kit/within.ts";
 
-/** Nodes of one source that are looked at. */
+/** The maximum number of nodes used from one source. */
 const maxNodes = 10_000;
-/** The least time between two lists that are looked at, in ms. */
+/** The minimum interval between processing two lists, in ms. */
 const pauseMs = 100;
 /** The bounds of the wait before a server is asked again, in ms. */
 const retry = { initial: 1000, cap: 30_000 } as const;
@@ -38,25 +36,34 @@ const retry = { initial: 1000, cap: 30_000 } as const;
 /** One entry of a server's list. */
 export interface Entry {
   readonly node: DiscoveredNode;
-  /** Of several entries with one id the highest counts: a node that was killed and came back stands there twice. */
+  /**
+   * The highest revision wins among entries with one id. A node that was killed and restarted is
+   * listed twice.
+   */
   readonly revision?: number;
   /** Lower ones come first (RFC 2782). Default 0. */
   readonly priority?: number;
-  /** Among those of one priority, how much likelier than others it comes first. Default 0. */
+  /** The relative chance of coming first among entries of equal priority. Default 0. */
   readonly weight?: number;
 }
 
-/** What a plugin brings. Both functions run until the signal aborts, and throw what ends them before. */
+/**
+ * A discovery server, as a plugin implements it. Both methods run until the signal aborts, and
+ * throw if they fail earlier.
+ */
 export interface Registry {
-  /** What messages call the server, e.g. `etcd at http://10.0.0.5:2379`. */
+  /** The server's name in messages, e.g. `etcd at http://10.0.0.5:2379`. */
   readonly name: string;
   /** Calls `found` with the whole list as soon as it is known, and whenever the server has confirmed or changed it. */
   follow(found: (entries: readonly Entry[]) => void, signal: AbortSignal): Promise<void>;
-  /** Makes a node known, calls `known` once it is, and takes it back when the signal aborts. Without it nodes come to the list in another way. */
+  /**
+   * Registers a node, calls `known` once it is registered, and deregisters it when the signal
+   * aborts. Absent if nodes get into the list some other way.
+   */
   announce?(self: DiscoveredNode, known: () => void, signal: AbortSignal): Promise<void>;
 }
 
-/** Why something does not work, and since when: wall-clock time in ms. */
+/** A failure's reason and start, as wall-clock time in ms. */
 interface Trouble {
   readonly sinceMs: number;
   readonly reason: string;
@@ -84,7 +91,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
   #blind: Trouble | undefined;
   readonly #unknown = new Set<{ trouble: Trouble | undefined }>();
 
-  /** Begins to follow. @param id the instance id of the plugin. */
+  /** Starts watching the server. @param id the instance id of the plugin. */
   constructor(id: string, host: Host, registry: Registry) {
     this.id = id;
     this.#host = host;
@@ -117,7 +124,10 @@ export class NodeSource implements Discovery, AsyncDisposable {
     return this.#watching.follow(() => this.#nodes, AbortSignal.any([signal, this.#stop.signal]));
   }
 
-  /** Resolves once the node is known, or could not be made so at first: that is tried on until it is disposed of. */
+  /**
+   * Resolves after the first attempt to register the node. Failures are retried until the result is
+   * disposed.
+   */
   async register(self: DiscoveredNode): Promise<AsyncDisposable> {
     const { announce, name } = this.#registry;
     if (announce === undefined) return { [Symbol.asyncDispose]: () => Promise.resolve() };
@@ -154,7 +164,10 @@ export class NodeSource implements Discovery, AsyncDisposable {
     };
   }
 
-  /** Degraded while the server is not heard, or this node not known there, with the time since when. */
+  /**
+   * Degraded while the server does not respond or this node is not registered, with the time at
+   * which that began.
+   */
   readonly health = (): HealthReport => {
     const { name } = this.#registry;
     const troubles: string[] = [];
@@ -192,7 +205,10 @@ export class NodeSource implements Discovery, AsyncDisposable {
     if (this.#pause === undefined) this.#take();
   }
 
-  /** Looks at the latest list, and at the next one after a pause: thousands of nodes may change one by one. */
+  /**
+   * Processes the latest list, and the next only after a pause, because thousands of nodes may
+   * change one by one.
+   */
   #take(): void {
     const entries = this.#latest;
     this.#latest = undefined;
@@ -206,7 +222,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
     this.#watching.changed();
   }
 
-  /** Runs something that should never end, again and again until the signal aborts. */
+  /** Runs a task that should never end, and restarts it with backoff until the signal aborts. */
   async #keep(
     run: (well: () => void) => Promise<void>,
     failed: (reason: string) => void,
@@ -221,7 +237,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
       } catch (error) {
         if (!signal.aborted) failed(textOf(error));
       }
-      // One that answers and hangs up is no better than one that does not answer.
+      // A server that responds and then disconnects must not reset the backoff.
       if (wellMs !== undefined && host.now() - wellMs >= retry.cap) failures = 0;
       await backOff(host, retry, failures, signal);
     }
@@ -230,7 +246,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
 
 const time = (ms: number) => new Date(ms).toISOString().replace(/\.\d+/, "");
 
-/** Of entries with one id the latest. */
+/** Keeps the latest entry for each id. */
 function newest(entries: readonly Entry[]): readonly Entry[] {
   const byId = new Map<string, Entry>();
   const nameless: Entry[] = [];
@@ -243,7 +259,7 @@ function newest(entries: readonly Entry[]): readonly Entry[] {
 }
 
 /**
- * The nodes by priority, and among equals in an order that is drawn by weight, as RFC 2782 has it.
+ * Orders nodes by priority, and by weighted random order within a priority, as in RFC 2782.
  * @param random in [0, 1).
  */
 export function inOrder(entries: readonly Entry[], random: () => number): DiscoveredNode[] {
@@ -264,7 +280,10 @@ const registration = z.object({
   metadata: z.record(z.string().max(64), z.string().max(512)).optional(),
 });
 
-/** A node as another one made itself known, or undefined: what a server gives back may be anything. */
+/**
+ * Validates another node's registration, because a server may return anything. Returns undefined if
+ * it is invalid.
+ */
 export function readRegistration(value: unknown): DiscoveredNode | undefined {
   const { data } = registration.safeParse(value);
   return data === undefined

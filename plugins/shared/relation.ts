@@ -1,9 +1,15 @@
-/** How calls and messages are related to others: checked before anything is sent, whoever is to get it. */
+/**
+ * Validates the affinity and fencing epoch of a call or message before it is sent, for any
+ * destination.
+ */
 import { MycnetError } from "../../core/kernel/errors.ts";
 
 const longestAffinityBytes = 64;
 
-/** @throws {MycnetError} `invalid_argument` for an affinity or an epoch that no frame carries. */
+/**
+ * @throws {MycnetError} `invalid_argument` for an affinity or an epoch that does not fit in a
+ * frame.
+ */
 export function checkRelation(
   { affinity, fencingEpoch }: { readonly affinity?: string; readonly fencingEpoch?: number },
 ): void {

@@ -1,6 +1,6 @@
 /**
- * What a node keeps in its folder about nodes that were removed, so that they stay out when it
- * starts again: the set, and whose word it has for it, which it passes on.
+ * Persists the set of removed nodes, so that they stay excluded after a restart. The file also
+ * holds the set's signature, which the node forwards.
  */
 import { type CertifiedName, checkRemovals, type RemovedNode } from "@mycnet/protocols/removals";
 import { compareClaims } from "@mycnet/protocols/claims";
@@ -13,15 +13,15 @@ import { nameByFiat, namesIn } from "./certificates/chain.ts";
 import { parsePem } from "./certificates/credentials.ts";
 import { checkFormat, formatVersions, isFormatTooNew } from "./formats.ts";
 
-/** Who this node's certificates name, itself first. */
+/** Returns the nodes that this node's certificates name, itself first. */
 export function ownNames({ self, credentials }: Identity): readonly CertifiedName[] {
   if (credentials === undefined) return [nameByFiat(self)];
   return namesIn(parsePem(credentials.certificate, "the certificate"));
 }
 
 /**
- * How this node's claim to its id ranks beside that of whoever has signed something under the same id: below
- * 0 for the better one, 0 if that was this very machine, as far as can be told.
+ * Compares this node's claim to its id with that of a signer that uses the same id. Returns a
+ * negative number for the better claim, and 0 if the signer appears to be this machine.
  */
 export function rankBeside(identity: Identity, { chain }: Proof): number {
   const [signer] = namesIn(chain.map((it) => new X509Certificate(it)));
@@ -30,20 +30,20 @@ export function rankBeside(identity: Identity, { chain }: Proof): number {
 
 /** The set of removals as a full node signed it. */
 export interface SignedRemovals {
-  /** What is signed. */
+  /** The signed bytes. */
   readonly body: Uint8Array;
-  /** By which full node. */
+  /** The full node's signature and certificate chain. */
   readonly proof: Proof;
 }
 
-/** What the file holds. */
+/** The contents of the file. */
 export interface KeptRemovals {
   readonly removed: readonly RemovedNode[];
-  /** Absent: this node has nobody's word for all of it. */
+  /** Absent if this node has no signature for the whole set. */
   readonly signed?: SignedRemovals | undefined;
-  /** Which change of the gossip key this node has made. */
+  /** The latest gossip key rotation that this node has made. */
   readonly keyEpoch: number;
-  /** True: this node has removed somebody, and the gossip key is still to be changed for it. */
+  /** True if this node has removed a node and still has to rotate the gossip key. */
   readonly owesKey?: boolean;
 }
 
@@ -82,7 +82,7 @@ export async function readRemoved(path: string, host: Pick<Host, "log">): Promis
   }
 }
 
-/** Writes the file as a whole. */
+/** Writes the file atomically. */
 export async function writeRemoved(
   path: string,
   { removed, signed, keyEpoch, owesKey }: KeptRemovals,

@@ -1,18 +1,19 @@
 /**
- * Encryption of what a node keeps on disk, once somebody names a key.
+ * Encrypts a node's files at rest, if a state key is configured.
  *
- * The key is 32 random bytes or more, in base64, in the environment, in a file that the environment
- * names, or among systemd's credentials. Behind it may stand former ones: the first encrypts, all
- * decrypt, so that a key is changed by putting another one before it. No key that anything was
- * encrypted with may go before that was encrypted anew, which nodes do by themselves at their start.
+ * The key is at least 32 random bytes in base64. It comes from the environment, from a file that
+ * the environment names, or from systemd's credentials. Previous keys may follow it. The first key
+ * encrypts and all keys decrypt, so a key is rotated by prepending a new one. An old key must stay
+ * until its data has been re-encrypted, which nodes do at startup.
  *
- * What is sealed is ChaCha20-Poly1305 (RFC 8439), which Deno computes several times faster than
- * AES-GCM, with random nonces of 96 bits, so that one key serves 2^32 times. Nothing is encrypted with
- * the named key itself: each start draws a salt, and HKDF (RFC 5869) makes of both a key for one
- * purpose, which is replaced when it is used up. Behind the ciphertext stand its tag, nonce, salt, the
- * name of the key, and a version: whoever holds the wrong key is told so, and not that the disk is
- * broken. What a thing is called is authenticated with it, so nothing can stand in for something else;
- * that a thing is not an older state of itself, this does not prove.
+ * The cipher is ChaCha20-Poly1305 (RFC 8439), which Deno computes several times faster than
+ * AES-GCM. Nonces are 96 random bits, so one key is good for 2^32 messages. The configured key
+ * never encrypts directly. Each start draws a salt, from which HKDF (RFC 5869) derives a key for
+ * one purpose, and that key is replaced when it is used up.
+ *
+ * The ciphertext is followed by its tag, nonce, salt, key id and a version, so a wrong key is
+ * reported as such rather than as disk corruption. The data's name is authenticated too, which
+ * prevents substitution, but not rollback to an older version of the same data.
  */
 import { createCipheriv, createDecipheriv, hkdfSync } from "node:crypto";
 import { join } from "node:path";
@@ -25,11 +26,13 @@ import { readEnv, readTextSync } from "../../core/kit/text_input.ts";
 
 /** The variable that holds the key. */
 export const keyVariable = "MYCNET_STATE_KEY";
-/** The variable that names the file in which it is. */
+/** The variable that names the key file. */
 export const keyPathVariable = "MYCNET_STATE_KEY_PATH";
 /** The variable that limits encryption to secrets and messages, as release 2 has it. */
 export const secretsOnlyVariable = "MYCNET_STATE_SECRETS_ONLY";
-/** What the key is called among systemd's credentials, whose folder {@linkcode credentialsVariable} names. */
+/**
+ * The key's name among systemd's credentials, whose folder {@linkcode credentialsVariable} names.
+ */
 export const credentialName = "mycnet.key";
 /** Set by systemd for a service that has credentials. */
 const credentialsVariable = "CREDENTIALS_DIRECTORY";
@@ -41,34 +44,37 @@ const tagBytes = 16;
 const nonceBytes = 12;
 const saltBytes = 16;
 const idBytes = 8;
-/** By how many bytes sealed things are longer; all of them stand behind the ciphertext. */
+/** The number of bytes that sealing appends to the ciphertext. */
 export const sealBytes: number = tagBytes + nonceBytes + saltBytes + idBytes + 1;
-/** How often one derived key is used. */
+/** The maximum number of uses of one derived key. */
 const usesPerKey = 2 ** 32;
-/** Derived keys that are remembered for opening; what one start has sealed shares one. */
+/** The maximum number of cached derived keys. Data sealed during one process run shares a key. */
 const maxRemembered = 256;
 
-/** One named key. */
+/** A configured state key. */
 export interface NamedKey {
-  /** Tells it from others, and says nothing about it; hexadecimal. */
+  /** A hexadecimal identifier that reveals nothing about the key. */
   readonly id: string;
   readonly secret: Uint8Array;
 }
 
-/** Where the key is named, and its text. */
+/** The origin and text of the configured keys. */
 interface Source {
-  /** For people. */
+  /** For error messages. */
   readonly place: string;
   readonly text: string;
 }
 
-/** A variable; undefined where it is empty, not set, or not ours to read. Asks nobody for a permission. */
+/**
+ * Reads an environment variable, without a permission prompt. Returns undefined if it is empty,
+ * unset or not permitted.
+ */
 function variable(name: string): string | undefined {
   const { state } = Deno.permissions.querySync({ name: "env", variable: name });
   return state === "granted" ? readEnv(name) : undefined;
 }
 
-/** The file in which the key is, if it is in one. */
+/** Returns the path of the key file, if there is one. */
 export function keyFile(): string | undefined {
   const named = variable(keyPathVariable);
   if (named !== undefined) return named;
@@ -78,7 +84,7 @@ export function keyFile(): string | undefined {
   try {
     Deno.statSync(path);
   } catch (error) {
-    // The service has other credentials. What else is wrong shows when it is read.
+    // The service has only other credentials. Other errors surface when the file is read.
     if (error instanceof Deno.errors.NotFound) return undefined;
   }
   return path;
@@ -97,7 +103,7 @@ function findSource(): Source | undefined {
   }
 }
 
-/** The keys of a text. @throws `config_invalid`. */
+/** Parses a list of keys. @throws `config_invalid`. */
 export function parseKeys({ place, text }: Source): readonly NamedKey[] {
   const words = text.split(/\s+/).map((it) => it.replaceAll(/^["']|["']$/g, "")).filter((it) =>
     it !== ""
@@ -107,7 +113,7 @@ export function parseKeys({ place, text }: Source): readonly NamedKey[] {
     try {
       secret = Uint8Array.fromBase64(word);
     } catch {
-      // Said below.
+      // Reported below.
     }
     if (secret === undefined || secret.length < leastBytes) {
       throw new MycnetError(
@@ -127,7 +133,7 @@ function derive(secret: Uint8Array, salt: Uint8Array, purpose: string, length: n
   return new Uint8Array(hkdfSync("sha256", secret, salt, `mycnet 1 ${purpose}`, length));
 }
 
-/** Those that were named last: a process asks often, and they seldom change. */
+/** Caches the parsed keys, which are requested often and rarely change. */
 let latest: (Source & { readonly keys: readonly NamedKey[] }) | undefined;
 
 function namedKeys(): readonly NamedKey[] {
@@ -138,8 +144,8 @@ function namedKeys(): readonly NamedKey[] {
 }
 
 /**
- * What encrypts for one purpose; undefined while no key is named.
- * @throws `state_key_missing` or `config_invalid` where one is named and cannot be had.
+ * Returns a sealer for one purpose, or undefined if no key is configured.
+ * @throws `state_key_missing` or `config_invalid` if a configured key cannot be loaded.
  */
 export function sealerFor(
   purpose: string,
@@ -149,7 +155,7 @@ export function sealerFor(
   return first && new KeySealer(purpose, [first, ...former], host);
 }
 
-/** True if what a node keeps on disk is encrypted. */
+/** True if a state key is configured, so that the node's files are encrypted. */
 export function isKeyNamed(): boolean {
   return findSource() !== undefined;
 }
@@ -165,7 +171,7 @@ export function isSecretsOnly(): boolean {
   throw new MycnetError("config_invalid", `${secretsOnlyVariable} is "${value}": set it to 1 or 0`);
 }
 
-/** The error for what is encrypted with a key that is not named. */
+/** Creates the error for data that is encrypted with a key that is not configured. */
 export function keyMissing(place: string): MycnetError {
   const source = findSource();
   const why = source === undefined
@@ -191,12 +197,12 @@ export function checkSealFormat(
   checkFormat("encrypted data", place, sealed.at(-1));
 }
 
-/** Names the key under which something was sealed. */
+/** Returns the id of the key that sealed the data. */
 export function keyIdOf(sealed: Uint8Array): string {
   return Uint8Array.from(sealed.subarray(-1 - idBytes, -1)).toHex();
 }
 
-/** What a node has to be granted for the key as it is named now. */
+/** Returns the permissions that a node needs to read the currently configured key. */
 export function keyPermissions(): {
   readonly env?: readonly string[];
   readonly read?: readonly string[];
@@ -210,7 +216,7 @@ export function keyPermissions(): {
   };
 }
 
-/** Opens what was sealed for one purpose, with all keys that are named. */
+/** Decrypts data that was sealed for one purpose, with any configured key. */
 export class KeyOpener {
   readonly #keys: readonly NamedKey[];
   readonly #purpose: string;
@@ -249,7 +255,7 @@ export class KeyOpener {
     return new Uint8Array(plain);
   }
 
-  /** The key that a named one and a salt make. */
+  /** Derives a key from a configured key and a salt. */
   protected keyOf({ id, secret }: NamedKey, salt: Uint8Array<ArrayBuffer>): Uint8Array {
     const name = id + salt.toHex();
     let key = this.#remembered.get(name);
@@ -269,11 +275,11 @@ export class KeySealer extends KeyOpener implements Sealer {
   readonly #host: Pick<Host, "randomBytes">;
   readonly #usesPerKey: number;
   #key: Uint8Array = new Uint8Array(0);
-  /** What stands behind each nonce: the salt, the name of the key, and the version. */
+  /** The trailer after each nonce: the salt, the key id and the version. */
   #end: Uint8Array = new Uint8Array(0);
   #uses = Infinity;
 
-  /** @param keys the one that encrypts first. */
+  /** @param keys the first is used for encryption. */
   constructor(
     purpose: string,
     keys: readonly [NamedKey, ...NamedKey[]],

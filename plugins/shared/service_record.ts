@@ -1,4 +1,4 @@
-/** What a node serves, as the body of its spore of the kind `services`. */
+/** Parses the list of a node's services from its spore of the kind `services`. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import { hash } from "node:crypto";
@@ -14,7 +14,7 @@ export const maxReason = 200;
 const maxAddresses = 32;
 const maxServices = 1024;
 const maxMethods = 1024;
-/** In all services together: more than fit a record, if they are well-formed. */
+/** The limit across all services. More well-formed methods than this do not fit in a record. */
 const maxAllMethods = 2400;
 
 const count = z.int().min(0);
@@ -35,7 +35,7 @@ const method = z.object({
 const service = z.object({
   name: z.string().regex(serviceName),
   version: count,
-  // A newer node may have kinds of methods that this build does not know: those it does not see.
+  // A newer node may have method kinds that this build does not know. Those methods are ignored.
   methods: z.array(method.nullable().catch(null)).max(maxMethods)
     .transform((all) => all.filter((it) => it !== null)),
   httpStatuses: z.record(z.string().max(63), z.int().min(400).max(499)).optional().catch(undefined),
@@ -47,13 +47,16 @@ const trouble = z.object({
 });
 const serviceList = z.object({ services: z.array(service).max(maxServices) });
 const recordSchema = z.object({
-  // What this build cannot dial is left out: the services may be reached all the same.
+  // Addresses that this build cannot dial are dropped, because others may still work.
   addresses: z.array(z.string().max(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
   troubles: z.record(z.string().max(63), trouble).optional().catch(undefined),
 });
 
-/** Counted first: a malformed method takes one byte, and microseconds to pass over, on every node. */
+/**
+ * Counts the methods before parsing: a malformed method takes one byte, but microseconds to skip on
+ * every node.
+ */
 const outline = z.object({
   services: z.array(z.object({ methods: z.custom<unknown[]>(Array.isArray) })).max(maxServices),
 }).refine(
@@ -69,7 +72,7 @@ function readServices({ services }: { services: unknown }): ServiceRecord["servi
   return parsedLists.get(key) ?? parsedLists.set(key, serviceList.parse({ services }).services);
 }
 
-/** The record that a spore stands for. @throws if it is none. */
+/** Parses the service record in a spore. @throws if it is malformed. */
 export function readRecord({ subject, type, clock, sequence, bound, body }: Spore): ServiceRecord {
   if (!bound) throw new Error("a service record must be bound to its node");
   const record = decode(body);

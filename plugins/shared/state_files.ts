@@ -1,8 +1,9 @@
 /**
- * Writing files that must be whole or absent, and private where they hold keys:
- * written beside their place under a name of chance, synced, then renamed. Those that hold a secret
- * are encrypted as well where a key is named (sealing.ts), and are text all the same: a word that says
- * so, then base64.
+ * The layout of the state folder, and atomic writes of its files.
+ *
+ * A file is written under a random temporary name in the same folder, synced, and renamed. Files
+ * with keys are private. If a state key is configured, secrets are also encrypted (sealing.ts), and
+ * are stored as text: a marker word followed by base64.
  */
 import { basename, dirname, join } from "node:path";
 import { codeOf } from "../../core/kernel/errors.ts";
@@ -14,11 +15,11 @@ import { readText } from "../../core/kit/text_input.ts";
 export const privateMode = 0o600;
 /** Readable by all, for certificates. */
 export const publicMode = 0o644;
-/** A folder for its owner alone. */
+/** A folder that only its owner can access. */
 export const folderMode = 0o700;
 
 /**
- * Writes a text file at once: a reader sees the old content or the new, never a part.
+ * Writes a file atomically: a reader sees the old content or the new, never a part.
  * @param suffix something unique for the temporary name, e.g. `host.id()`.
  */
 export async function writeWhole(
@@ -34,7 +35,7 @@ export async function writeWhole(
   } catch (error) {
     await Deno.remove(temporary).catch(() => {});
     if (typeof content !== "string") await content.cancel().catch(() => {});
-    // Whoever reads the error has never heard of the temporary file.
+    // Name the target in the error, because the user does not know the temporary file.
     if (error instanceof Error && error.message.endsWith(`'${temporary}'`)) {
       error.message = error.message.replace(temporary, () => path);
     }
@@ -54,13 +55,16 @@ export async function writeNew(
     await content.pipeTo(file.writable, { preventClose: true });
     await file.sync();
   } catch (error) {
-    // Deno says which file cannot be opened, and not which cannot be written.
+    // Deno names the file in errors from opening, but not from writing.
     if (error instanceof Error) error.message += `: write '${path}'`;
     throw error;
   }
 }
 
-/** Writes over a short file of the same length, where it stands. False if there is none or it fails. */
+/**
+ * Overwrites a short file of the same length in place. Returns false if there is no such file or
+ * the write fails.
+ */
 export async function writeOver(path: string, text: string): Promise<boolean> {
   const bytes = new TextEncoder().encode(text);
   try {
@@ -79,10 +83,10 @@ async function writeAll(file: Deno.FsFile, bytes: Uint8Array): Promise<void> {
   await file.sync();
 }
 
-/** What an encrypted file begins with. */
+/** The prefix of an encrypted file. */
 const sealedMark = "mycnet-encrypted ";
 
-/** The text of a secret as its file is to have it: encrypted where a key is named. */
+/** Returns the file content for a secret, encrypted if a state key is configured. */
 export function sealed(path: string, text: string, host: Pick<Host, "randomBytes">): string {
   const sealer = sealerFor("files", host);
   if (sealer === undefined) return text;
@@ -90,7 +94,7 @@ export function sealed(path: string, text: string, host: Pick<Host, "randomBytes
   return `${sealedMark}${bytes.toBase64()}\n`;
 }
 
-/** Writes a secret at once, for its owner alone. */
+/** Writes a secret atomically, readable only by its owner. */
 export async function writeSecret(
   path: string,
   text: string,
@@ -101,15 +105,18 @@ export async function writeSecret(
 }
 
 /**
- * The text of a secret, or undefined if there is none.
- * @throws `state_key_missing` where its key is not named, `corrupted`.
+ * Reads a secret, or returns undefined if its file does not exist.
+ * @throws `state_key_missing` if its key is not configured, `corrupted`.
  */
 export async function readSecret(path: string): Promise<string | undefined> {
   const text = await readIfThere(path);
   return text === undefined ? undefined : opened(path, text);
 }
 
-/** What the text of a secret's file says. @throws as {@linkcode readSecret}. */
+/**
+ * Returns the secret in a file's content, decrypted if necessary. @throws as
+ * {@linkcode readSecret}.
+ */
 export function opened(path: string, text: string): string {
   if (!text.startsWith(sealedMark)) return text;
   return new TextDecoder().decode(
@@ -122,7 +129,7 @@ export function checkSecretFormat(path: string, text: string): void {
   if (text.startsWith(sealedMark)) checkSealFormat(path, sealedIn(text));
 }
 
-/** The sealed bytes of an encrypted file; none where it is damaged. */
+/** Returns the sealed bytes of an encrypted file, or no bytes if it is damaged. */
 function sealedIn(text: string): Uint8Array {
   try {
     return Uint8Array.fromBase64(text.slice(sealedMark.length));
@@ -132,9 +139,9 @@ function sealedIn(text: string): Uint8Array {
 }
 
 /**
- * Encrypts secrets that are in clear, or under a key that is not the first any more; nothing while no key
- * is named. Each is replaced at once, and what an interrupted writer left beside it is removed. One that
- * does not open stays as it is: whoever needs it says so.
+ * Re-encrypts secrets that are plain or use an older key. Does nothing without a state key. Each
+ * file is replaced atomically, and temporary files of interrupted writes are removed. A file that
+ * cannot be decrypted is left for its reader to report.
  */
 export async function sealSecrets(
   paths: readonly string[],
@@ -171,7 +178,7 @@ export async function ignoreFolder(stateDir: string): Promise<void> {
   if (!await readIfThere(path)) await Deno.writeTextFile(path, "*\n"); // A full disk leaves it empty.
 }
 
-/** True for a folder that exists and may be read and written. Asks nobody for a permission. */
+/** True for a folder that exists and may be read and written. Never prompts for a permission. */
 export function isUsableFolder(path: string): boolean {
   const granted = (["read", "write"] as const).every((name) =>
     Deno.permissions.querySync({ name, path }).state === "granted"
@@ -189,7 +196,9 @@ export async function readIfThere(path: string): Promise<string | undefined> {
   return await readText(path, { lossy: true }).catch(unlessMissing);
 }
 
-/** What is at a path, itself and not what it points to; undefined for nothing. */
+/**
+ * Returns a path's metadata without following a symlink, or undefined if the path does not exist.
+ */
 export function look(path: string): Promise<Deno.FileInfo | undefined> {
   return Deno.lstat(path).catch(unlessMissing);
 }
@@ -200,7 +209,7 @@ export async function entriesIn(folder: string): Promise<Deno.DirEntry[]> {
   return entries.sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
-/** For `catch`: throws every error again but that there is no such file. */
+/** For `catch`: rethrows every error except "not found". */
 export function unlessMissing(error: unknown): undefined {
   if (!(error instanceof Deno.errors.NotFound)) throw error;
 }
@@ -209,17 +218,17 @@ export function unlessMissing(error: unknown): undefined {
 export interface ClusterPaths {
   /** `{"version": 1, "cluster": "<id>"}`. Written last: without it there is no cluster. */
   readonly cluster: string;
-  /** The root authority's certificate. */
+  /** The root CA's certificate. */
   readonly authority: string;
-  /** The root authority's private key. Not needed by a running node. */
+  /** The root CA's private key. Not needed by a running node. */
   readonly authorityKey: string;
   /** The keys that encrypt gossip: a JSON array in base64, the one in use first. Hyphae are not given it. */
   readonly gossipKeyring: string;
-  /** One folder a node. */
+  /** The parent of the nodes' folders. */
   readonly nodes: string;
-  /** The id of the node that is to found the coordination group; empty once there is one. */
+  /** The id of the node that bootstraps the Raft group. Empty once the group exists. */
   readonly founder: string;
-  /** The private key with which this machine asks to join, until it has. */
+  /** The private key for this machine's join request, kept until it has joined. */
   readonly joiningKey: string;
   /** Held while the folder is being changed. */
   readonly lock: string;
@@ -235,7 +244,7 @@ export interface NodePaths {
   readonly certificate: string;
   /** The node's private key, PKCS#8 PEM. */
   readonly privateKey: string;
-  /** The certificate of the authority by which a full node certifies others, PEM. */
+  /** The certificate of the intermediate CA with which a full node certifies other nodes, PEM. */
   readonly intermediate: string;
   /** Its private key, PKCS#8 PEM. */
   readonly intermediateKey: string;
@@ -243,11 +252,11 @@ export interface NodePaths {
   readonly adminToken: string;
   /** The generation of the last start. */
   readonly generation: string;
-  /** What was refused to other nodes, a JSON object a line. */
+  /** The audit log of refused requests, one JSON object per line. */
   readonly audit: string;
   /** Which nodes were removed from the cluster. */
   readonly removed: string;
-  /** Held by the process that is the node. */
+  /** Held by the node's process. */
   readonly lock: string;
 }
 

@@ -1,11 +1,11 @@
 /**
- * What calls and messages ask about tracing, with or without a tracer.
+ * Tracing support for calls and messages, with or without a tracer.
  *
- * There are three cases. No tracer and no trace: a call looks at two fields, and
- * that is all. No tracer, but a trace came in: its context travels on
- * and no span is made. A tracer: each call is a span at both ends, the context of
- * the client's travels in the frame, and the server's handler runs within the
- * server's, so that spans which it begins itself are children of it.
+ * There are three cases:
+ * - No tracer and no trace: a call checks two fields and does nothing else.
+ * - No tracer, but an incoming trace: its context is propagated, and no span is created.
+ * - A tracer: each call has a span at both ends. The client span's context travels in the frame,
+ *   and the handler runs inside the server span, so spans that it starts are children of that span.
  */
 import type { Span, TracedWork, Tracer } from "../../core/contracts/telemetry.ts";
 import type { LiveList } from "../../core/kernel/plugin.ts";
@@ -16,7 +16,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 export class Tracing {
   #tracer: Tracer | undefined;
 
-  /** Uses the first active tracer of a list, as they come and go, until disposed. */
+  /** Uses the first active tracer of a live list, until disposed. */
   follow(tracers: LiveList<Tracer>): AsyncDisposable {
     const look = () => {
       this.#tracer = [...tracers].find(({ active }) => active);
@@ -32,23 +32,26 @@ export class Tracing {
     return this.#tracer !== undefined;
   }
 
-  /** True where handling what came with this context needs nothing of {@linkcode Tracing.run}. */
+  /** True if a request with this context can skip {@linkcode Tracing.run}. */
   idle(trace: TraceContext | undefined): boolean {
     return this.#tracer === undefined && trace === undefined && !carries();
   }
 
-  /** Begins a span; undefined where none is recorded. `trace` is what arrived with what is served. */
+  /**
+   * Starts a span, or returns undefined if none is recorded. `trace` is the context of the incoming
+   * request.
+   */
   begin(work: TracedWork, trace?: TraceContext): Span | undefined {
     if (this.#tracer === undefined) return undefined;
     return this.#tracer.begin(work, work.kind === "client" ? carriedTrace() : sound(trace));
   }
 
-  /** What travels with a message: of its span, or of what it is sent in. */
+  /** Returns the context to send with a message: its span's, or else the current one. */
   outgoing(span?: Span): TraceContext | undefined {
     return span?.context ?? this.#tracer?.current() ?? carriedTrace();
   }
 
-  /** Runs what handles something that arrived: within its span, else within the trace that came with it. */
+  /** Runs a handler inside its span, or else inside the incoming trace. */
   run(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
     if (span !== undefined) return span.run(work);
     const carry = () => carryTrace(sound(trace), work);
@@ -62,43 +65,39 @@ function sound(trace: TraceContext | undefined): TraceContext | undefined {
   return trace !== undefined && isTraced(trace) ? trace : undefined;
 }
 
-// The trace that work belongs to, where no tracer keeps it.
+// The code below propagates trace context without a tracer.
 //
-// A node that records no spans still passes the context of a call on to the
-// calls that are made for it, so that one node without a tracer does not cut a
-// trace in two. It travels with the work by AsyncLocalStorage. Nodes that never
-// see a trace pay for none of it: until the first arrives, all that is
-// asked here is one look at a boolean.
+// A node that records no spans still passes a call's context on to the calls that its handler
+// makes, so that one node without a tracer does not split a trace. The context is kept in
+// AsyncLocalStorage. Until the first trace arrives, the only cost is one boolean check.
 
 const storage = new AsyncLocalStorage<TraceContext | undefined>();
-/** True once there was something to carry. It saves time and means nothing else. */
+/** True once any trace has been propagated. Only an optimization. */
 let used = false;
 
-/** Runs `work` as part of a trace; of none, whatever this runs in itself, if `trace` is undefined. */
+/** Runs `work` as part of a trace. If `trace` is undefined, it runs outside any enclosing trace. */
 export function carryTrace<T>(trace: TraceContext | undefined, work: () => T): T {
   if (trace === undefined && !used) return work();
   used = true;
   return storage.run(trace, work);
 }
 
-/** False: no trace was ever carried in this process, so none is now. */
+/** False if this process has never propagated a trace. */
 export function carries(): boolean {
   return used;
 }
 
-/** The trace that this runs in, if any. */
+/** Returns the current propagated trace, if any. */
 export function carriedTrace(): TraceContext | undefined {
   return used ? storage.getStore() : undefined;
 }
 
-// The header `traceparent` as text: W3C Trace Context, section 3.2.
+// The code below handles the `traceparent` header (W3C Trace Context, section 3.2), which is
+// `version-traceid-parentid-flags` in lower-case hexadecimal.
 //
-//     version "-" trace-id "-" parent-id "-" trace-flags     all lower-case hexadecimal
-//
-// Of version 00 there is nothing more; of a later one, what follows after
-// another "-" is left aside and the rest is read as version 00, as section 3.2.4
-// asks. Version ff and ids of zeros alone are invalid. Whatever is invalid is
-// ignored: a bad header costs a trace, never a request.
+// Version 00 has no more fields. In a later version, extra fields are ignored and the rest is read
+// as version 00, as section 3.2.4 requires. Version ff and all-zero ids are invalid. An invalid
+// header is ignored: it loses a trace, but never fails a request.
 
 const shape = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/;
 const noTrace = "0".repeat(32);
@@ -122,7 +121,10 @@ export function formatTraceparent({ traceId, spanId, flags }: TraceContext): str
 /** `sampled`, and `random` of level 2. */
 const definedFlags = 0x03;
 
-/** A context of ids in hexadecimal; undefined for ids of zeros alone, which mean that there is none. */
+/**
+ * Builds a context from hexadecimal ids. Returns undefined for an all-zero id, which means no
+ * trace.
+ */
 export function traceContextOf(
   traceId: string,
   spanId: string,

@@ -1,11 +1,11 @@
-/** A tracer that tests read: spans with small ids, kept in the order in which they began. */
+/** A tracer for tests, which records spans with small ids in the order in which they started. */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Span, SpanFields, TracedWork, Tracer } from "../../core/contracts/telemetry.ts";
 import type { LiveList } from "../../core/kernel/plugin.ts";
 import type { TraceContext } from "@mycnet/protocols/frame";
 import { Tracing } from "./tracing.ts";
 
-/** A span as a test looks at it; ids in hexadecimal. */
+/** A recorded span, with ids in hexadecimal. */
 export interface FakeSpan extends TracedWork {
   readonly node: string;
   readonly trace: string;
@@ -17,7 +17,7 @@ export interface FakeSpan extends TracedWork {
   end: string | undefined;
 }
 
-/** A context of a test's own. */
+/** Creates a context with the given small ids. */
 export function contextOf(trace: number, span: number): TraceContext {
   const bytes = (length: number, value: number) => new Uint8Array(length).fill(0).with(0, value);
   return { traceId: bytes(16, trace), spanId: bytes(8, span), flags: 1 };

@@ -1,10 +1,10 @@
 /**
- * Which pages of a memory were written since one last asked.
+ * Tracks which pages of a memory were written since the last scan.
  *
- * Linux 6.7 and later can tell, to an ordinary user: a range is registered with a userfaultfd for
- * asynchronous write protection, which the kernel lifts by itself at the first write to a page, and the
- * ioctl PAGEMAP_SCAN lists those pages and protects them again in one step
- * (Documentation/admin-guide/mm/pagemap.rst). Everywhere else the memory is compared with a copy.
+ * Linux 6.7 and later support this without privileges. A range is registered with a userfaultfd for
+ * asynchronous write protection, which the kernel lifts at the first write to a page. The ioctl
+ * PAGEMAP_SCAN lists those pages and protects them again in one step
+ * (Documentation/admin-guide/mm/pagemap.rst). Elsewhere the memory is compared with a copy.
  */
 import { Buffer } from "node:buffer";
 import { pageBytes } from "@mycnet/protocols/pages";
@@ -35,13 +35,13 @@ const protectModeWp = 1n;
 /** PM_SCAN_WP_MATCHING and PM_SCAN_CHECK_WPASYNC. */
 const scanFlags = 3n;
 const pageIsWritten = 2n;
-/** Ranges that one scan gives. */
+/** The maximum number of ranges from one scan. */
 const maxRanges = 4096;
 
 const addressOf = (view: ArrayBufferView) =>
   BigInt(Deno.UnsafePointer.value(Deno.UnsafePointer.of(view as Uint8Array<ArrayBuffer>)));
 
-/** The kernel's account of the writes to a range of a process. */
+/** Uses the kernel to track writes to a memory range of a process. */
 export class WrittenPages implements Disposable {
   readonly #libc = Deno.dlopen("libc.so.6", calls);
   readonly #owned: DisposableStack;
@@ -69,9 +69,10 @@ export class WrittenPages implements Disposable {
   }
 
   /**
-   * Watches from now on.
-   * @param descriptor a new userfaultfd of that process; it is closed with this, or when this throws.
-   * @throws saying what is missing.
+   * Starts tracking.
+   * @param descriptor a new userfaultfd of that process. It is closed on disposal, or if the
+   * constructor throws.
+   * @throws naming the missing requirement.
    */
   constructor(descriptor: number, pid: number | "self", start: bigint, length: number) {
     const { open, close, getpagesize } = this.#libc.symbols;

@@ -1,4 +1,4 @@
-/** What an operator does to a node. Each says what will follow, and waits for a yes. */
+/** Operator actions on a node. Each explains its effect and asks for confirmation. */
 // @ts-check
 /** @import { Child, ClusterNode } from "./types.ts" */
 import { clusterNow, messageOf, notify, send, state, update, view } from "./state.js";
@@ -93,7 +93,7 @@ const actions = {
 };
 
 /**
- * The buttons for a node. One that does not answer can only be removed.
+ * The action buttons for a node. An unresponsive node can only be removed.
  * @param {ClusterNode} node
  */
 export function actionButtons(node) {
@@ -141,7 +141,7 @@ async function submit(event) {
 /** @param {HTMLDialogElement | null} dialog */
 const open = (dialog) => void dialog?.showModal();
 
-/** The dialog of the action that was asked for, if any. */
+/** The confirmation dialog of the pending action, if any. */
 export function confirmation() {
   if (state.asking === undefined) return null;
   const { asking } = state;

@@ -1,4 +1,4 @@
-/** /docs: the OpenAPI document, for people. */
+/** The page /docs, which renders the OpenAPI document. */
 // @ts-check
 /** @import { ApiContent, ApiDocument, ApiOperation, Loaded } from "./types.ts" */
 import { read } from "./state.js";

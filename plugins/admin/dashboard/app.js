@@ -1,4 +1,4 @@
-/** The frame around the pages: navigation, signing in, the theme and the keys. */
+/** The application shell: navigation, sign-in, the theme and keyboard shortcuts. */
 // @ts-check
 /** @import { Child, Session } from "./types.ts" */
 import { confirmation } from "./actions.js";
@@ -81,7 +81,8 @@ function side(current, session) {
 }
 
 /**
- * A view has whatever shape its node gives it; the page before must not stay as if it were live.
+ * Renders a page, or an error if a malformed view makes it throw. Otherwise the previous page would
+ * stay and look live.
  * @param {(id: string) => Child} draw
  * @param {string} id
  */

@@ -1,6 +1,6 @@
 /**
- * The dashboard's files, as the browser gets them. They are modules as they stand here, with no build
- * between; imported as text, they go wherever the runtime goes, into one executable too.
+ * The dashboard's files, served without a build step. They are imported as text so that they are
+ * included in a compiled executable.
  */
 import preact from "preact" with { type: "text" };
 import actions from "./actions.js" with { type: "text" };
@@ -25,7 +25,7 @@ import style from "./style.css" with { type: "text" };
 import timeline from "./timeline.js" with { type: "text" };
 import ui from "./ui.js" with { type: "text" };
 
-/** By name. */
+/** File contents by name. */
 export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "actions.js": actions,
   "api.js": api,

@@ -1,6 +1,6 @@
 /**
- * The map. Nodes stand on a circle by datacenter and rack, and links are its chords: nothing moves
- * while the members stay the same, and no link runs through a node.
+ * The map page. Nodes are placed on a circle by datacenter and rack, and links are drawn as chords.
+ * The layout is stable while membership is unchanged, and no link crosses a node.
  */
 // @ts-check
 /** @import { Child, ClusterLink, ClusterNode } from "./types.ts" */
@@ -92,7 +92,7 @@ function anglesOf(nodes) {
   };
 }
 
-/** The worst lie on top. @param {readonly ClusterNode[]} nodes */
+/** Draws the least healthy nodes on top. @param {readonly ClusterNode[]} nodes */
 function dots(nodes) {
   const angles = anglesOf(nodes);
   return h(

@@ -1,4 +1,4 @@
-/** One node: what it fails, and all that it tells of itself. */
+/** The page of one node: its failing checks and its views. */
 // @ts-check
 /** @import { ClusterNode } from "./types.ts" */
 import { actionButtons } from "./actions.js";

@@ -1,4 +1,4 @@
-/** The overview: whether anything is wrong, where, and why. */
+/** The overview page: cluster health, charts, nodes and recent events. */
 // @ts-check
 /** @import { ClusterNode } from "./types.ts" */
 import { chart, loadHistory, spark, units } from "./chart.js";
@@ -29,7 +29,7 @@ import {
   worstFirst,
 } from "./ui.js";
 
-/** Beyond so many nodes, the worst have tiles and all have a square. */
+/** With more nodes than this, only the least healthy get tiles, and all appear in the mosaic. */
 const maxTiles = 24;
 const maxProblems = 5;
 
@@ -79,7 +79,10 @@ function tile(node) {
   );
 }
 
-/** The search and the tiles lead to the same by keyboard. @param {readonly ClusterNode[]} nodes */
+/**
+ * One square per node. Keyboard users have the search and the tiles instead.
+ * @param {readonly ClusterNode[]} nodes
+ */
 function mosaic(nodes) {
   return h(
     ".card.mosaic",
@@ -94,7 +97,7 @@ function mosaic(nodes) {
   );
 }
 
-/** Those that fail most, then those that are called most. @param {readonly ClusterNode[]} nodes */
+/** The top methods by error rate, then by call rate. @param {readonly ClusterNode[]} nodes */
 function busiest(nodes) {
   /** @typedef {{ all: ReturnType<typeof methodsOf> }} Row */
   const methods = Map.groupBy(nodes.flatMap(methodsOf), (it) => `${it.service}/${it.method}`);

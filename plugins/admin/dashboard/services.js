@@ -25,11 +25,12 @@ import {
   table,
 } from "./ui.js";
 
-/** Characters of an answer that are shown: of a stream the last. */
+/** The most characters of a response that are shown. Earlier characters are dropped. */
 const maxShown = 20_000;
 
 /**
- * Columns over rows that have `all`, the figures to be added. Percentiles do not add: the worst is shown.
+ * Columns that sum the statistics in a row's `all`. Percentiles cannot be summed, so the highest is
+ * shown.
  * @type {Record<string, (row: { all: readonly MethodView[] }) => Child>}
  */
 export const figureColumns = {
@@ -66,7 +67,7 @@ function methods({ name, methods }) {
 }
 
 /**
- * A schema as `[controls, read]`, where `read` makes its value of the form's data.
+ * Returns `[controls, read]` for a schema. `read` builds the value from the form's data.
  * @param {FormSchema} schema
  * @param {string} name
  * @param {boolean | undefined} required

@@ -1,16 +1,16 @@
 /**
- * All that the dashboard knows, and how it learns it. Pages are functions of `state`.
+ * The dashboard's state and data loading. Pages are functions of `state`.
  *
- * A browser has six connections for a host, so its tabs share one event stream: the tab that holds a
- * lock reads it and passes it on. What the stream lacks, a page asks for with `read` as it is drawn;
- * so nothing is asked for that is not shown.
+ * A browser allows six connections per host, so tabs share one event stream: the tab that holds a
+ * lock reads the stream and broadcasts it. A page loads other data with `read` while it renders, so
+ * only visible data is requested.
  */
 // @ts-check
 /** @import { ClusterEvent, ClusterView, FormCall, Loaded, PendingAction, Session, ViewTypes } from "./types.ts" */
 import { addLive } from "./series.js";
 
 const keptEvents = 2000;
-/** Without news for so many ms, the page says that it is out of date. */
+/** After this long without an update, in ms, the page is marked as out of date. */
 const silenceMs = 5000;
 
 export const state = {
@@ -41,7 +41,7 @@ export const messageOf = (error) => {
 let frame = 0;
 
 /**
- * Changes the state. The event `draw` follows with the next frame, which a hidden tab does not have.
+ * Changes the state, and dispatches `draw` on the next animation frame. Hidden tabs get no frames.
  * @param {Partial<typeof state>} changes
  */
 export function update(changes = {}) {
@@ -50,13 +50,13 @@ export function update(changes = {}) {
   frame = requestAnimationFrame(() => dispatchEvent(new Event("draw")));
 }
 
-/** Says something for a few seconds. @param {string} notice */
+/** Shows a toast message for a few seconds. @param {string} notice */
 export function notify(notice) {
   update({ notice });
   setTimeout(() => state.notice === notice && update({ notice: "" }), 6000);
 }
 
-/** An object that a node has sent. It is no plain one, which `h` would take for properties. */
+/** The prototype of objects that a node sent. `h` would mistake a plain object for properties. */
 class NodeData {}
 
 /**
@@ -76,7 +76,7 @@ function asNodeData(key, value) {
 }
 
 /**
- * Asks the node. Rejects with what its problem document says.
+ * Sends a request to the node. Rejects with the text of its problem document.
  * @template T The type of the response, which is not validated.
  * @param {string} method
  * @param {string} path
@@ -103,7 +103,7 @@ const getSession = () => send("GET", "/api/v1/session");
 const answers = new Map();
 
 /**
- * `{ value, error }` of a path as last answered; asks again if that is older than `everyMs`.
+ * Returns the cached `{ value, error }` of a path, and refreshes it if it is older than `everyMs`.
  * @template T
  * @param {string} path
  * @returns {Loaded<T>}
@@ -125,7 +125,7 @@ export function read(path, everyMs = 1500) {
 }
 
 /**
- * As `read`, a view of a node; `isAbsent` if the node has no such.
+ * Like `read`, for a view of a node. Sets `isAbsent` if the node does not have the view.
  * @template {keyof ViewTypes} Name
  * @param {Name} name
  * @param {string} [node]
@@ -144,7 +144,8 @@ export function view(name, node = clusterNow().seenFrom, everyMs = undefined) {
 let silence;
 
 /**
- * The cluster comes as `text`, which passes between tabs much faster than its objects.
+ * Applies an update. The cluster is JSON `text`, which passes between tabs much faster than
+ * objects.
  * @param {{ text: string, events: ClusterEvent[] }} news
  */
 function take({ text, events }) {
@@ -154,10 +155,10 @@ function take({ text, events }) {
   clearTimeout(silence);
   silence = setTimeout(() => update({ isLive: false }), silenceMs);
   if (events.length > 0) {
-    // A node that has started anew tells those of the others again, under other ids.
+    // A restarted node sends the other nodes' events again, with new ids.
     const all = [...state.events, ...events];
     state.events = [...new Map(all.map((it) => [JSON.stringify({ ...it, id: 0 }), it])).values()];
-    // As on the node: whoever has told the most loses his oldest.
+    // As on the node, evict the oldest events of the node that reported the most.
     const told = [...Map.groupBy(state.events, (it) => it.seenBy).values()];
     const gone = new Set();
     while (state.events.length - gone.size > keptEvents) {
@@ -204,7 +205,7 @@ async function lead() {
   }
 }
 
-/** Signs in with the code of the address, if it has one, and follows the cluster. */
+/** Signs in with the code in the URL, if any, and subscribes to the cluster state. */
 export async function start() {
   const [, code] = /^#code=([\w-]+)/.exec(location.hash) ?? [];
   let refusal;
@@ -221,7 +222,7 @@ export async function start() {
     else if (data !== "hello") take(data);
   });
   tabs.postMessage("hello");
-  // Pages that come by plain HTTP from another machine have no locks.
+  // Web Locks are unavailable on pages served over plain HTTP from another machine.
   await (navigator.locks?.request("mycnet", lead) ?? lead());
 }
 

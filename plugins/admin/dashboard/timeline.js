@@ -1,4 +1,7 @@
-/** The timeline: the events of all nodes. A moment's address is its time, so it holds on every node. */
+/**
+ * The timeline page: the events of all nodes. An event's URL contains its time, so the URL works on
+ * every node.
+ */
 // @ts-check
 /** @import { ClusterEvent } from "./types.ts" */
 import { failoverAddress, failovers, movedText } from "./failovers.js";
@@ -55,7 +58,7 @@ function detailOf(event) {
 /** @type {WeakMap<ClusterEvent[], Moment[]>} */
 const merged = new WeakMap();
 
-/** The newest first. What several nodes saw within two seconds is one moment. */
+/** Returns the merged events, newest first. Equal events within two seconds are merged into one. */
 function moments() {
   const known = merged.get(state.events);
   if (known !== undefined) return known;
@@ -66,7 +69,7 @@ function moments() {
   for (const event of state.events.toSorted((a, b) => a.at - b.at)) {
     const { at, type, seenBy, node = seenBy } = event;
     const detail = detailOf(event);
-    // A failure after a recovery is not the failure before it.
+    // A failure after a recovery must not merge with the failure before the recovery.
     const record = type === "failover" ? event.record : undefined;
     const key = `${type.split("_")[0]} ${node} ${record}`;
     const before = last.get(key);
@@ -83,7 +86,7 @@ function moments() {
   return all;
 }
 
-/** The latest that are more than routine, in short. @param {number} most */
+/** A short list of the latest events, without routine ones. @param {number} most */
 export function latest(most) {
   const some = moments().filter(({ type }) => !/^(link_|call_|spores_)/.test(type)).slice(0, most);
   if (some.length === 0) return empty("No events yet.");

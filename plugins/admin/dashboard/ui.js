@@ -1,4 +1,4 @@
-/** What pages are made of. All that nodes say becomes text, never markup. */
+/** UI components and formatters. Data from nodes is always rendered as text, never as markup. */
 // @ts-check
 /** @import { Child, ClusterNode, Loaded, Props } from "./types.ts" */
 import { createElement, isValidElement } from "preact";
@@ -47,7 +47,7 @@ export function ofNodes(nodes, draw) {
   return made.get(draw)?.element;
 }
 
-/** Where the address points: `#/page/id?query`. */
+/** Parses the current URL's fragment: `#/page/id?query`. */
 export function place() {
   const [path, query] = location.hash.slice(2).split("?");
   const [page, id] = path.split("/");
@@ -56,7 +56,7 @@ export function place() {
 }
 
 /**
- * Keeps a choice in the address, so that it can be sent to somebody.
+ * Stores a selection in the URL, so that it can be shared.
  * @param {string} name
  * @param {string} value
  */
@@ -83,7 +83,7 @@ export function search(label) {
 }
 
 /**
- * Those whose text has all words of the search.
+ * Returns the items whose text contains all search words.
  * @template T
  * @param {readonly T[]} items
  * @param {(item: T) => string} textOf
@@ -94,7 +94,7 @@ export function found(items, textOf) {
 }
 
 /**
- * Buttons of which one is pressed. `options` are labels by value, that of `""` being the default.
+ * A group of toggle buttons. `options` maps values to labels, and `""` is the default value.
  * @param {string} name
  * @param {Record<string, string>} options
  */
@@ -148,7 +148,7 @@ export function bytes(it) {
   }`;
 }
 
-/** How far a moment is from now. @param {number} at */
+/** Formats the distance between a time and now. @param {number} at */
 export function since(at) {
   const seconds = Math.abs(clusterNow().at - at) / 1000;
   /** @type {[number, string][]} */
@@ -192,7 +192,7 @@ export function card(title, body, ...tools) {
 }
 
 /**
- * What `read` or `view` gave: drawn, or else why not.
+ * Renders the result of `read` or `view`, or its loading or error state.
  * @template T
  * @param {Loaded<T>} result
  * @param {(value: T) => Child} draw

@@ -1,14 +1,16 @@
 /**
- * The plugin `upkeep`: has nodes drained and restarted, this one and, by way of their links, others.
+ * The `upkeep` plugin: drains and restarts this node, and other nodes over their links.
  *
- * A node does to itself what it is asked to: it drains, and ends with the exit code by which its
- * supervisor starts it again (`Node.restart`). A rolling restart (rolling_restart.ts)
- * looks after each until it is back, and holds the turn meanwhile: every node that is linked to the one
- * that is asked notes whose turn it is, for a minute at most, and refuses another. Nobody needs to
- * survive for a turn to end, and it is no harm if somebody forgets it.
+ * A node carries out a restart request itself: it drains, then exits with the code that makes its
+ * supervisor start it again (`Node.restart`).
  *
- * Only full nodes may ask that of others; who else tries stands in the audit log. It is answered past
- * the messenger, which a node that drains has paused.
+ * A rolling restart (rolling_restart.ts) holds a lease, the `turn`, while it waits for each node to
+ * return. Every node linked to the coordinating node records the lease for at most a minute and
+ * refuses other holders. The lease expires even if its holder dies, and a node that forgets it does
+ * no harm.
+ *
+ * Only full nodes may send these requests. Attempts by other nodes go to the audit log. Requests
+ * bypass the messenger, which is paused on a draining node.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -45,17 +47,17 @@ import { ownChannel } from "./rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
-/** Its name as a message. */
+/** The name of the message type. */
 const name = "node.upkeep";
 /** How long another node has to answer, in ms. */
 const answerMs = 3000;
-/** The longest that a turn lasts, in ms, unless it is held on to. */
+/** The maximum duration of a lease that is not renewed, in ms. */
 const longestTurnMs = 60_000;
 
 const timeout = z.union([z.string().max(20), z.number()]).optional();
 const turn = z.string().min(1).max(64);
 const ms = z.int().min(0).max(longestTurnMs);
-/** What one node asks of another. */
+/** A maintenance request between nodes. */
 const askedSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("report") }),
   z.object({ do: z.literal("drain"), timeout }),
@@ -129,7 +131,6 @@ const plugin: Plugin<Upkeep> = definePlugin({
 
 export default plugin;
 
-/** What it works with. */
 interface Parts {
   readonly host: Host;
   readonly control: NodeControl;
@@ -150,7 +151,7 @@ class NodeUpkeep implements Upkeep {
   rollingRestarts = 0;
   #countedTurn: string | undefined;
   readonly #parts: Parts;
-  /** Whose turn it is to restart nodes. */
+  /** The current rolling restart lease. */
   #turn = { id: "", untilMs: 0 };
 
   constructor(parts: Parts) {
@@ -184,7 +185,7 @@ class NodeUpkeep implements Upkeep {
     await this.#have(id, { do: "restart", turn });
   }
 
-  /** Has a node leave. Resolves after its handover, before it has stopped. */
+  /** Makes a node leave. Resolves after its handover, before it has stopped. */
   async leave(id: string, force: boolean): Promise<void> {
     const asked = { do: "leave", force } as const;
     if (id === this.#parts.self.id) return void await this.#leave(force, id);
@@ -215,7 +216,7 @@ class NodeUpkeep implements Upkeep {
     this.rollingRestarts++;
   }
 
-  /** Another node asks something. Never throws. */
+  /** Handles a request from another node. Never throws. */
   async answer(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
     try {
       this.#allow(exchange.link.peer);
@@ -267,12 +268,12 @@ class NodeUpkeep implements Upkeep {
     );
   }
 
-  /** Does what this node is asked to do with itself. */
+  /** Carries out a request on this node. */
   #do(asked: UpkeepRequest, by: string): NodeReport {
     const { control, host } = this.#parts;
     const begin = (what: string, run: () => Promise<void>) => {
       host.log.info(`Received a request to ${what}`, { by });
-      // Not awaited: it ends what the answer travels by.
+      // Not awaited: the action closes the connection that carries the response.
       run().catch((error) => host.log.error(`Failed to ${what}`, errorFields(error)));
     };
     if (asked.do === "drain") {
@@ -293,7 +294,7 @@ class NodeUpkeep implements Upkeep {
     return this.#report();
   }
 
-  /** @throws `restart_running` when it is another's turn. */
+  /** @throws `restart_running` if another rolling restart holds the lease. */
   #check(turn: string | undefined): void {
     const leftMs = this.#turn.untilMs - this.#parts.host.now();
     if (leftMs <= 0 || this.#turn.id === turn) return;

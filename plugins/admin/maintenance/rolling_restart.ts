@@ -1,10 +1,10 @@
 /**
- * Restarts nodes one after the other, each only after the one before is back. The command line,
- * `node.cluster.rollingRestart` and the admin endpoint all run this.
+ * Restarts nodes one at a time, each after the previous node is back. The command line,
+ * `node.cluster.rollingRestart` and the admin endpoint all use this.
  *
- * It works through one full node, which passes on single steps (upkeep.ts) and goes last. A node is
- * back when it reports a new incarnation that takes work, is no less healthy than before, and
- * offers the same services. If one does not come back, the remaining nodes are left alone.
+ * One full node forwards the individual steps (plugin.ts) and restarts last. A node is back when it
+ * reports a new incarnation that accepts work, is no less healthy than before, and offers the same
+ * services. If a node does not come back, the remaining nodes are not restarted.
  */
 import type {
   NodeReport,
@@ -21,17 +21,17 @@ import { regularly } from "../../../core/kit/time.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Upkeep, "report" | "restart" | "hold"> {
-  /** As `Upkeep.nodes`, with that node's id. */
+  /** Like `Upkeep.nodes`, plus the id of the channel's node. */
   nodes(): Promise<Awaited<ReturnType<Upkeep["nodes"]>> & { readonly self: string }>;
   services(): Promise<readonly ServiceListing[]>;
-  /** Looks for that node again after it has restarted. Absent: this code runs in that node. */
+  /** Reconnects after the channel's node has restarted. Absent if this code runs in that node. */
   reconnect?(self: string): Promise<void>;
 }
 
-/** For how long other rolling restarts are kept out, and how often that is renewed, in ms. */
+/** The duration and renewal interval of the lease that excludes other rolling restarts, in ms. */
 const holdMs = 30_000;
 const renewHoldMs = 10_000;
-/** Between two looks at a restarting node, in ms. */
+/** The interval between polls of a restarting node, in ms. */
 const lookMs = 200;
 
 /** Errors that a retry does not fix. */
@@ -39,7 +39,7 @@ const final = ["unsupervised", "restart_running", "permission_denied", "unauthen
 const severity = ["healthy", "degraded", "unhealthy"];
 
 /**
- * What a node has yet to do, in words; undefined if it is back.
+ * Describes what a node still has to do. Returns undefined if the node is back.
  * @param moved services that other nodes have taken over.
  */
 function missing(
@@ -136,7 +136,7 @@ export class RollingRestart {
 
   /** Restarts the nodes. @throws `timeout` naming the node that is not back. */
   async run(): Promise<RollingRestartResult> {
-    // A failure shows at the next step: the channel's node may be the one that is restarting.
+    // A failure surfaces at the next step, because the channel's node may be restarting.
     const hold = (ms: number) => this.#channel.hold(this.#turn, ms).catch(() => {});
     const ids = this.#plan.map(({ id }) => id);
     const restartsSelf = this.#channel.reconnect === undefined && ids.includes(this.#self);
@@ -155,7 +155,7 @@ export class RollingRestart {
     return { restarted: ids.slice(0, -1), restartsSelf };
   }
 
-  /** Waits until nothing blocks a node's restart. False: that takes too long. */
+  /** Waits until nothing blocks a node's restart. Returns false on timeout. */
   async #untilFree({ id }: NodeReport): Promise<boolean> {
     const untilMs = this.#host.now() + this.#timeoutMs;
     while ((this.#lacks = (await this.#channel.report(id)).owes) !== undefined) {
@@ -166,14 +166,14 @@ export class RollingRestart {
     return true;
   }
 
-  /** Restarts a node, and waits until it is back and has stayed so. False: that takes too long. */
+  /** Restarts a node, and waits until it is back and has stayed up. Returns false on timeout. */
   async #restart(before: NodeReport): Promise<boolean> {
     const host = this.#host;
     const untilMs = host.now() + this.#timeoutMs;
     let back = await this.#back(before, untilMs);
     while (back !== undefined) {
       await host.sleep(this.#delayMs, this.#options.signal);
-      // New code may come up and die a moment later: it gets no further then.
+      // New code may start and crash a moment later. That must stop the rollout.
       const now = await this.#ask(() => this.#channel.report(before.id));
       const lacks = await this.#missing(before, now);
       if (now?.generation === back.generation && lacks === undefined) return true;
@@ -182,7 +182,7 @@ export class RollingRestart {
     return false;
   }
 
-  /** Has a node restart unless it did, and waits until it is back. */
+  /** Restarts a node unless it has already restarted, and waits until it is back. */
   async #back(before: NodeReport, untilMs: number): Promise<NodeReport | undefined> {
     const host = this.#host;
     const { signal, onProgress } = this.#options;
@@ -192,7 +192,7 @@ export class RollingRestart {
     while (true) {
       let now = await this.#ask(() => this.#channel.report(id));
       const isFree = (now?.state === "ready" || now?.state === "drained") && now.owes === undefined;
-      // Repeated if it did not arrive, as when the channel's node died over it.
+      // Resend the request if it was lost, for example because the channel's node died.
       if (now?.generation === generation && isFree) {
         signal?.throwIfAborted();
         now = await this.#ask(async () => {
@@ -211,7 +211,10 @@ export class RollingRestart {
     }
   }
 
-  /** As {@linkcode missing}. A service that one node offers at a time, as a leader does, may have moved. */
+  /**
+   * Like {@linkcode missing}, but a service that one node offers at a time, such as a leader's, may
+   * have moved.
+   */
   async #missing(before: NodeReport, now: NodeReport | undefined): Promise<string | undefined> {
     const lacks = missing(before, now, new Set());
     if (now?.state !== "ready" || lacks === undefined) return lacks;
@@ -239,7 +242,7 @@ export class RollingRestart {
     });
   }
 
-  /** An answer, or undefined while none can be had. @throws the errors that a retry does not fix. */
+  /** Returns the response, or undefined after a retryable error. @throws other errors. */
   async #ask<T>(question: () => Promise<T>): Promise<T | undefined> {
     try {
       return await question();
@@ -254,8 +257,8 @@ export class RollingRestart {
 }
 
 /**
- * The channel of a restart that runs inside a node.
- * @param current gives the node's plugins as they are now; a reload may replace them.
+ * Creates the channel for a restart that runs inside a node.
+ * @param current returns the node's current plugins, which a reload may replace.
  */
 export function ownChannel(
   self: string,

@@ -26,7 +26,7 @@ const body = z.strictObject({
   timeout: duration.describe("How long to wait for a restarted node to return. Default: 2m."),
 });
 
-/** What GET answers. */
+/** The response to GET. */
 interface Status {
   readonly state: "idle" | "running" | "restarting_self" | "done" | "failed" | "cancelled";
   /** All nodes, in the order of their restarts. */

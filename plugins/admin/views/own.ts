@@ -1,4 +1,4 @@
-/** What a node tells of itself, and does to itself, whoever asks and by whatever way. */
+/** The local node's digest, views and actions, for both local and remote requests. */
 import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
@@ -22,7 +22,7 @@ import type { Counters, Sampler } from "./sampler.ts";
 import { tells } from "./survey.ts";
 import { type Digest, fitting, maxEvents, maxListed, maxTables } from "./wire.ts";
 
-/** What the plugin needs. */
+/** The plugin's required capabilities. */
 export const needs = {
   settings,
   control: nodeControl,
@@ -40,20 +40,20 @@ export const needs = {
   engines: live(coordination),
 };
 
-/** What it works with. */
+/** The dependencies of the local views and actions. */
 export interface Parts extends Providers<typeof needs> {
   readonly host: Host;
   readonly signal: AbortSignal;
   readonly recorder: Recorder;
-  /** Nodes that were dialled in vain and not linked since. */
+  /** Nodes whose last dial went unanswered and that have not been linked since. */
   readonly missed: Set<string>;
-  /** The tables of coordination that this node has used of late. */
+  /** The coordination tables that this node has used recently. */
   readonly tables: Set<string>;
   /** Absent on a hyphae, whose views no other node reads. */
   readonly sampler: Sampler | undefined;
 }
 
-/** How long a source of discovery has to answer, in ms. */
+/** How long a discovery source has to answer, in ms. */
 const waitMs = 3000;
 
 /** See {@linkcode Digest}. */
@@ -96,7 +96,7 @@ export function digest(parts: Parts, after: string | undefined): Digest {
   };
 }
 
-/** The timeline has its own `id`, and no room for a failover's moves. */
+/** Renames a failover's `id`, because the timeline has its own, and drops the list of moves. */
 function forTimeline(event: OwnEvent): OwnEvent {
   if (event.type !== "failover") return event;
   const { id, moves: _, ...summary } = event;
@@ -140,7 +140,7 @@ function misses({ missed, peers, signal }: Parts, known: readonly PeerInfo[]): s
     type !== "hyphae" && state !== "left" && !links.some(isUp) &&
     (state === "dead" || missed.has(id))
   );
-  // Nothing else may want them again, and then a failure of long ago would be told for ever.
+  // Redial them. If nothing else does, an old failure would be reported indefinitely.
   for (const { id } of gone.filter(tells).slice(0, 4)) {
     peers.connect(id, { signal, timeoutMs: 1000 }).catch(() => {});
   }
@@ -148,8 +148,8 @@ function misses({ missed, peers, signal }: Parts, known: readonly PeerInfo[]): s
 }
 
 /**
- * The views of this node by name: its own, and the routes that plugins have named as such.
- * @param tables those of coordination that any node uses.
+ * Returns this node's views by name: the built-in views, and plugin routes that declare a `view`.
+ * @param tables returns the coordination tables that any node uses.
  */
 export function viewsOf(
   parts: Parts,
@@ -213,7 +213,10 @@ export function viewsOf(
   return all;
 }
 
-/** What is told of those tables of a kind that hold anything. One at a time: they may be large. */
+/**
+ * Summarizes the non-empty tables that match `kinds`. Reads one at a time, because they may be
+ * large.
+ */
 async function readEach(
   { engines: [engine], signal }: Parts,
   tables: readonly string[],
@@ -273,7 +276,7 @@ function countOf({ length }: readonly TableEntry[]): Omit<StoreCount, "name"> {
   return { size: Math.min(length, maxCounted), hasMore: length > maxCounted };
 }
 
-/** Keys alone: values are the program's business. */
+/** Summarizes a store's keys. Values are application data and are left out. */
 function storeOf(entries: readonly TableEntry[]): object {
   const keys = entries.slice(0, maxEntries).map(({ key, value, revision }) => ({
     key,
@@ -283,7 +286,7 @@ function storeOf(entries: readonly TableEntry[]): object {
   return { size: entries.length, keys };
 }
 
-/** Does it to this node; a removal to the node that is named. */
+/** Runs an action on this node. A removal applies to `node` instead. */
 export async function act(
   parts: Parts,
   node: string,

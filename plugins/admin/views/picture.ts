@@ -1,6 +1,6 @@
 /**
- * Puts the cluster together out of what this node knows of its members and what they have told.
- * Nothing is kept or asked here.
+ * Builds the cluster view from local membership data and the nodes' digests. Stateless, with no
+ * I/O.
  */
 import type { PeerInfo } from "../../../core/contracts/peers.ts";
 import type {
@@ -12,27 +12,30 @@ import type {
 } from "../../../core/contracts/views.ts";
 import { type Digest, maxListed } from "./wire.ts";
 
-/** A node as this one knows it without asking. */
+/** The locally known facts about a node. */
 export type NodeFacts =
   & Pick<
     PeerInfo,
     "id" | "type" | "state" | "version" | "release" | "datacenter" | "rack" | "addresses" | "vitals"
   >
   & {
-    /** It may be long gone: it is asked, and shown once anybody has a link to it. */
+    /**
+     * Known only from other nodes, so it may be long gone. It is polled, but shown only once a node
+     * has a link to it.
+     */
     readonly isHearsay?: boolean;
   };
 
-/** What came of asking a node. */
+/** The result of polling a node. */
 export interface NodeAnswers {
   latest?: Digest | undefined;
-  /** The one before, by which counters become rates. */
+  /** The previous digest, for computing rates from counters. */
   earlier?: Digest | undefined;
-  /** Why there is no answer. */
+  /** The error of the last poll, if it failed. */
   silence?: string | undefined;
 }
 
-/** Nodes, links and reach. */
+/** Builds the nodes, links and reachability of the cluster view. */
 export function picture(
   members: readonly NodeFacts[],
   told: ReadonlyMap<string, NodeAnswers>,
@@ -84,7 +87,10 @@ function reachOf({ links, misses }: Digest): Reach {
   };
 }
 
-/** Pairs without a straight way, of which both run: each has answered, or is reached by one that has. */
+/**
+ * Finds pairs of running nodes without a direct link. A node counts as running if it has responded,
+ * or if a responding node reaches it.
+ */
 function apartOf(
   reach: ReadonlyMap<string, Reach>,
   known: ReadonlyMap<string, NodeFacts>,
@@ -119,7 +125,7 @@ function nodeOf(
   return { id, type, state, health, failing, address, datacenter, rack, version, release, own };
 }
 
-/** What is wrong with a node as others see it. */
+/** Yields a node's failing checks as observed by other nodes. */
 function* seenFailing(
   { state, vitals }: NodeFacts,
   { silence }: NodeAnswers,

@@ -1,13 +1,14 @@
 /**
- * The plugin `views`: any node shows and steers the whole cluster.
+ * The `views` plugin: lets any node inspect and operate the whole cluster.
  *
- * A node answers four questions (wire.ts) about itself (own.ts), and asks them of others for its
- * faces (survey.ts). It asks itself the same way, short of the link, so what is told of a node
- * does not depend on where one asks. Questions are answered past the messenger and the services, which
- * a node that drains has paused, and stand in no directory.
+ * A node answers four kinds of request (wire.ts) about itself (own.ts), and sends them to other
+ * nodes on behalf of its own clients (survey.ts). Local requests are encoded and decoded too, so a
+ * node's data is the same wherever it is requested. Requests bypass the messenger and the services,
+ * which are paused on a draining node, and are not listed in the service directory.
  *
- * Full nodes and semi-nodes may read, logs and configuration as the policy says; only full nodes may have
- * others act. A hyphae, which may run on anybody's machine, does neither and tells nobody else of itself.
+ * Full nodes and rhizomorphs may read views, with logs and configuration subject to the policy.
+ * Only full nodes may run actions on other nodes. A hyphae may run on an untrusted machine, so it
+ * can do neither, and it serves no views to other nodes.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -89,7 +90,9 @@ function nestsWithin(value: unknown, depth: number): boolean {
   return depth > 0 && Object.values(value).every((it) => nestsWithin(it, depth - 1));
 }
 
-/** JSON is parsed at any depth, but whoever copies, compares or prints it has a stack. */
+/**
+ * JSON parses at any depth, but copying, comparing or printing a deep value overflows the stack.
+ */
 const shallow = z.unknown().refine(
   (it) => nestsWithin(it, 256),
   "nested more than 256 levels deep",
@@ -145,7 +148,7 @@ class NodeViews implements Views {
       await ask();
     } catch (error) {
       if (action.do !== "config" || codeOf(error) !== "link_lost") throw error;
-      // A change that restarts the links takes its answer along. Made again, it restarts nothing.
+      // A change that restarts the links loses its response. Repeating it restarts nothing.
       const { host, signal } = this.#parts;
       const untilMs = host.now() + timeouts.view;
       do await host.sleep(roundMs, signal); while (
@@ -184,7 +187,7 @@ class NodeViews implements Views {
         } as const;
         return [...dropped > 0 ? [gap] : [], ...items].map((it) => ({ node, ...it }));
       }));
-      // Later it may be restarting, which is what its log is followed for.
+      // Only the first poll fails. Later the node may be restarting, and following should continue.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
       const lines = answers.flatMap((it, i): LogLine[] => {
         if (it.status === "fulfilled") return it.value;
@@ -202,7 +205,7 @@ class NodeViews implements Views {
     }
   }
 
-  /** Another node asks something. Never rejects. */
+  /** Handles a request from another node. Never rejects. */
   async serve(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
     const { peer } = exchange.link;
     try {

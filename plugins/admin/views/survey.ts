@@ -1,14 +1,15 @@
 /**
- * The survey: how one node comes to know all.
+ * Polls the cluster's nodes and merges their digests and events.
  *
- * Nothing happens while nobody looks. Whoever asks gets the round of this second, so ten readers
- * cost the cluster what one does. A round asks the 64 nodes that were asked longest ago for their
- * digests, and waits half a second at most: what comes later counts for the next, and a node is not
- * asked again before it has answered or failed. Membership is read anew in each round, so a death
- * shows at once even where a node's turn comes rarely.
+ * Polling is on demand. All readers within one second share a round, so ten readers cost the same
+ * as one. A round requests digests from the 64 least recently polled nodes and waits at most half a
+ * second. Late responses count for the next round, and each node has at most one request in flight.
+ * Membership is read in every round, so a death shows immediately even if the node is rarely
+ * polled.
  *
- * A digest brings the events since the last. They are numbered anew here, in one history, in which
- * each reader has a place and no queue. No node fills it at the cost of others.
+ * A digest carries the events since the previous digest. They are renumbered into one history, in
+ * which each reader has a cursor instead of a queue. No node can crowd out the events of the
+ * others.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
@@ -20,24 +21,24 @@ import { type NodeAnswers, type NodeFacts, picture } from "./picture.ts";
 import type { OwnEvent } from "../../../core/node/recorder.ts";
 import type { Digest } from "./wire.ts";
 
-/** Between two rounds, in ms. */
+/** The interval between rounds, in ms. */
 export const roundMs = 1000;
-/** Nodes that one round asks. */
+/** The maximum number of nodes polled in one round. */
 export const askedInRound = 64;
-/** How long a node has for its digest, in ms: the round after knows. */
+/** The timeout of a digest request, in ms. The next round sees the outcome. */
 export const digestMs = 1400;
 const patienceMs = 500;
 const keptEvents = 2000;
 
-/** What it works with. */
+/** The dependencies of {@linkcode Survey}. */
 export interface SurveyParts {
   readonly host: Host;
   readonly cluster: string;
-  /** All that are known here, this node first. */
+  /** Returns all known nodes, this node first. */
   members(): readonly NodeFacts[];
-  /** False if asking a node would take a link that work may need. */
+  /** False if polling a node would use a connection slot that application traffic may need. */
   canAsk(id: string): boolean;
-  /** Asks for a digest, with the events after a place. Settles in bounded time. */
+  /** Requests a digest, with the events after a cursor. Settles in bounded time. */
   digest(id: string, after: string | undefined): Promise<Digest>;
 }
 
@@ -66,7 +67,7 @@ export class Survey {
     this.#history = new History(parts.host.wallTime(), keptEvents);
   }
 
-  /** The tables of coordination that nodes have said they use. */
+  /** Returns the coordination tables that nodes have reported using. */
   tables(): string[] {
     return [...new Set([...this.#asked.values()].flatMap((it) => it.latest?.tables ?? []))].sort();
   }
@@ -117,7 +118,7 @@ export class Survey {
       asked.askedMs = host.now();
       asked.pending = this.#ask(id, asked).finally(() => asked.pending = undefined);
     }
-    // Whoever was silent last time is not waited for.
+    // Do not wait for nodes whose last poll failed.
     const awaited = [...this.#asked.values()].filter((it) => it.silence === undefined);
     const answers = Promise.all(awaited.map((it) => it.pending));
     await atMost<unknown>(host, patienceMs, answers, () => {});
@@ -151,10 +152,10 @@ export class Survey {
       asked.latest = { ...digest, events: { ...events, items: [] } };
       asked.silence = undefined;
     } catch (error) {
-      // A time limit that strikes late says that this node stood still, and nothing of the other.
+      // A timeout that fires late means that this node stalled, and says nothing about the peer.
       const lateMs = this.#parts.host.now() - asked.askedMs - digestMs;
       if (codeOf(error) === "timeout" && lateMs > patienceMs / 2) return;
-      // A node of an older release answers that it has no views: nothing is wrong with it.
+      // A node of an older release responds that it has no views, which is not a failure.
       asked.silence = codeOf(error) === "unhandled" ? undefined : textOf(error).slice(0, 300);
     }
   }

@@ -1,19 +1,19 @@
-/** What nodes ask each other for their views, and what they answer: JSON, checked where it arrives. */
+/** Schemas of view requests and responses between nodes. They are JSON, validated on receipt. */
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { kept, levels } from "../../../core/node/recorder.ts";
 
-/** The most that an answer may hold, in bytes. */
+/** The maximum size of a response, in bytes. */
 export const maxAnswerBytes = 4 * 1024 * 1024;
-/** Peers, and methods, of which one digest tells. */
+/** The maximum number of peers, and of methods, in one digest. */
 export const maxListed = 1000;
-/** Events that one digest brings. */
+/** The maximum number of events in one digest. */
 export const maxEvents = 100;
-/** Locks, elections and stores of which one digest tells. */
+/** The maximum number of locks, elections and stores in one digest. */
 export const maxTables = 64;
 
 const name = z.string().max(255);
-/** A slice alone would keep all of it alive. */
+/** A truncated string. It is cloned, because a slice would keep the whole string in memory. */
 const cutTo = (most: number) =>
   z.string().transform((it) => it.length > most ? structuredClone(it.slice(0, most)) : it);
 const text = cutTo(1001);
@@ -22,7 +22,10 @@ const health = z.enum(["healthy", "degraded", "unhealthy"]);
 const level = z.enum(levels);
 /** Small enough that sums and rates stay finite. */
 const figure = z.number().min(-1e18).max(1e18);
-/** Cut and not refused, as events are: strangers have a say in what an honest node tells. */
+/**
+ * Truncated rather than rejected, like events, because untrusted peers can influence what an honest
+ * node reports.
+ */
 const label = cutTo(255);
 const event = z.looseObject({
   at: time,
@@ -54,27 +57,27 @@ export const actionSchema = z.discriminatedUnion("do", [
   }),
 ]);
 
-/** A question. */
+/** The schema of a view request. */
 export const questionSchema = z.discriminatedUnion("ask", [
   z.object({ ask: z.literal("digest"), after: name.optional() }),
   z.object({ ask: z.literal("lines"), after: name.optional(), most: z.int().min(0), level }),
   z.object({ ask: z.literal("view"), view: name }),
   z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
 ]);
-/** A question. */
+/** A view request. */
 export type Question = z.infer<typeof questionSchema>;
 
 function stretchOf<T>(item: z.ZodType<T>, most: number) {
   return z.object({ items: z.array(item).max(most).readonly(), last: name, dropped: z.number() });
 }
 
-/** The answer to `lines`. */
+/** The response to `lines`. */
 export const linesSchema = stretchOf(
   z.object({ at: time, level, message: text, fields: z.record(z.string(), z.unknown()) }),
   kept,
 );
 
-/** All that a survey wants of a node. Counters count from its start. */
+/** The summary that a survey polls from each node. Counters start at zero when the node starts. */
 export const digestSchema = z.lazy(() =>
   z.object({
     at: time,
@@ -121,7 +124,10 @@ export const digestSchema = z.lazy(() =>
 /** See {@linkcode digestSchema}. */
 export type Digest = z.infer<typeof digestSchema>;
 
-/** The latest of these that half of an answer holds. One that is too large would be so each time. */
+/**
+ * Returns the latest items that fit in half a response. An oversized response would fail on every
+ * retry.
+ */
 export function fitting<T>(items: readonly T[]): T[] {
   let bytes = 0;
   const isBeyond = (it: T) => (bytes += Buffer.byteLength(JSON.stringify(it))) > maxAnswerBytes / 2;

@@ -1,9 +1,10 @@
 /**
- * Weighs a document before it is validated, since validation itself takes more than linear time.
+ * Checks a GraphQL document's cost before validation, because validation takes superlinear time.
  *
- * A field costs 1, or its `extensions.cost`; what is selected of a list counts ten times. Lists of
- * introspection count once: the schema is small, and graphql bounds their nesting. Every step of the
- * walk costs and it ends at the limit, so fragments that double each other are refused at once.
+ * A field costs 1, or its `extensions.cost`. Selections inside a list cost ten times as much.
+ * Introspection lists count once, because the schema is small and graphql bounds their nesting.
+ * Every step of the walk adds cost and the walk stops at the limit, so exponentially expanding
+ * fragments are rejected quickly.
  */
 import {
   type DocumentNode,
@@ -19,16 +20,16 @@ import {
   type Source,
 } from "graphql";
 
-/** How much a document may ask. */
+/** The limits on a document's depth and cost. */
 export interface CostLimits {
   readonly maxDepth: number;
   readonly maxCost: number;
 }
 
 const listFactor = 10;
-/** The answer repeats it for each item of a list. */
+/** Limited because the response repeats an alias for each item of a list. */
 const longestAlias = 64;
-/** Five times the introspection query of tools. */
+/** Five times the size of the standard introspection query. */
 const maxTokens = 1000;
 
 function refuse(message: string): never {
@@ -83,7 +84,7 @@ export function parseWithin(
       walk(it.selectionSet, schema.getRootType(it.operation), 1, 1);
     }
   }
-  // Those that nothing uses are validated too.
+  // Unused fragments are validated too, so they count.
   for (const { selectionSet } of fragments) {
     if (!seen.has(selectionSet)) walk(selectionSet, undefined, 1, 1);
   }

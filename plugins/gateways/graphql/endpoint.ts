@@ -1,4 +1,4 @@
-/** GraphQL over HTTP: who may do what, how much of it, and what is told of failures. */
+/** GraphQL over HTTP: authorization, limits and error masking. */
 import { textOf } from "@mycnet/protocols/text";
 import { getOperationAST, GraphQLError } from "graphql";
 import { createLRUCache, createYoga, type Plugin } from "graphql-yoga";
@@ -18,7 +18,7 @@ const maxBodyBytes = 64 * 1024;
 /** How many parsed documents are kept. */
 const cache = { max: 32 };
 
-/** Mistakes in a document are told as they are, and the rest as REST tells it. */
+/** Passes errors in the document through, and reports other errors as the REST routes do. */
 function shown(error: unknown, log: RareLog): GraphQLError {
   let cause = error;
   while (cause instanceof GraphQLError && cause.originalError) cause = cause.originalError;
@@ -29,7 +29,7 @@ function shown(error: unknown, log: RareLog): GraphQLError {
   return new GraphQLError(detail, { nodes, path, extensions: { code, remedy } });
 }
 
-/** Opens subscriptions, each of which holds a place from when it is first read. */
+/** Opens subscriptions. Each counts against the quota from its first read. */
 function subscriber(
   places: Shares,
   visitor: AdminVisitor,
@@ -61,7 +61,7 @@ function subscriber(
       [Symbol.asyncIterator]: () => ({
         next: () => items.next(),
         return() {
-          left.abort(); // A generator that waits would hear of it only with its next item.
+          left.abort(); // A waiting generator would otherwise notice only at its next item.
           return items.return();
         },
       }),
@@ -69,7 +69,9 @@ function subscriber(
   };
 }
 
-/** Gives Yoga's streams the headers of ours. Its `content-encoding: none` is no coding that HTTP has. */
+/**
+ * Gives Yoga's event streams our headers. Its `content-encoding: none` is not a valid HTTP coding.
+ */
 const streamHeaders: Plugin = {
   onResponse({ response: { headers } }) {
     if (headers.get("content-type") !== eventHeaders["content-type"]) return;
@@ -100,7 +102,7 @@ async function checkedRequest(request: Request): Promise<Request> {
   return new Request(url, { method, headers, signal, body });
 }
 
-/** What answers requests. Subscriptions complete when `stopping` aborts. */
+/** Creates the request handler. Subscriptions complete when `stopping` aborts. */
 export function endpoint(
   sources: Sources,
   limits: CostLimits & { readonly maxSubscriptions: number },
@@ -128,7 +130,7 @@ export function endpoint(
       errorCache: createLRUCache(cache),
     },
     cors: false,
-    graphiql: false, // It would load scripts from elsewhere.
+    graphiql: false, // It would load scripts from another origin.
     landingPage: false,
     logging: false,
     maxRequestBodySize: false, // Bounded below, without a stream where the length is declared.

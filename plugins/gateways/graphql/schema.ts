@@ -1,4 +1,4 @@
-/** Where each field of type_defs.ts comes from. */
+/** The resolvers for the schema in type_defs.ts. */
 import type { GraphQLSchema } from "graphql";
 import { createSchema } from "graphql-yoga";
 import { invalidFields } from "../../shared/http/body.ts";
@@ -14,7 +14,7 @@ import type {
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { typeDefs } from "./type_defs.ts";
 
-/** What resolvers read and steer. */
+/** The dependencies of the resolvers. */
 export interface Sources {
   readonly host: Host;
   readonly views: Views;
@@ -23,16 +23,16 @@ export interface Sources {
   readonly self: string;
 }
 
-/** What resolvers know of a request. */
+/** The per-request context of the resolvers. */
 export interface Context {
   readonly visitor: AdminVisitor;
-  /** Makes a subscription of a source that ends with its signal. */
+  /** Turns a source that ends when its signal aborts into a subscription. */
   subscribe<T>(source: (signal: AbortSignal) => AsyncIterable<T>): AsyncIterable<T>;
 }
 
 type OfNode = { readonly nodeId?: string | null };
 
-/** A field that may ask other nodes. */
+/** A resolver that may query other nodes, and so has a high cost. */
 function asking<A>(resolve: (args: A, context: Context) => unknown) {
   return {
     extensions: { cost: 100 },
@@ -114,7 +114,7 @@ function mutations({ host, views, control, self }: Sources) {
       };
     }),
     leaveCluster: asking((_, { visitor }) => {
-      // Not awaited: leaving stops the endpoint, which waits for this very answer.
+      // Not awaited: leaving stops the endpoint, which waits for this response.
       control.leave(`asked to leave by ${visitor.name}`)
         .catch((error) => host.log.error("Failed to leave the cluster", errorFields(error)));
       return true;
@@ -128,7 +128,7 @@ function mutations({ host, views, control, self }: Sources) {
   };
 }
 
-/** The topology without its figures, which change all the time. */
+/** Serializes the topology without its statistics, which change constantly. */
 function shapeOf({ nodes, links }: ClusterView): string {
   return [
     ...nodes.map((it) => `${it.id} ${it.address} ${it.state} ${it.health}`),

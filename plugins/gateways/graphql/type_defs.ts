@@ -1,4 +1,4 @@
-/** The schema as clients see it. Counts are floats, since an `Int` ends at two thousand million. */
+/** The GraphQL schema. Counts are floats, because `Int` has only 32 bits. */
 export const typeDefs = /* GraphQL */ `
   "Any JSON value."
   scalar JSON

@@ -1,19 +1,18 @@
 /**
- * Options of a call as HTTP headers.
+ * Parses call options from HTTP headers.
  *
- * Names of headers have no case and arrive in small letters, and proxies drop
- * those with odd characters. So a metadata key that is a plain word in small
- * letters may be a header of its own, `mycnet-meta-tenant: acme`, and any keys go
- * into one header as the query of a URL has them, `mycnet-metadata:
- * tenantId=acme&plan=gold`, where they keep their case. If both name a key, the
- * second counts.
+ * Header names are case-insensitive and arrive in lower case, and proxies drop names with unusual
+ * characters. Metadata therefore has two forms, and the second wins if both set a key:
+ * - A plain lower-case key may have its own header: `mycnet-meta-tenant: acme`.
+ * - Any keys, with their case preserved, may share one header in URL query syntax:
+ *   `mycnet-metadata: tenantId=acme&plan=gold`.
  */
 import type { NamedCallOptions } from "../../../core/contracts/services.ts";
 import { invalidFields } from "../../shared/http/body.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import type { Priority } from "@mycnet/protocols/frame";
 
-/** What the names of headers with one metadata key each begin with. */
+/** The prefix of headers that carry one metadata key each. */
 const metadataPrefix = "mycnet-meta-";
 const maxMetadataKeys = 64;
 const longestKey = 255;
@@ -49,7 +48,7 @@ function metadataOf(headers: Headers): Record<string, string> | undefined {
   return found.size === 0 ? undefined : Object.fromEntries(found);
 }
 
-/** The key of a request, bare or as the quoted text that the IETF's draft has. */
+/** Returns a request's idempotency key, which may be bare or quoted as in the IETF draft. */
 function idempotencyKeyOf(headers: Headers): string | undefined {
   const field = headers.has("idempotency-key") ? "idempotency-key" : "mycnet-idempotency-key";
   const given = headers.get(field);

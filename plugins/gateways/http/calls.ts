@@ -1,24 +1,24 @@
 /**
- * Calls over HTTP, as both gateways take them.
+ * Service calls over HTTP, shared by both gateways.
  *
- *     GET  /services                    what there is
- *     GET  /services/{name}             its methods with their JSON Schemas
- *     POST /services/{name}/{method}    a call: JSON in, JSON out
- *     POST /services/{name}/{method}?key={key}    a call to a session (sessions.ts)
+ * - `GET /services` lists the services.
+ * - `GET /services/{name}` returns a service's methods with their JSON Schemas.
+ * - `POST /services/{name}/{method}` makes a call, with JSON input and output.
+ * - `POST /services/{name}/{method}?key={key}` calls a session (sessions.ts).
  *
- * Theory of operation. The gateway says who calls and what that caller sees;
- * what it does not see is not there, in lists and hints either. A call goes to
- * whichever node serves it, by the same rules as one made in TypeScript; the
- * directory says what kind of method it is, and a call of a service that nobody
- * serves waits a moment for one. One answer comes as JSON. A stream comes as
- * server-sent events and in no other form: an array would have to be held whole. A
- * method that takes a stream is sent newline-delimited JSON, its input on the first
- * line, of any length. A client that goes away cancels its call, unless it has an
- * idempotency key, by which the client may come back for the answer. A
- * gateway that stops waits for what is under way (under_way.ts). Values that JSON
- * lacks are wrapped (admin/json_values.ts); options travel as headers (call_options.ts);
- * failures are problem documents, which say whether the call may have run. The
- * header `traceparent` makes the call part of a trace.
+ * The gateway identifies the caller and what it may see. Anything else appears not to exist, also
+ * in lists and hints. A call is routed like one made in TypeScript. The directory gives the
+ * method's kind, and a call to a service without servers waits briefly for one.
+ *
+ * A single response is JSON. A response stream is always sent as server-sent events, because an
+ * array would have to be buffered whole. An upload is newline-delimited JSON of any length, with
+ * the input on the first line. Values that JSON lacks are wrapped
+ * (plugins/shared/http/json_values.ts), and options are headers (call_options.ts). Failures are
+ * problem documents, which say whether the call may have run. The `traceparent` header makes the
+ * call part of a trace.
+ *
+ * A disconnect cancels the call, unless it has an idempotency key with which the client may fetch
+ * the result later. A stopping gateway waits for in-flight calls (under_way.ts).
  */
 import { z } from "zod";
 import {
@@ -80,37 +80,45 @@ export const limitsConfig = {
 
 type Limits = UnderWayLimits & { readonly maxBodyBytes: number };
 
-/** Who makes a request. */
+/** The authenticated client of a request. */
 export interface Caller {
-  /** Whose places and idempotency keys its calls take. */
+  /** The name that scopes its quota of calls and its idempotency keys. */
   readonly name: string;
   /** True if it may subscribe to a session with GET, as a browser's `EventSource` does. */
   readonly subscribesByGet?: boolean;
   /** True if its request arrived in this turn of the event loop, so it cannot have disconnected yet. */
   readonly hasJustArrived?: boolean;
-  /** Whether it may call a method, or without one any of the service. */
+  /** Whether the caller may call a method or, without `method`, any method of the service. */
   sees(service: string, method?: string): boolean;
   /** Whether the configuration names a `service` or `service/method`, served or not. */
   publishes?(subject: string): boolean;
-  /** What it is told of what it does not see. Default: that it is not there. */
+  /** Returns the error for a service or method that the caller may not see. Default: not found. */
   refusal?(service: string, method?: string): Error | undefined;
-  /** The options of its call, in a new object. @throws `invalid_argument`. */
+  /** Parses the call's options into a new object. @throws `invalid_argument`. */
   options(headers: Headers): NamedCallOptions & { readonly timeout?: number };
-  /** The same with what it may by now. Asked while items flow. @throws if its credentials have ended. */
+  /**
+   * Returns the caller with its current permissions. Called periodically while items flow.
+   * @throws if its credentials have expired or were revoked.
+   */
   renewed(): Caller | Promise<Caller>;
 }
 
-/** Bodies that declare up to so many bytes are read at once, which costs a third of a stream. */
+/**
+ * Bodies with a declared length up to this are read in one piece, at a third of a stream's cost.
+ */
 const shortBytes = 16 * 1024;
 const eventStreamType = "text/event-stream";
 /** How long a call waits for a service that this gateway has never heard of, in ms. */
 const unknownWaitMs = 1000;
-/** How long it waits for one that is expected back, as a node's client does, in ms. */
+/** How long a call waits for a service that is expected back, as a node's client does, in ms. */
 const restartWaitMs = 5000;
-/** How long a call without a time of its own waits for its input, in ms. */
+/** How long a call without its own timeout waits for its input, in ms. */
 const inputMs = 10_000;
 
-/** True if the client takes event streams. No Accept header takes anything (RFC 9110, 12.5.1). */
+/**
+ * True if the client accepts event streams. A missing Accept header accepts any type (RFC 9110,
+ * 12.5.1).
+ */
 function acceptsEvents(request: Request): boolean {
   const accept = request.headers.get("accept");
   return accept === null || accept.split(",").some((range) => {
@@ -145,18 +153,18 @@ interface CallInput {
 
 type Listing = Pick<ServiceListing, "service"> & Partial<ServiceListing>;
 
-/** What a gateway needs. */
+/** The dependencies of {@linkcode HttpCalls}. */
 interface GatewayParts {
   readonly host: Host;
   readonly services: Services;
   readonly limits: Limits;
-  /** The keys of its requests, of earlier gateways too. */
+  /** The idempotency cache, which survives a reload of the gateway. */
   readonly once: KeyedRequests;
-  /** False: lists and failures say nothing of the nodes behind the gateway. */
+  /** If false, lists and errors do not reveal the nodes behind the gateway. */
   readonly namesNodes: boolean;
 }
 
-/** The calls of one gateway. */
+/** Handles the HTTP calls of one gateway. */
 export class HttpCalls implements AsyncDisposable {
   readonly #host: Host;
   readonly #log: RareLog;
@@ -178,18 +186,23 @@ export class HttpCalls implements AsyncDisposable {
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
-  /** Changes the bounds; what is under way stays. */
+  /** Changes the limits. In-flight calls continue. */
   set limits(limits: Limits) {
     this.#underWay.limits = limits;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
-  /** Takes no more calls, waits for those under way, and ends what is left. */
+  /**
+   * Stops accepting calls, waits for in-flight calls until the drain timeout, and ends the rest.
+   */
   [Symbol.asyncDispose](): Promise<void> {
     return this.#underWay[Symbol.asyncDispose]();
   }
 
-  /** The same, but takes calls until `idle` resolves: their requests have arrived already. */
+  /**
+   * Like disposal, but accepts calls until `idle` resolves, because their requests have already
+   * arrived.
+   */
   drain(idle: Promise<void>): Promise<void> {
     return this.#underWay.drain(idle);
   }
@@ -263,7 +276,7 @@ export class HttpCalls implements AsyncDisposable {
     return caller.publishes?.(service) || this.#catalog.wasServed(service, nowMs);
   }
 
-  /** The failure for something that the caller may see and no node serves. */
+  /** Returns the error for a service or method that the caller may see but no node serves. */
   #unserved(caller: Caller, service: string, method?: string): Error {
     if (!this.#isExpected(caller, service, method)) return this.#missing(caller, service, method);
     const subject = method === undefined ? service : `${service}/${method}`;
@@ -291,7 +304,7 @@ export class HttpCalls implements AsyncDisposable {
     return found;
   }
 
-  /** Answers a request with an idempotency key, by `answer` only if it is the first. */
+  /** Answers a request with an idempotency key. Only the first request runs `answer`. */
   async #answerOnce(
     keyed: KeyedRequest,
     client: AbortSignal,
@@ -327,11 +340,11 @@ export class HttpCalls implements AsyncDisposable {
     const format: AnswerFormat = { encoding };
     let isSent = false;
     try {
-      // With a key the client may come back for the answer.
+      // With an idempotency key, a disconnect does not cancel: the client may retry for the result.
       if (key === undefined && caller.hasJustArrived) call.followSoon(request);
       else if (key === undefined) call.follow(request.signal);
       const arrivedMs = this.#host.now();
-      // The call's time began with its request.
+      // The timeout counts from the arrival of the request.
       const left = () =>
         Math.max(1, (timeout ?? inputMs) - Math.floor(this.#host.now() - arrivedMs));
       const { method, version, statuses, isSession } = this.#catalog.cached(subject, arrivedMs) ??
@@ -385,8 +398,8 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   /**
-   * Answers once a server has taken the call up, or with its first item, and not before: a call that
-   * is refused has a status that says so.
+   * Responds only once a server has accepted the call or sent its first item, so that a refused
+   * call gets an error status.
    */
   async #stream(
     service: string,
@@ -432,14 +445,15 @@ export class HttpCalls implements AsyncDisposable {
       finished(clientGone) {
         if (clientGone) call.end("cancelled", "the client disconnected");
         call.finish();
-        // After a failure of ours (a value without a form) the stream must not run on.
+        // The stream must also stop after a failure in the gateway, such as a value with no JSON
+        // form.
         items.return?.().catch(() => {});
       },
     });
     return new Response(body, { headers: eventHeaders });
   }
 
-  /** A failure as a problem whose data JSON can hold. */
+  /** Converts a failure to a problem document with JSON-encodable data. */
   #problem(failure: unknown, { encoding, statuses }: AnswerFormat = { encoding: 1 }): Problem {
     const error = lacksMethod(failure)
       ? new CallError("unavailable", "no node currently serves this method")
@@ -464,7 +478,10 @@ function lacksMethod(error: unknown): boolean {
     errorReason(error) === "unknown_method";
 }
 
-/** A failure as a stranger may read it: what is wrong with the request, and of the rest the code. */
+/**
+ * Converts a failure for an untrusted client. Errors in the request keep their details, and others
+ * only their code.
+ */
 function withoutNodes(error: unknown): Problem {
   const found = problemOf(error);
   const { method, node } = partsOf(error, "method", "node");
@@ -504,7 +521,7 @@ function outline({ service, nodes }: Listing): object {
   };
 }
 
-/** Reads the body as the kind of method wants it, until the signal aborts. */
+/** Reads the body in the form that the method's kind requires, until the signal aborts. */
 async function readInput(
   request: Request,
   { name, kind }: MethodDescription,

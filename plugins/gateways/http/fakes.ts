@@ -1,4 +1,4 @@
-/** A gateway over an admin endpoint without a socket, for the tests of this room. */
+/** Test fixture: a gateway on an admin endpoint without a socket. */
 import assert from "node:assert/strict";
 import { AdminFixture } from "../../admin/fakes.ts";
 import type { Admin } from "../../../core/contracts/admin.ts";
@@ -59,7 +59,10 @@ export class GatewayFixture extends AdminFixture {
   }
 }
 
-/** Checks that an answer is a problem of that status and code, and gives it. */
+/**
+ * Asserts that a response is a problem document with this status and code, and returns the
+ * document.
+ */
 export async function refused(response: Response, status: number, code: string) {
   const document = await response.json();
   assert.equal(response.status, status, JSON.stringify(document));

@@ -1,11 +1,10 @@
 /**
- * What a gateway has under way: calls, each with a place and a way to end it.
+ * Tracks a gateway's in-flight calls, for limits, cancellation and draining.
  *
- * Places are shared between the clients, so that one that fills its own with slow
- * requests or streams that it does not read leaves the others theirs. A gateway that
- * stops waits for calls and streams in flight, and at its drain timeout ends the rest with `closed`.
- * A stream that is declared `endless` would never finish. It is ended
- * at its next pause, so that its reader can go elsewhere.
+ * Clients have fair shares of the call limit, so slow requests or unread streams from one client do
+ * not starve the others. A stopping gateway waits for calls and streams in flight, and ends the
+ * rest with `closed` at its drain timeout. A stream declared `endless` would never finish, so it is
+ * ended at its next pause, and its reader can reconnect elsewhere.
  */
 import { jsonTextResponse } from "../../shared/http/problem.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -14,41 +13,43 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
 
-/** How long an endless stream may bring nothing while the gateway stops, in ms. */
+/** How long an endless stream may be idle while the gateway stops, in ms. */
 const quietMs = 100;
-/** How often it is looked at meanwhile, in ms. */
+/** How often endless streams are checked while the gateway stops, in ms. */
 const lookMs = 100;
 
-/** How often a client whose items flow is checked anew, in ms. */
+/** How often a streaming client's credentials are checked again, in ms. */
 const checkMs = 1000;
 
-/** The most that is handed over at once, in bytes. */
+/** The chunk size of large responses, in bytes. */
 const pieceBytes = 64 * 1024;
-/** How long a client may take nothing of an answer, in ms. */
+/** How long a client may go without reading from a response, in ms. */
 const patienceMs = 30_000;
 
-/** More microtasks than a call takes whose handler is on this node and waits for nothing. */
+/** More microtasks than a call to a local handler takes if the handler never waits. */
 const localCallMicrotasks = 24;
 const resolved = Promise.resolve();
 
-/** Bounds of {@linkcode CallsUnderWay}. */
+/** The limits of {@linkcode CallsUnderWay}. */
 export interface UnderWayLimits {
-  /** Calls at a time. */
+  /** The maximum number of concurrent calls. */
   readonly maxCalls: number;
   /** How long calls may take once the gateway stops, in ms. */
   readonly drainTimeout: number;
 }
 
-/** One call. */
+/** One in-flight call. */
 export class CallUnderWay {
-  /** Since when the client has waited for an item, in the host's time; undefined for what is no stream. */
+  /**
+   * When the wait for the next item started, in host time. Undefined unless a stream is waiting.
+   */
   quietSinceMs: number | undefined;
   /** True for a stream that is declared `endless`. */
   isEndless = false;
-  /** True: items of the client's may still be read when it is over. */
+  /** True if the call has an upload, which may still be being read when the call finishes. */
   uploads = false;
   readonly #deadlines: Deadlines;
-  /** Ends the wait of {@linkcode within}. */
+  /** Rejects the pending {@linkcode atMost}. */
   #interrupt: ((reason: unknown) => void) | undefined;
   readonly #abort = new AbortController();
   readonly #finished: (call: CallUnderWay) => void;
@@ -64,12 +65,12 @@ export class CallUnderWay {
     this.#finished = finished;
   }
 
-  /** Aborts when the call is to end, and when one that uploads is over. */
+  /** Aborts when the call is ended, and when a call with an upload finishes. */
   get signal(): AbortSignal {
     return this.#abort.signal;
   }
 
-  /** Ends with the client's request. */
+  /** Cancels the call when the client's request aborts. */
   follow(request: AbortSignal): void {
     this.#request = request;
     if (request.aborted) this.#clientGone();
@@ -91,7 +92,7 @@ export class CallUnderWay {
     resolved.then(check);
   }
 
-  /** Waits for a part of the call; if that takes too long, the call ends with `late`. */
+  /** Waits for one step of the call. On timeout, ends the call with the message `late`. */
   atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       part.catch(() => {}); // It may fail after the call has ended.
@@ -108,7 +109,10 @@ export class CallUnderWay {
     });
   }
 
-  /** Asks every second until the call is over, and ends it with what that rejects with. */
+  /**
+   * Calls `allowed` every second until the call finishes. A rejection aborts the call with that
+   * error.
+   */
   keepWhile(allowed: () => Promise<void>): void {
     const timer = this.#checking = this.#host.after(checkMs, () => {
       allowed().then(() => this.#checking === timer && this.keepWhile(allowed), (error) => {
@@ -118,14 +122,14 @@ export class CallUnderWay {
     });
   }
 
-  /** Ends it. */
+  /** Aborts the call. */
   end(code: "cancelled" | "closed" | "deadline_exceeded", message: string): void {
     this.#abort.abort(new MycnetError(code, message));
     this.#stopChecking();
     this.#interrupt?.(this.signal.reason);
   }
 
-  /** What to tell of a failure: why the call was ended, if it was. */
+  /** Returns the error to report: the abort reason if the call was aborted, otherwise `error`. */
   reasonOf(error: unknown): unknown {
     if (!this.signal.aborted) return error;
     const { code, message } = this.signal.reason as MycnetError;
@@ -134,8 +138,9 @@ export class CallUnderWay {
   }
 
   /**
-   * Hands over an answer, which ends the call. A large one keeps its place, and is cut into pieces,
-   * until the client has taken it: what a client does not read would pile up in the server unseen.
+   * Builds the response and finishes the call. A large response is sent in chunks and counts
+   * against the limit until it has been read. Otherwise unread responses would pile up in the
+   * server uncounted.
    * @param init default: JSON with status 200.
    */
   deliver(text: string, init?: ResponseInit): Response {
@@ -168,7 +173,7 @@ export class CallUnderWay {
     return init ? new Response(body, init) : jsonTextResponse(body);
   }
 
-  /** Gives its place back. */
+  /** Releases the call's slot. */
   finish(): void {
     this.#isFinished = true;
     // Deno aborts the signal of a request once it is answered.
@@ -200,14 +205,17 @@ export class CallsUnderWay implements AsyncDisposable {
     this.#shares = new Shares(limits.maxCalls);
   }
 
-  /** Changes the bounds; what is under way stays. */
+  /** Changes the limits. In-flight calls continue. */
   set limits(limits: UnderWayLimits) {
     this.#limits = limits;
     this.#shares = new Shares(limits.maxCalls);
     for (const client of this.#calls.values()) this.#shares.take(client);
   }
 
-  /** Takes a place for a client. @throws `overloaded`, or `closed` while the gateway stops. */
+  /**
+   * Starts a call in one of the client's slots. @throws `overloaded`, or `closed` while the gateway
+   * stops.
+   */
   begin(client: string): CallUnderWay {
     if (this.#emptied !== undefined) throw new CallError("closed", "the gateway is stopping");
     if (!this.#shares.take(client)) {
@@ -226,7 +234,9 @@ export class CallsUnderWay implements AsyncDisposable {
     return call;
   }
 
-  /** Takes calls until `idle` resolves, within the drain timeout, and then ends what is left. */
+  /**
+   * Accepts calls until `idle` resolves or the drain timeout passes, then ends the remaining calls.
+   */
   async drain(idle: Promise<void>): Promise<void> {
     const beganMs = this.#host.now();
     using _look = this.#host.every(lookMs, () => {
@@ -242,7 +252,9 @@ export class CallsUnderWay implements AsyncDisposable {
     this.#deadlines[Symbol.dispose]();
   }
 
-  /** Takes nothing new, waits for what is under way, and ends what is left. */
+  /**
+   * Stops accepting calls, waits for in-flight calls until the drain timeout, and ends the rest.
+   */
   [Symbol.asyncDispose](): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#emptied = resolve;

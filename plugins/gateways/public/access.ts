@@ -1,19 +1,22 @@
 /**
- * Who gets through the public gateway, to what, and from which pages in browsers.
+ * Access control for the public gateway.
  *
- * A request passes four checks. Its Host is one of ours, against DNS rebinding (with TLS the
- * certificate sees to that). Its Origin, if it has one, is listed: a browser sends a POST without a
- * body unasked, so withholding the answer would come too late. Without an Origin, cookies
- * count only if no foreign page caused the request (cross_origin.ts). Somebody knows the client: the
- * tokens, the issuer of JWTs, then the program's functions; without credentials it is anonymous,
- * and named by its address. And that client is within its rate.
+ * A request must pass four checks:
+ * - Its Host is allowed, against DNS rebinding. With TLS the certificate ensures this.
+ * - Its Origin, if any, is listed. A browser sends a bodiless POST without a preflight, so
+ *   withholding the response would be too late. Without an Origin, cookies count only if no foreign
+ *   page caused the request (cross_origin.ts).
+ * - The client is authenticated by a token, a JWT or one of the application's functions, in that
+ *   order. A client without credentials is anonymous and named by its address.
+ * - The client is within its rate limit.
  *
- * While a client's items flow it is checked anew. That is cheap for a token. A JWT is verified again
- * only when the issuer's configuration has changed, and a function is not asked twice, since what it
- * takes may be good once: their clients hold until `expiresAt`, or until the function is disposed.
+ * A streaming client is checked again periodically, which is cheap for a token. A JWT is verified
+ * again only if the issuer's configuration has changed. A function is never called twice, because
+ * its credentials may be single-use. Such clients stay valid until `expiresAt`, or until the
+ * function is disposed.
  *
- * Handlers trust metadata, so a client sets only the keys that are listed, and who it is the
- * gateway says. Node, priority and attempts are not a client's to choose.
+ * Handlers trust metadata, so a client may set only the listed keys, and the gateway sets the
+ * client's identity. Clients cannot choose the node, priority or attempts.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { isIP } from "node:net";
@@ -32,15 +35,15 @@ import { type Config, covers } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
 import { isFromForeignPage } from "./cross_origin.ts";
 
-/** How long finding out who a client is may take, in ms. */
+/** The timeout for authentication, in ms. */
 const authenticationMs = 5000;
 
-/** The connection by which a request came. */
+/** The connection on which a request arrived. */
 export interface Peer {
   readonly remoteAddr: { readonly hostname: string };
 }
 
-/** A client, and who has said so. */
+/** A client, and the method that authenticated it. */
 interface Authentication {
   readonly client: GatewayClient;
   readonly by: "token" | "jwt" | "nobody" | Authenticate;
@@ -49,7 +52,7 @@ interface Authentication {
 /** Authenticates, authorizes and rate-limits requests to the public gateway. */
 export class Access {
   readonly tokens: Tokens;
-  /** That of the next configuration. */
+  /** The instance that replaced this one when the configuration changed. */
   successor: Access | undefined;
   readonly #host: Host;
   readonly #config: Config;
@@ -57,10 +60,10 @@ export class Access {
   readonly #own: ReadonlySet<Authenticate>;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
-  /** Requests whose client is being found out, by address. */
+  /** Requests that are being authenticated, by client address. */
   readonly #unknown: Shares;
 
-  /** @param own the program's functions, which come and go. */
+  /** @param own the application's authentication functions, which can change at any time. */
   constructor(host: Host, baseDir: string, config: Config, own: ReadonlySet<Authenticate>) {
     this.tokens = new Tokens(host, baseDir, config.tokens);
     this.#host = host;
@@ -77,7 +80,9 @@ export class Access {
     return this.#config.credentials;
   }
 
-  /** The page that asks, if one does. @throws `host_refused`, `permission_denied`. */
+  /**
+   * Checks and returns the request's Origin, if any. @throws `host_refused`, `permission_denied`.
+   */
   originOf(request: Request): string | undefined {
     if (this.#config.tls === undefined) this.#checkHost(request);
     const origin = request.headers.get("origin") ?? undefined;
@@ -102,7 +107,7 @@ export class Access {
     );
   }
 
-  /** Whoever makes a request. @throws `unauthenticated`, `rate_limited`, `overloaded`. */
+  /** Authenticates a request. @throws `unauthenticated`, `rate_limited`, `overloaded`. */
   callerOf(request: Request, peer: Peer): Caller | Promise<Caller> {
     const nowMs = this.#host.now();
     const client = this.tokens.cachedClientOf(request, nowMs);
@@ -157,7 +162,7 @@ export class Access {
     };
   }
 
-  /** @param was the configuration by which the client was let in. */
+  /** @param was the configuration under which the client was authenticated. */
   async #renewed(known: Authentication, request: Request, was: Config): Promise<Caller> {
     if (this.successor !== undefined) return await this.successor.#renewed(known, request, was);
     const { by, client: { name, expiresAt = Infinity } } = known;
@@ -171,7 +176,10 @@ export class Access {
     return this.#caller({ client, by }, request);
   }
 
-  /** Asks those who take their time. One that never answers keeps its place, so that few can. */
+  /**
+   * Tries the asynchronous authenticators. A call that never settles keeps its slot, which bounds
+   * such calls.
+   */
   async #ask(request: Request, peer: Peer): Promise<Authentication | undefined> {
     if (this.#jwt.length + this.#own.size === 0) return undefined;
     const address = this.#addressOf(request, peer);
@@ -200,7 +208,10 @@ export class Access {
     return { name: `anonymous:${this.#addressOf(request, peer)}`, services };
   }
 
-  /** Counted from the right, since what stands further left is the client's own word. */
+  /**
+   * Returns the client's network. X-Forwarded-For is read from the right, because the client can
+   * forge entries further left.
+   */
   #addressOf({ headers }: Request, peer: Peer): string {
     const { proxies } = this.#config;
     const told = proxies > 0 && headers.get("x-forwarded-for")?.split(",").at(-proxies)?.trim();

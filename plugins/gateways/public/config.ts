@@ -11,19 +11,22 @@ const names = z.array(
     .refine((it) => !it.startsWith("mycnet."), "internal mycnet.* services cannot be made public"),
 ).max(1000);
 
-/** True if a list of `service` and `service/method` has that method, or without one any of the service. */
+/**
+ * True if a list of `service` and `service/method` includes the method or, without `method`, any
+ * method of the service.
+ */
 export function covers(list: readonly string[], service: string, method?: string): boolean {
   if (list.includes(service)) return true;
   if (method !== undefined) return list.includes(`${service}/${method}`);
   return list.some((it) => it.startsWith(`${service}/`));
 }
 
-/** True for what a browser sends as Origin of a page: scheme, host, and a port that is not the usual. */
+/** True for an Origin as browsers send it: scheme, host, and the port unless it is the default. */
 function isOrigin(text: string): boolean {
   return /^https?:\/\//.test(text) && URL.parse(text)?.origin === text;
 }
 
-/** True for an address from which keys come unchanged. */
+/** True for a URL from which keys cannot be altered in transit. */
 function isSafeUrl(text: string): boolean {
   const url = URL.parse(text);
   return url?.protocol === "https:" || (url?.protocol === "http:" && isLoopback(url.hostname));
@@ -72,7 +75,7 @@ const jwt = z.strictObject({
   message: "set exactly one of jwksUrl and keys",
 });
 
-/** The schema. */
+/** The configuration schema. */
 export const config = z.strictObject({
   bindAddress: bindField().default("127.0.0.1:8080")
     .describe("The address to listen on. Port 0 picks a free port."),
@@ -140,5 +143,5 @@ export const config = z.strictObject({
   );
 });
 
-/** The configuration, checked. */
+/** The validated configuration. */
 export type Config = z.output<typeof config>;

@@ -1,4 +1,4 @@
-/** What clients show in `Authorization: Bearer`: tokens of the configuration, and JSON Web Tokens. */
+/** Verifies `Authorization: Bearer` credentials: configured tokens and JSON Web Tokens. */
 import { textOf } from "@mycnet/protocols/text";
 import type { JWTPayload, JWTVerifyGetKey, JWTVerifyOptions } from "jose";
 import { resolve } from "node:path";
@@ -10,14 +10,14 @@ import { RareLog } from "../../../core/kit/rare_log.ts";
 import type { Config } from "./config.ts";
 import { IssuerKeys } from "./issuer_keys.ts";
 
-/** How old may be what was read of a token's file, in ms. */
+/** The maximum age of a cached token file, in ms. */
 const rereadMs = 1000;
 /** How many accepted Authorization headers are cached, and the longest of them in characters. */
 const [maxCached, maxCachedLength] = [4, 256];
-/** By how much the issuer's clock may differ from ours, in seconds. */
+/** The tolerated clock skew between the issuer and this node, in seconds. */
 const clockTolerance = 30;
 
-/** The refusal of a client that is not known. */
+/** Creates the error for an unauthenticated client. */
 export function unauthenticated(message: string): MycnetError {
   const remedy = "Send a valid gateway token as `Authorization: Bearer <token>`, or the " +
     "credentials that the gateway's own authenticator expects.";
@@ -37,7 +37,7 @@ function isSameSecret(given: string, secret: string): boolean {
   return difference === 0;
 }
 
-/** The tokens of a configuration. They are looked up by digest, so that time tells nothing of them. */
+/** The configured tokens. They are looked up by digest, to prevent timing attacks. */
 export class Tokens {
   readonly #host: Host;
   readonly #log: RareLog;
@@ -48,7 +48,7 @@ export class Tokens {
   /** Headers that were accepted since the files were last read. A digest costs more than a comparison. */
   #cache: { readonly header: string; readonly client: GatewayClient }[] = [];
 
-  /** Begins to read their files, and makes those that are missing. */
+  /** Starts reading the token files, and creates missing ones. */
   constructor(host: Host, baseDir: string, config: Config["tokens"]) {
     this.#host = host;
     this.#log = new RareLog(host);
@@ -71,7 +71,7 @@ export class Tokens {
     return this.#cache.find((it) => isSameSecret(header, it.header))?.client;
   }
 
-  /** Whose token a request carries. */
+  /** Returns the client whose token the request carries, if any. */
   async clientOf(request: Request, nowMs: number): Promise<GatewayClient | undefined> {
     const token = bearerOf(request);
     if (token === undefined) return undefined;
@@ -88,7 +88,7 @@ export class Tokens {
     return client;
   }
 
-  /** A file without a token lets nobody in. */
+  /** Reads the tokens. A file without a valid token admits no client. */
   async #read(): Promise<ReadonlyMap<string, GatewayClient>> {
     const clients = new Map<string, GatewayClient>();
     for (const [name, { token, tokenPath, tokenHash, services }] of Object.entries(this.#config)) {
@@ -141,8 +141,8 @@ function mayNeedNewKey(jose: Jose, token: string, error: unknown): boolean {
 }
 
 /**
- * Takes the JSON Web Tokens of one issuer, as RFC 8725 advises: signed by one of its public keys,
- * meant for this audience, with a subject and an end. jose is loaded with the first of them.
+ * Accepts the JSON Web Tokens of one issuer, as RFC 8725 advises: signed by one of its public keys,
+ * for this audience, with a subject and an expiry. jose is loaded for the first token.
  */
 export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Authenticate {
   const { issuer, audience, jwksUrl, claims, services } = config;
@@ -170,7 +170,7 @@ export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Auth
       if (remote === undefined || !mayNeedNewKey(jose, token, error)) throw error;
       return await verify(jose, token, await remote.refresh(), checks);
     }).catch((error) => {
-      // A client that hears 401 signs its user out, so an issuer that is down must not look like it.
+      // A client signs its user out on 401, so an unavailable issuer must not cause that status.
       const ofToken = /^ERR_(JW[TS]_|JWKS_(NO|MULTIPLE)_MATCHING|JOSE_(NOT|ALG)_)/.test(
         error?.code,
       );

@@ -20,23 +20,26 @@ export function isFromForeignPage(
   return page === null || !(page.host === headers.get("host") || origins.includes(page.origin));
 }
 
-/** The answer to a browser that asks what a page may send. */
+/** Responds to a CORS preflight request. */
 export function preflight({ headers }: Request): Response {
   const asked = headers.get("access-control-request-headers");
   return new Response(null, {
     status: 204,
     headers: {
       "access-control-allow-methods": "GET, POST",
-      // Any: a function of the program's may want its own.
+      // Allow any header: an application's authentication function may need its own.
       "access-control-allow-headers": asked ?? "",
       "access-control-max-age": "600",
-      // A public page that asks for an address of a private network has to be told so as well.
+      // Required when a public page requests a private network address.
       "access-control-allow-private-network": "true",
     },
   });
 }
 
-/** Tells a browser that the page may see an answer, with `credentials` also to a request with cookies. */
+/**
+ * Adds the CORS headers that let a page read a response, with `credentials` also for requests with
+ * cookies.
+ */
 export function showTo(origin: string, response: Response, credentials: boolean): Response {
   const { headers } = response;
   headers.set("vary", "origin");

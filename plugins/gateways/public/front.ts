@@ -1,12 +1,12 @@
 /**
- * The bound on the gateway's connections.
+ * Enforces the gateway's connection limit.
  *
- * Deno's server neither tells of connections nor hangs up on one, and a TLS handshake that stands still
- * outlives even the server. So that listens on loopback, and connections are taken here and passed on as
- * they are, still encrypted.
+ * Deno's HTTP server neither reports nor closes connections, and a stalled TLS handshake outlives
+ * even the server. The server therefore listens on loopback, and this proxy accepts connections and
+ * forwards their bytes, still encrypted.
  *
- * A newcomer always enters. If that makes too many, the address that holds the most loses one: the one
- * that asked longest ago, of the idle ones if it has any.
+ * A new connection is always accepted. If that exceeds the limit, the address with the most
+ * connections loses its least recently used one, preferring idle connections.
  */
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, networkOf } from "../../../core/kit/address.ts";
@@ -14,7 +14,7 @@ import { asListenError, Reception, shortage } from "../../shared/listening.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import type { Peer } from "./access.ts";
 
-/** Where the server behind a front listens. */
+/** The address of the HTTP server behind the proxy. */
 export const behind = { host: "127.0.0.1", port: 0 } as const;
 
 interface Place extends Peer {
@@ -31,7 +31,7 @@ async function copy(from: Deno.Conn, to: Deno.Conn): Promise<void> {
       for (let at = 0; at < end;) at += await to.write(bytes.subarray(at, end));
     }
   } catch {
-    // It is an end like any other.
+    // An error ends the copy like a close.
   }
   await to.closeWrite().catch(() => {});
 }
@@ -42,7 +42,7 @@ export class Front implements AsyncDisposable {
   readonly reception: Reception;
   readonly #owned = new DisposableStack();
   readonly #accepting: Promise<void>;
-  /** The one that asked last is the last. */
+  /** Least recently used first. */
   readonly #places = new Set<Place>();
   /** By the port that the server sees. */
   readonly #byPort = new Map<number, Place>();
@@ -61,12 +61,15 @@ export class Front implements AsyncDisposable {
     this.port = listener.addr.port;
     this.reception = new Reception(host, () => formatHostPort(bind.host, this.port));
     this.#accepting = this.reception.accept(listener, signal, (socket) => {
-      this.#pass(socket, serverPort()).catch(() => {}); // Its client sees that it is closed.
+      this.#pass(socket, serverPort()).catch(() => {}); // The client sees its connection close.
       this.#thin(most);
     });
   }
 
-  /** Notes a request that has reached the server. @returns whom it is really from; undefined: of nobody who is connected here. */
+  /**
+   * Records a request that has reached the server.
+   * @returns its real peer, or undefined if it did not come through this proxy.
+   */
   asked(info: Deno.ServeHandlerInfo<Deno.NetAddr>): Peer | undefined {
     const place = this.#byPort.get(info.remoteAddr.port);
     if (place === undefined) return undefined;
@@ -99,7 +102,8 @@ export class Front implements AsyncDisposable {
       this.#held.give(place.from);
     });
     using inner = await Deno.connect({ hostname: behind.host, port });
-    const own = sockets.use(inner).localAddr.port; // Throws if it has had to leave meanwhile.
+    // Throws if the connection was evicted meanwhile.
+    const own = sockets.use(inner).localAddr.port;
     this.#byPort.set(own, place);
     sockets.defer(() => void this.#byPort.delete(own));
     for (const it of [outer, inner]) it.setNoDelay(true);

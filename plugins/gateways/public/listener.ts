@@ -30,7 +30,7 @@ export type Answer = (request: Request, peer: Peer) => Promise<Response>;
 
 /** How often the certificate's files are checked, and a port that was taken is tried, in ms. */
 const lookMs = 2000;
-/** How long the last answers may take to leave once the calls have ended, in ms. */
+/** How long the last responses may take to be sent once the calls have ended, in ms. */
 const lastAnswersMs = 1000;
 /** A gateway that has had a request within this time counts as busy, in ms. */
 const busyMs = 1000;
@@ -41,12 +41,15 @@ const longestHoldMs = 1000;
 /** Turns of the event loop in which a waiting request would be accepted and read. */
 const quietTurns = 3;
 
-/** Plain HTTP is on loopback or behind a proxy, and is spared the cost of a front. */
+/**
+ * Returns the connection limit. Plain HTTP is on loopback or behind a proxy, so by default it
+ * avoids the cost of front.ts.
+ */
 export function mostConnections({ maxConnections, tls }: Config): number | false {
   return maxConnections ?? (tls !== undefined && 4096);
 }
 
-/** @throws `config_invalid` unless both files are there and belong together. */
+/** @throws `config_invalid` unless both files exist and match. */
 function readKeyPair(baseDir: string, { certPath, keyPath }: NonNullable<Config["tls"]>): KeyPair {
   const read = (source: string) => ({
     source,
@@ -69,7 +72,7 @@ function checkFree({ host: hostname, port }: HostPort): void {
   }
 }
 
-/** What a {@linkcode Listener} needs. */
+/** The dependencies of {@linkcode Listener}. */
 interface ListenerParts {
   readonly host: Host;
   readonly config: Config;
@@ -116,7 +119,7 @@ export class Listener implements AsyncDisposable {
     return `${this.#tls ? "https" : "http"}://${formatHostPort(this.#bind.host, port)}`;
   }
 
-  /** The worst of its port, its certificate and its server. */
+  /** Returns the first problem with the port, the certificate or the server. */
   health(): HealthReport {
     const reports = [this.#trouble, this.#front?.reception.health(), this.#server?.health()];
     return reports.find((it) => it && it.status !== "healthy") ?? { status: "healthy" };

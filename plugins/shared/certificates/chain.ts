@@ -1,50 +1,53 @@
 /**
- * Decides whether a certificate chain makes its holder a node of the cluster.
+ * Verifies that a certificate chain identifies a node of the cluster.
  *
- * The path is built from the leaf upward: each certificate must have been issued
- * (name and signature) by one of the cluster's authorities or by the next
- * certificate sent, which must itself be an authority whose path length allows
- * it (RFC 5280, section 6, without policies and name constraints, which we do
- * not issue). Trust comes first and dates second, so that nothing is said about
- * the dates of a certificate that anybody could have made. Only then is the name
- * read: exactly one URI, and that a SPIFFE id of ours. The reasons are sentences
- * for people; TLS libraries give one code for most of these cases.
+ * The path is built from the leaf upward. Each certificate must be issued (name and signature) by
+ * one of the cluster's CAs, or by another certificate of the chain that is a CA with a sufficient
+ * path length. This follows RFC 5280, section 6, without policies and name constraints, which we do
+ * not issue.
+ *
+ * Trust is checked before dates, so that errors never discuss the dates of an untrusted
+ * certificate. The name is read last, and must be exactly one URI: a mycnet SPIFFE id. Reasons are
+ * readable sentences, where TLS libraries give one code for most of these cases.
  */
 import { parseSpiffeId, type Principal } from "@mycnet/protocols/identity";
 import type { CertifiedName } from "@mycnet/protocols/removals";
 import { createHash, type KeyObject, X509Certificate } from "node:crypto";
 
-/** What checking a chain gives. */
+/** The result of checking a chain. */
 export type ChainVerdict =
   | {
     readonly ok: true;
-    /** Who the certificate names. */
+    /** The node that the certificate names. */
     readonly principal: Principal;
     /** When the first certificate of the path expires, in ms since the epoch. */
     readonly expiresAt: number;
-    /** True: that is an authority's, so that a new certificate by the same authority lasts no longer. */
+    /**
+     * True if a CA expires first, so that a new certificate from the same CA would last no longer.
+     */
     readonly endsWithAuthority: boolean;
     /** The leaf. */
     readonly certificate: X509Certificate;
     /** The CAs from the leaf's issuer up to the root. */
     readonly issuers: readonly X509Certificate[];
-    /** Who the certificates of the path name, the leaf's node first. Those that name no node are left out. */
+    /** The nodes named along the path, leaf first. Certificates that name no node are left out. */
     readonly path: readonly CertifiedName[];
   }
   | {
     readonly ok: false;
     readonly reason: string;
-    /** True: only its dates are wrong. */
+    /** True if only the validity period is wrong. */
     readonly lapsed?: boolean;
   };
 
 /**
- * By how much the clock of a node may be behind that of another, in ms: certificates begin so far in
- * the past. One that is ahead is no trouble either, as certificates are renewed half-way.
+ * How far a node's clock may be behind another's, in ms. Certificates are backdated by this much. A
+ * clock that is ahead is harmless too, because certificates are renewed halfway through their
+ * lifetime.
  */
 export const clockToleranceMs = 3_600_000;
 
-/** The longest chain that is looked at, the leaf included and the root excluded. */
+/** The maximum length of a chain, including the leaf and excluding the root. */
 export const maxChainLength = 4;
 
 /**
@@ -105,13 +108,13 @@ export function checkChain(
   }
 }
 
-/** Chains that are remembered as good; the oldest is forgotten first. */
+/** The maximum number of cached valid chains. The oldest is evicted first. */
 const maxRemembered = 256;
 
 /**
- * {@linkcode checkChain} for those who meet the same signers again and again: a chain costs ten times
- * what a signature does. A good one stays so until it expires, unless the clock goes back or the
- * authorities are others.
+ * Returns a caching {@linkcode checkChain}, for callers that see the same signers repeatedly: a
+ * chain costs ten times as much as a signature. A valid chain stays cached until it expires, the
+ * clock goes back, or the CAs change.
  */
 export function rememberingChains(): typeof checkChain {
   const good = new Map<
@@ -137,7 +140,7 @@ export function fingerprint(bytes: Uint8Array): string {
   return createHash("sha256").update(bytes).digest("hex");
 }
 
-/** What stands in a certificate's subject of how many removals of its node's id its issuer knew of. */
+/** Formats the subject OU that records how many removals of the node's id the issuer knew of. */
 export function removalsUnit(count: number): string {
   return `removals ${count}`;
 }
@@ -147,13 +150,15 @@ export function removalsOf({ subject }: X509Certificate): number {
   return Number(/^OU=removals (\d{1,15})$/m.exec(subject)?.[1] ?? 0);
 }
 
-/** Tags that a certificate has at most. */
+/** The maximum number of tags in a certificate. */
 export const maxTags = 16;
-/** What a tag may be called, and say: nothing that would begin another line of the subject. */
+/**
+ * Valid tag names and values. They exclude anything that would start another line of the subject.
+ */
 const tagName = /^[A-Za-z0-9._-]{1,63}$/;
 const tagValue = /^[\x20-\x7e]{0,255}$/;
 
-/** Why tags cannot stand in a certificate, as a sentence; undefined: they can. */
+/** Returns why tags cannot be put in a certificate, or undefined if they can. */
 export function tagsProblem(tags: Readonly<Record<string, string>>): string | undefined {
   const all = Object.entries(tags);
   if (all.length > maxTags) return `tags: at most ${maxTags} are allowed`;
@@ -163,37 +168,37 @@ export function tagsProblem(tags: Readonly<Record<string, string>>): string | un
       `".", "_" and "-", and a value at most 255 ASCII characters`;
 }
 
-/** What stands in a certificate's subject of a label that its issuer vouches for. */
+/** Formats the subject OU for a tag that the issuer vouches for. */
 export function tagUnit([name, value]: readonly [string, string]): string {
   return `tag ${name}=${value}`;
 }
 
-/** The labels that the issuer of a certificate vouches for. */
+/** Returns the tags that a certificate's issuer vouches for. */
 export function tagsOf({ subject }: X509Certificate): Readonly<Record<string, string>> {
   const found = subject.matchAll(/^OU=tag ([^=\n]+)=(.*)$/gm);
   return Object.fromEntries([...found].map(([, name, value]) => [name!, value!]));
 }
 
-/** What stands in a certificate's subject of how good its node's claim to the id is. */
+/** Formats the subject OU that records the strength of the node's claim to its id. */
 export function claimUnit(claim: number): string {
   return `claim ${claim}`;
 }
 
-/** How good the claim of a certificate's node to its id is; undefined: its issuer does not say. */
+/** Returns the strength of the node's claim to its id, or undefined if the certificate has none. */
 export function claimIn({ subject }: X509Certificate): number | undefined {
   const found = /^OU=claim (-?\d{1,12})$/m.exec(subject)?.[1];
   return found === undefined ? undefined : Number(found);
 }
 
-/** Who a node is that has no certificate, and is known by its own word. */
+/** Returns the name of an unauthenticated node, which has no certificate. */
 export function nameByFiat({ id, type }: Pick<Principal, "id" | "type">): CertifiedName {
   return { id, type, key: "", removals: 0 };
 }
 
 /**
- * Who certificates name, in their order. Those that name no node, as a root, are left out. A full node
- * certifies itself: what it writes there of its own removals counts only as far as others wrote it into
- * its authority.
+ * Returns the nodes that certificates name, in order. Certificates that name no node, such as a
+ * root, are left out. A full node issues its own certificate, so its removal count is capped at the
+ * count that others wrote into its CA certificate.
  */
 export function namesIn(path: readonly X509Certificate[]): readonly CertifiedName[] {
   const names = path.flatMap((certificate) => {
@@ -214,7 +219,7 @@ export function namesIn(path: readonly X509Certificate[]): readonly CertifiedNam
   });
 }
 
-/** From the leaf to an authority of the cluster, or why there is no way. */
+/** Returns the path from the leaf to a CA of the cluster, or the reason why there is none. */
 function buildPath(
   certificates: readonly X509Certificate[],
   authorities: readonly X509Certificate[],
@@ -226,7 +231,7 @@ function buildPath(
     path.push(current);
     // A root presented as a leaf is its own issuer; the name check refuses it later.
     const roots = authorities.filter((it) => isIssuer(it, current, below));
-    // One that was renewed for its key may stand beside the one before.
+    // A root that was renewed with the same key may be listed next to its predecessor.
     const root = roots.find((it) => dateProblem(it, nowMs) === undefined) ?? roots[0];
     if (root !== undefined) return root.raw.equals(current.raw) ? path : [...path, root];
     const next = certificates.find((it) => !path.includes(it) && isIssuer(it, current, below));
@@ -238,8 +243,8 @@ function buildPath(
 }
 
 /**
- * Why a certificate is not that of an authority, below one of `roots`, by which nodes can be certified
- * now; to follow a subject. Undefined: it is.
+ * Returns why a certificate is not a currently valid intermediate CA under one of `roots`, or
+ * undefined if it is. The text is a predicate, such as "is not a CA certificate".
  */
 export function intermediateProblem(
   certificate: X509Certificate,
@@ -255,7 +260,7 @@ export function intermediateProblem(
   return problems.includes(undefined) ? undefined : `was issued by a root CA that ${problems[0]}`;
 }
 
-/** What is asked of an authority at each handshake, read once. */
+/** Caches the parsed key and extensions of CAs, which every handshake needs. */
 const authorityFacts = new WeakMap<X509Certificate, {
   readonly key: KeyObject;
   readonly extensions: CertificateExtensions | undefined;
@@ -270,7 +275,10 @@ function factsOf(certificate: X509Certificate) {
   return facts;
 }
 
-/** True if `issuer` signed `subject`, and may, with `below` intermediates between itself and the leaf. */
+/**
+ * True if `issuer` signed `subject` and is allowed to, with `below` intermediates between itself
+ * and the leaf.
+ */
 function isIssuer(issuer: X509Certificate, subject: X509Certificate, below: number): boolean {
   if (!subject.checkIssued(issuer)) return false;
   const { key, extensions } = factsOf(issuer);
@@ -279,7 +287,10 @@ function isIssuer(issuer: X509Certificate, subject: X509Certificate, below: numb
     (extensions.pathLength === undefined || below <= extensions.pathLength);
 }
 
-/** Why a certificate counts for nothing at a time, to follow a subject: "has expired: ..."; undefined when it is valid. */
+/**
+ * Returns why a certificate is invalid at a time, as a predicate ("has expired: ..."), or undefined
+ * if it is valid.
+ */
 export function dateProblem(certificate: X509Certificate, nowMs: number): string | undefined {
   const from = validFrom(certificate);
   const until = validUntil(certificate);
@@ -293,12 +304,12 @@ export function dateProblem(certificate: X509Certificate, nowMs: number): string
   return undefined;
 }
 
-/** Until when a certificate is valid, in ms since the epoch. */
+/** The end of a certificate's validity, in ms since the epoch. */
 export function validUntil(certificate: X509Certificate): number {
   return Date.parse(certificate.validTo);
 }
 
-/** From when a certificate is valid, in ms since the epoch. */
+/** The start of a certificate's validity, in ms since the epoch. */
 export function validFrom(certificate: X509Certificate): number {
   return Date.parse(certificate.validFrom);
 }
@@ -307,20 +318,20 @@ function iso(ms: number): string {
   return Number.isNaN(ms) ? "an invalid date" : new Date(ms).toISOString();
 }
 
-// Reads two extensions of a certificate straight from its DER (X.690, RFC 5280):
-// the subject alternative names, and the basic constraints.
+// The code below reads two extensions directly from a certificate's DER (X.690, RFC 5280): the
+// subject alternative names and the basic constraints.
 //
-// `X509Certificate.subjectAltName` joins the names with commas, so a DNS name
-// that contains ", URI:spiffe://…" would read as a URI of its own. Who a node is
-// hangs on these bytes; therefore they are read as they stand.
+// `X509Certificate.subjectAltName` joins the names with commas, so a DNS name that contains ",
+// URI:spiffe://…" would be read as a separate URI. A node's identity depends on these bytes, so
+// they are parsed exactly.
 
-/** What the extensions of interest say. */
+/** The subject alternative names and basic constraints of a certificate. */
 interface CertificateExtensions {
   /** The URIs among the subject alternative names, in order. */
   readonly uris: readonly string[];
   /** Whether it may sign certificates. */
   readonly authority: boolean;
-  /** How many intermediates may stand below it; undefined for any number. */
+  /** The maximum number of intermediates below it. Undefined for no limit. */
   readonly pathLength: number | undefined;
 }
 
@@ -348,7 +359,7 @@ const subjectAltName = "551d11";
 /** 2.5.29.19, basicConstraints. */
 const basicConstraints = "551d13";
 
-/** Reads the extensions of a DER certificate; undefined if it is not built as it should be. */
+/** Reads the extensions of a DER certificate. Returns undefined if it is malformed. */
 export function readExtensions(der: Uint8Array): CertificateExtensions | undefined {
   try {
     const uris: string[] = [];
@@ -373,7 +384,10 @@ export function readExtensions(der: Uint8Array): CertificateExtensions | undefin
   }
 }
 
-/** The DNS names and IP addresses of a DER certificate, in order; none if it is not built as it should be. */
+/**
+ * Returns the DNS names and IP addresses of a DER certificate, in order, or none if it is
+ * malformed.
+ */
 export function readHosts(der: Uint8Array): readonly string[] {
   try {
     const names = extensionsIn(der).filter(({ id }) => id === subjectAltName)
@@ -390,13 +404,13 @@ export function readHosts(der: Uint8Array): readonly string[] {
   }
 }
 
-/** The extensions of a certificate, by their identifiers. @throws if it is not built as it should be. */
+/** Returns the extensions of a certificate with their identifiers. @throws if it is malformed. */
 export function extensionsIn(
   der: Uint8Array,
 ): { readonly id: string; readonly isCritical: boolean; readonly value: Uint8Array }[] {
   const certificate = elements(single(der, sequence));
   const body = elements(expect(certificate[0], sequence));
-  // The algorithm stands twice, once unsigned; the two must agree (RFC 5280, section 4.1.1.2).
+  // The algorithm appears twice, once unsigned, and the two must match (RFC 5280, section 4.1.1.2).
   const signed = expect(body.find(({ tag }) => tag === sequence), sequence);
   if (signed.toHex() !== expect(certificate[1], sequence).toHex()) {
     throw new RangeError("signature algorithm mismatch");
@@ -412,7 +426,7 @@ export function extensionsIn(
   });
 }
 
-/** An IP address as people write it. */
+/** Formats an IP address. */
 function addressText(bytes: Uint8Array): string {
   if (bytes.length === 4) return bytes.join(".");
   const groups = bytes.toHex().match(/.{4}/g)?.join(":") ?? "";

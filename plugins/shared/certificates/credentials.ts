@@ -1,7 +1,6 @@
 /**
- * Reads what a TLS end presents and trusts, and checks that it fits together:
- * the key belongs to the certificate, the certificate leads to an authority, is
- * valid now, and names a node.
+ * Reads and validates a node's TLS credentials. The key must match the certificate, and the
+ * certificate must chain to a CA, be currently valid and name a node.
  */
 import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { textOf } from "@mycnet/protocols/text";
@@ -13,7 +12,7 @@ import { checkChain, validFrom } from "./chain.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 import { certificatesIn, keyPairIn } from "./pem.ts";
 
-/** The three files behind credentials, absolute. */
+/** The absolute paths of the three credential files. */
 export interface CredentialPaths {
   readonly certPath: string;
   readonly keyPath: string;
@@ -29,21 +28,22 @@ export interface LoadedCredentials {
   /** The certificate and its intermediates, DER, leaf first. */
   readonly chain: readonly Uint8Array[];
   readonly authorities: readonly X509Certificate[];
-  /** From when the certificate is valid, in ms since the epoch. */
+  /** The start of the certificate's validity, in ms since the epoch. */
   readonly validFrom: number;
   /** When the first certificate of the path expires, in ms since the epoch. */
   readonly expiresAt: number;
-  /** True if that is an authority's. */
+  /** True if the first certificate to expire is a CA's. */
   readonly endsWithAuthority: boolean;
 }
 
-/** The largest file that is read, in bytes: bundles of authorities stay far below. */
+/** The maximum file size, in bytes. CA bundles are far smaller. */
 const maxFileBytes = 1 << 20;
 
 /**
  * Reads the files, and returns their content as canonical PEM.
- * @throws {MycnetError} `identity_missing` if one is not there, `identity_invalid` if one cannot be read,
- * `state_key_missing` if the key is encrypted with another than is named.
+ * @throws {MycnetError} `identity_missing` if a file does not exist, `identity_invalid` if one
+ * cannot be read, `state_key_missing` if the private key is encrypted with a different state key
+ * than the configured one.
  */
 export async function readCredentials(paths: CredentialPaths): Promise<Credentials> {
   const read = async (path: string): Promise<string> => {
@@ -136,7 +136,7 @@ export function parsePem(text: string, path: string): X509Certificate[] {
   }
 }
 
-/** True if both are the same, to the letter. */
+/** True if both credentials have identical text. */
 export function sameCredentials(a: Credentials, b: Credentials): boolean {
   return a.certificate === b.certificate && a.privateKey === b.privateKey &&
     a.authorities === b.authorities;
@@ -150,7 +150,7 @@ function invalid(path: string, message: string, cause?: unknown): MycnetError {
   );
 }
 
-/** SHA-256 of an authority's public key, as tokens name it. */
+/** The SHA-256 of a CA's public key, by which tokens identify the CA. */
 export function authorityHash(authority: X509Certificate): string {
   const key = authority.publicKey.export({ type: "spki", format: "der" });
   return createHash("sha256").update(key).digest("hex");

@@ -1,4 +1,6 @@
-/** Tells the nodes that got their certificate from a platform, such as Kubernetes, by enrolment. */
+/**
+ * Identifies nodes that got their certificate by enrolment through a platform, such as Kubernetes.
+ */
 import type { Identity } from "../../../core/contracts/identity.ts";
 import { tagsOf } from "./chain.ts";
 import { parsePem } from "./credentials.ts";

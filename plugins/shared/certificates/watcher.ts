@@ -1,15 +1,16 @@
 /**
- * Follows credential files while the node runs.
+ * Reloads credential files while the node runs.
  *
- * Two things trigger a look: an event in one of their folders, and a beat of a
- * few seconds, because a symlink swap (how orchestrators replace secrets) fires
- * no event that names our files. A look reads all three and hands them on only
- * if they differ from the last good ones and fit together. Between the writing of
- * the first file and the last they do not; so what does not fit is ignored, and
- * said once, at the next beat at the earliest.
+ * A check is triggered by an event in one of the files' folders, and by a poll every few seconds.
+ * The poll is needed because a symlink swap, which is how orchestrators replace secrets, fires no
+ * event that names our files.
  *
- * A beat skips the reading if the files' metadata was the same at the last two beats. Two are
- * needed because timestamps are coarse: a file can change again within one tick.
+ * A check reads all three files, and publishes them only if they have changed and match each other.
+ * They do not match while they are being written one by one. Mismatched files are therefore
+ * ignored, and logged once, at the next poll at the earliest.
+ *
+ * A poll skips reading if the files' metadata was the same at the last two polls. Two are needed
+ * because timestamps are coarse: a file can change again within one tick.
  */
 import { dirname } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
@@ -23,22 +24,24 @@ import {
   sameCredentials,
 } from "./credentials.ts";
 
-/** How often the files are checked at least, in ms. */
+/** The polling interval, in ms. */
 export const rereadPeriodMs: number = 5000;
 /** How long after an event the files are read, so that writers may finish, in ms. */
 const settleMs = 100;
 
-/** What a watcher needs. */
+/** Options of {@linkcode watchCredentials}. */
 export interface WatcherOptions {
   readonly paths: CredentialPaths;
   readonly host: Host;
-  /** A sentence if the new credentials may not follow the old ones. */
+  /** Returns a reason if the new credentials must not replace the old ones. */
   readonly refuse?: (next: LoadedCredentials) => string | undefined;
 }
 
-/** Credentials that follow their files. Made by {@linkcode watchCredentials}. */
+/**
+ * Credentials that are reloaded when their files change. Created by {@linkcode watchCredentials}.
+ */
 export interface CredentialWatcher extends AsyncDisposable {
-  /** The latest good ones. */
+  /** The latest valid credentials. */
   readonly current: LoadedCredentials;
   /** Why the files are not in use; undefined if they are. */
   readonly problem: string | undefined;
@@ -46,7 +49,10 @@ export interface CredentialWatcher extends AsyncDisposable {
   onChange(changed: (loaded: LoadedCredentials) => void): Disposable;
 }
 
-/** Reads the files and follows them. @throws as {@linkcode readCredentials} and {@linkcode checkCredentials}. */
+/**
+ * Reads the files and watches them. @throws as {@linkcode readCredentials} and
+ * {@linkcode checkCredentials}.
+ */
 export async function watchCredentials(options: WatcherOptions): Promise<CredentialWatcher> {
   const { paths, host } = options;
   const credentials = await readCredentials(paths);
@@ -71,7 +77,7 @@ class Watcher implements CredentialWatcher {
   #settling: Timer | undefined;
   #looking: Promise<void> | undefined;
   #complaint = "";
-  /** The files' metadata at the last two beats. */
+  /** The files' metadata at the last two polls. */
   #stamps: readonly string[] = [];
   #disposed = false;
 
@@ -110,7 +116,7 @@ class Watcher implements CredentialWatcher {
     try {
       return Deno.watchFs(folders, { recursive: false });
     } catch (error) {
-      // No permission, no inotify handles left: the beat is enough.
+      // Without permission or free inotify handles, polling is enough.
       this.#options.host.log.debug("Cannot watch the credential files; polling instead", {
         error: textOf(error),
       });
@@ -136,8 +142,8 @@ class Watcher implements CredentialWatcher {
   }
 
   /**
-   * One look at a time; what it misses, the next beat sees. `patient`: files have
-   * had time to become whole, so complain if they are not.
+   * Runs one check at a time; the next poll sees what it misses.
+   * @param patient true if writers have had time to finish, so that invalid files are logged.
    */
   #look(patient: boolean): Promise<void> {
     if (this.#disposed) return Promise.resolve();
@@ -186,7 +192,7 @@ class Watcher implements CredentialWatcher {
     }
   }
 
-  /** Once for each different problem, not at every beat. */
+  /** Logs each distinct problem once, not at every poll. */
   #complain(problem: string): void {
     if (problem === this.#complaint) return;
     this.#complaint = problem;

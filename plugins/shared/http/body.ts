@@ -1,8 +1,8 @@
 /**
- * Request bodies, bounded and checked.
+ * Reads request bodies, with size limits and validation.
  *
- * A body with a Content-Length is judged by it before a byte is read (the HTTP
- * server holds the client to it); a chunked one is counted as it streams in.
+ * A Content-Length is checked before any byte is read, and the HTTP server enforces it. A chunked
+ * body is counted as it arrives.
  */
 import type { z } from "zod";
 import { textOf } from "@mycnet/protocols/text";
@@ -12,7 +12,7 @@ import { type FieldIssue, isInternal } from "./problem.ts";
 import { parseJsonInput } from "../../../core/kit/json_input.ts";
 import { type DecodeOptions, decodeText } from "../../../core/kit/text_input.ts";
 
-/** The most that a request body may hold, in bytes. */
+/** The maximum size of a request body, in bytes. */
 export const maxBodyBytes: number = 1024 * 1024;
 
 const asArgument: DecodeOptions = { code: "invalid_argument" };
@@ -22,8 +22,9 @@ function tooLarge(limit: number): MycnetError {
 }
 
 /**
- * The request with its body held to a limit.
- * @throws `too_large` at once when it says so itself; else reading the body rejects with it.
+ * Returns the request with a size limit on its body.
+ * @throws `too_large` immediately if the declared length exceeds the limit. Otherwise reading the
+ * body rejects with that code.
  */
 export function limitBody(request: Request, limit: number = maxBodyBytes): Request {
   if (request.body === null) return request;
@@ -84,8 +85,8 @@ export function decodePath(text: string): string {
 }
 
 /**
- * The chunks of a body as they come. A client may send as slowly as it likes, so
- * the signal ends the wait for it: reading then fails with the signal's reason.
+ * Yields a body's chunks as they arrive. A client can be arbitrarily slow, so the signal ends the
+ * wait, and reading then fails with the signal's reason.
  */
 export async function* chunksOf(
   body: ReadableStream<Uint8Array>,
@@ -93,7 +94,7 @@ export async function* chunksOf(
 ): AsyncGenerator<Uint8Array> {
   signal.throwIfAborted();
   const reader = body.getReader();
-  // This ends a read under way, which `return` would wait for.
+  // Cancels a pending read, which `return` would wait for.
   const stop = () => void reader.cancel(signal.reason).catch(() => {});
   signal.addEventListener("abort", stop, { once: true });
   try {

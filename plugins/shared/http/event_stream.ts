@@ -8,7 +8,9 @@ import type { Host, Timer } from "../../../core/kernel/host.ts";
 /** How often a comment is sent while no item comes, in ms. */
 const heartbeatMs = 15_000;
 
-/** The headers of an event stream. Without the last, nginx and its like hold events back until a buffer is full. */
+/**
+ * The headers of an event stream. Without the last one, proxies such as nginx buffer the events.
+ */
 export const eventHeaders: Readonly<Record<string, string>> = {
   "content-type": "text/event-stream",
   "cache-control": "no-store",
@@ -24,9 +26,12 @@ export function event(name: string, value: unknown, id?: string): Uint8Array<Arr
   return encoder.encode(`${place}event: ${name}\ndata: ${JSON.stringify(value)}\n\n`);
 }
 
-/** What an event stream is made of. */
+/** The source of an event stream's items. */
 export interface EventSource {
-  /** The next item as JSON can hold it, or as an {@linkcode event}, or done. Rejects when the stream fails. */
+  /**
+   * Returns the next item, as a JSON value or an encoded {@linkcode event}. Rejects if the stream
+   * fails.
+   */
   next(): Promise<
     { readonly done: boolean; readonly value?: unknown; readonly frame?: Uint8Array }
   >;

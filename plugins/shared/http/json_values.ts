@@ -1,20 +1,20 @@
 /**
- * Values of calls and stores as JSON and back.
+ * Converts the values of calls and stores to and from JSON.
  *
- * JSON lacks bytes, big integers, dates, maps, sets and the numbers that are
- * none. Each is written as an object with a single key that says what it is:
+ * JSON lacks bytes, big integers, dates, maps, sets and special numbers. Each is written as an
+ * object with a single key that names its type:
  *
- *     {"$bytes": "aGk="}        Uint8Array, base64
- *     {"$bigint": "123"}        bigint, decimal
- *     {"$date": "2025-…Z"}      Date, ISO 8601
- *     {"$number": "NaN"}        NaN, Infinity, -Infinity, -0
- *     {"$map": [[key, value]]}  Map
- *     {"$set": [value]}         Set
- *     {"$plain": {…}}           an object that only looks like one of these
+ * - `{"$bytes": "aGk="}`: Uint8Array, base64
+ * - `{"$bigint": "123"}`: bigint, decimal
+ * - `{"$date": "2025-…Z"}`: Date, ISO 8601
+ * - `{"$number": "NaN"}`: NaN, Infinity, -Infinity, -0
+ * - `{"$map": [[key, value]]}`: Map
+ * - `{"$set": [value]}`: Set
+ * - `{"$plain": {…}}`: an object that only looks like one of these
  *
- * `undefined` is absent where it is a property, and null elsewhere. Encoding 2 adds
- * `{"$undefined": true}` for it in arrays, maps and sets. Reading undoes
- * writing exactly; what no wrapper is for is refused with the place named.
+ * `undefined` is omitted as a property, and null elsewhere. Encoding 2 adds `{"$undefined": true}`
+ * for it in arrays, maps and sets. Decoding exactly reverses encoding. Other types are rejected
+ * with an error that names their path.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { invalidFields, maxBodyBytes } from "./body.ts";
@@ -39,7 +39,7 @@ export type Encoding = 1 | 2;
 
 type Plain = Record<string, unknown>;
 
-/** The one key of an object that has one and whose key is a wrapper's. */
+/** Returns an object's only key, if that key names a wrapper. */
 function wrapperOf(value: object, encoding: Encoding): string | undefined {
   const keys = Object.keys(value);
   if (keys.length !== 1) return undefined;
@@ -48,8 +48,8 @@ function wrapperOf(value: object, encoding: Encoding): string | undefined {
 }
 
 /**
- * The value as JSON can hold it.
- * @throws `internal` naming the place when it cannot: the service answered with something that has no form.
+ * Converts a value to its JSON form.
+ * @throws `internal`, naming the path, if the service returned a value with no JSON form.
  */
 export function toJsonValue(value: unknown, encoding: Encoding = 1): unknown {
   return write(value ?? null, "", 0, encoding);
@@ -115,13 +115,13 @@ function writeObject(value: object, path: string, depth: number, encoding: Encod
 }
 
 /**
- * Reads JSON. An integer that JavaScript's numbers would change is refused, since
- * nobody would notice: other languages write such integers as they are.
- * Pass the result to {@linkcode fromJsonValue}, which limits its nesting.
+ * Parses JSON, and rejects integers that would silently lose precision as JavaScript numbers. Other
+ * languages write such integers unquoted. Pass the result to {@linkcode fromJsonValue}, which
+ * limits its nesting.
  * @throws {SyntaxError} naming the integer.
  */
 export function parseJson(text: string): unknown {
-  // Looking at each number takes several times as long as reading, and few texts have long ones.
+  // Checking each number takes several times as long as parsing, and long numbers are rare.
   if (!/\d{16}/.test(text)) return parseJsonUnbounded(text);
   return parseJsonInput(text, (_key, value, context) => {
     const source = context?.source ?? "";
@@ -136,9 +136,8 @@ export function parseJson(text: string): unknown {
 }
 
 /**
- * The value that a JSON value stands for. The JSON value must be the caller's
- * to give away: it is changed in place.
- * @throws `invalid_argument` naming the place.
+ * Converts a JSON form back to its value. Modifies `json` in place.
+ * @throws `invalid_argument` naming the path.
  */
 export function fromJsonValue(json: unknown, field = "body", encoding: Encoding = 1): unknown {
   return read(json, field, 0, encoding);
@@ -226,7 +225,7 @@ function unwrap(
   }
 }
 
-// Newline-delimited JSON as it comes in: one value a line, blank lines skipped.
+// The code below streams newline-delimited JSON: one value per line, with blank lines skipped.
 
 /** The media type. */
 export const ndjsonType = "application/x-ndjson";
@@ -242,8 +241,8 @@ function parseLine(line: string, number: number, encoding: Encoding): unknown {
 }
 
 /**
- * The values of a body, which may be of any length. What is held at a time is one
- * chunk and one line, of `maxLength` characters at most.
+ * Yields the values of a body of any length. Only one chunk and one line of at most `maxLength`
+ * characters are held in memory.
  * @throws `invalid_argument` naming the line, or `too_large`.
  */
 export async function* readNdjson(

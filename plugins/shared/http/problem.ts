@@ -1,19 +1,18 @@
 /**
  * Errors as RFC 9457 problem documents.
  *
- * One table maps the runtime's stable error codes to HTTP statuses, so that
- * admin, the gateway and every plugin's routes answer alike. Whatever has no
- * code of ours is an internal error: its text stays in the log, since it may
- * say more of this machine than a client should read.
+ * One table maps the runtime's stable error codes to HTTP statuses, so that the admin endpoint, the
+ * gateways and all plugin routes respond consistently. An error without one of these codes is
+ * internal. Its message goes only to the log, because it may reveal details of this machine.
  */
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../core/kernel/errors.ts";
 import { statedReason } from "../../../core/kit/error_reason.ts";
 
-/** One wrong field of an input. */
+/** An invalid field of an input. */
 export interface FieldIssue {
-  /** The field, dotted from the outside in; empty for the whole. */
+  /** The field's dotted path. Empty for the input as a whole. */
   readonly field: string;
-  /** What is wrong with it. */
+  /** Why the field is invalid. */
   readonly message: string;
 }
 
@@ -21,29 +20,29 @@ export interface FieldIssue {
 export interface Problem {
   /** `urn:mycnet:error:<code>`. */
   readonly type: string;
-  /** The kind of problem in words; the same for every occurrence. */
+  /** A short summary of the problem type, the same for every occurrence. */
   readonly title: string;
   /** The HTTP status. */
   readonly status: number;
-  /** What happened here. */
+  /** An explanation of this occurrence. */
   readonly detail: string;
-  /** The stable code; compare this. */
+  /** The stable error code, for programs to compare. */
   readonly code: ErrorCode;
   /** Tells apart some problems that share a code, e.g. `no_route` for `not_found`. */
   readonly reason?: string;
-  /** What helps. */
+  /** How to fix the problem. */
   readonly remedy: string;
-  /** The wrong fields, where the input was at fault. */
+  /** The invalid fields, if the input was at fault. */
   readonly errors?: readonly FieldIssue[];
-  /** Of a failed call: whether the method may have run; repeat only what is idempotent. */
+  /** Whether a failed call's method may have run. If so, retry only idempotent calls. */
   readonly mayHaveRun?: boolean;
-  /** Of a failed call: how many nodes were tried. */
+  /** The number of nodes that a failed call tried. */
   readonly attempts?: number;
-  /** Of an error that the service declared: its name. */
+  /** The name of an error that the service declared. */
   readonly error?: string;
-  /** Of an error that the service declared: its data. */
+  /** The data of an error that the service declared. */
   readonly data?: unknown;
-  /** Of a call that came too soon: how long to wait before the next, in ms. */
+  /** How long a rate-limited client should wait before retrying, in ms. */
   readonly retryAfterMs?: number;
 }
 
@@ -87,7 +86,7 @@ const statuses: Readonly<Partial<Record<ErrorCode, number>>> = {
   deadline_exceeded: 504,
 };
 
-/** The HTTP status of a code; 500 for what only we can be at fault for. */
+/** Returns the HTTP status of an error code, or 500 for a server fault. */
 export function statusOf(code: ErrorCode): number {
   return statuses[code] ?? 500;
 }
@@ -109,7 +108,10 @@ export function problem(code: ErrorCode, detail: string): Problem {
   };
 }
 
-/** Wrong fields in either of the shapes that our errors carry them; undefined if it is neither. */
+/**
+ * Reads invalid fields in either of the two shapes that our errors use. Returns undefined for other
+ * values.
+ */
 function issuesOf(value: unknown): readonly FieldIssue[] | undefined {
   if (!Array.isArray(value) || value.length === 0) return undefined;
   const issues = value.map((it) => {
@@ -155,7 +157,7 @@ export function problemOf(error: unknown): Problem {
   };
 }
 
-/** True for an error that is none of the client's and none of the network's doing, and belongs in the log. */
+/** True for an error that neither the client nor the network caused, and that should be logged. */
 export function isInternal(error: unknown): boolean {
   return problemOf(error).status === 500;
 }
@@ -171,9 +173,9 @@ export function jsonTextResponse(text: string | ReadableStream<Uint8Array>): Res
   return response;
 }
 
-/** JSON, never cached and never sniffed. */
+/** Creates a JSON response that is never cached or sniffed. */
 export function json(value: unknown, status = 200, headers?: HeadersInit): Response {
-  // An error's data may hold what JSON has no form for; an answer must come all the same.
+  // An error's data may contain bigints, which must not prevent the response.
   const text = JSON.stringify(value, (_, it) => typeof it === "bigint" ? `${it}` : it);
   if (status === 200 && headers === undefined) return jsonTextResponse(`${text}\n`);
   const all = new Headers(headers);
@@ -202,7 +204,7 @@ export function noRoute(path: string): Response {
   });
 }
 
-/** The answer to a request with another method than these, e.g. `"GET, POST"`. */
+/** Creates a 405 response. @param allow the allowed methods, such as `"GET, POST"`. */
 export function notAllowed(allow: string): Response {
   return problemResponse(
     problem("method_not_allowed", `method not allowed; use ${allow}`),

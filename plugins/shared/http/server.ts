@@ -1,20 +1,20 @@
 /**
- * The HTTP server under admin and under the public gateway.
+ * The HTTP server of the admin endpoint and the public gateway.
  *
- * Deno's server ends with the first connection that it cannot accept, and never hangs up on one
- * that asks nothing or whose body does not end. Both are answered by a change of servers at the
- * same port, whenever a listener of this node runs short (plugins/shared/listening.ts): answers under way
- * get a moment, every connection is cut, and the next server listens. So idle clients hold nothing
- * that somebody else wants. A renewed certificate changes servers too, and cuts nothing.
+ * Deno's server ends at the first accept error, and never closes a connection that is idle or whose
+ * body never ends. So whenever a listener of this node runs out of resources
+ * (plugins/shared/listening.ts), the server is replaced on the same port: in-flight responses get a
+ * grace period, all connections are closed, and a new server listens. Idle clients therefore cannot
+ * hold resources that others need. A renewed certificate also replaces the server, but closes no
+ * connections.
  *
- * A public server goes first. If that has made room, admin keeps its connections, even where its
- * own server has ended meanwhile: that serves on those it has, beside the next.
+ * A public server is replaced first. If that frees enough descriptors, the admin server keeps its
+ * connections. If it has ended meanwhile, it keeps serving them alongside its replacement.
  *
- * Stopping is in two steps: answers under way get their time to finish (the
- * answer to `leave` is one of them), then everything that is still open, an
- * endless event stream for one, is cut. Deno's own graceful shutdown would
- * wait for such a stream for ever, and cannot be cut short once begun. It is the only way to close
- * the port before the answers, though, so `close` is for a caller that ends its streams itself.
+ * Stopping has two steps. In-flight responses, such as the response to `leave`, get time to finish.
+ * Then everything still open, such as an endless event stream, is closed. Deno's graceful shutdown
+ * would wait for such a stream forever, and cannot be interrupted. But only that shutdown closes
+ * the port before the responses finish, so `close` uses it, for callers that end their own streams.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { createHash, timingSafeEqual } from "node:crypto";
@@ -26,25 +26,31 @@ import { formatHostPort, type HostPort, isLoopback } from "../../../core/kit/add
 import { Reception, shortage } from "../listening.ts";
 import { problem, problemResponse } from "./problem.ts";
 
-/** Between two tries to listen while the old server lets go of the port, in ms. */
+/** The interval between attempts to listen while the old server releases the port, in ms. */
 const retryMs = 5;
-/** How long answers under way may take in a shortage, in ms. */
+/** The grace period for in-flight responses when resources are exhausted, in ms. */
 const graceMs = 500;
 /**
- * How long the last answer has to leave, in ms: Deno says that one is complete when the connection has
- * it, and a connection that is cut then takes it along.
+ * The time allowed for sending the last response, in ms. Deno reports a response complete once the
+ * connection has buffered it, and closing the connection then would lose it.
  */
 const flushMs = 50;
 
-/** So many free descriptors end a shortage. */
+/** The number of free descriptors at which resources no longer count as exhausted. */
 const room = 16;
-/** So many servers that have ended may keep their connections. */
+/** The maximum number of ended servers that keep their connections. */
 const maxSpared = 256;
 
-/** A public server cuts its connections; resolves with whether that has ended the shortage. */
+/**
+ * Emitted when a public server closes its connections. The promise tells whether that freed enough
+ * descriptors.
+ */
 const makingRoom = topic<Promise<boolean>>("http.making_room");
 
-/** The system does not tell how many descriptors are left, so some are taken, at a port that is free. */
+/**
+ * Tests for free descriptors by opening some on a free port, because the system does not report
+ * their number.
+ */
 function hasRoom({ host: hostname, port }: HostPort): boolean {
   using taken = new DisposableStack();
   try {
@@ -58,7 +64,7 @@ function hasRoom({ host: hostname, port }: HostPort): boolean {
 interface ServerOptions {
   readonly name?: string;
   readonly tls?: KeyPair;
-  /** True: strangers reach it, so it is the first to make room. */
+  /** True if untrusted clients reach the server, so that it frees its descriptors first. */
   readonly isPublic?: boolean;
 }
 
@@ -78,12 +84,12 @@ export class AdminServer implements AsyncDisposable {
   readonly #reception: Reception;
   readonly #hearing = new DisposableStack();
   readonly #stop = new AbortController();
-  /** Cuts the connections of the server that listens, and waits for its end. */
+  /** Closes the listening server's connections, and waits for it to end. */
   #cut: (() => Promise<void>) | undefined;
-  /** The same of those that have ended and serve on. */
+  /** The same function for each ended server that still serves its connections. */
   readonly #spared: (() => Promise<void>)[] = [];
   #hasEnded = false;
-  /** See {@linkcode makingRoom}; of the present shortage. */
+  /** The payload of {@linkcode makingRoom} for the current exhaustion. */
   #room: Promise<boolean> | undefined;
   #bound: HostPort;
   #tls: KeyPair | undefined;
@@ -104,8 +110,8 @@ export class AdminServer implements AsyncDisposable {
   };
 
   /**
-   * Listens.
-   * @param drainMs how long answers under way may take once the server stops.
+   * Starts listening.
+   * @param drainMs how long in-flight responses may take once the server stops.
    * @throws `address_in_use` or `address_invalid`.
    */
   constructor(
@@ -139,12 +145,12 @@ export class AdminServer implements AsyncDisposable {
     }));
   }
 
-  /** Where it listens; the port is the real one. */
+  /** The bound address, with the actual port. */
   get bound(): HostPort {
     return this.#bound;
   }
 
-  /** Shows new connections this certificate, if it is another. */
+  /** Presents this certificate to new connections, if it has changed. */
   renew(tls: KeyPair): void {
     if (tls.cert === this.#tls?.cert) return;
     this.#tls = tls;
@@ -153,7 +159,7 @@ export class AdminServer implements AsyncDisposable {
     this.#changing = this.#change();
   }
 
-  /** Degraded while it cannot take connections. */
+  /** Degraded while the server cannot accept connections. */
   health(): HealthReport {
     return this.#reception.health();
   }
@@ -168,7 +174,7 @@ export class AdminServer implements AsyncDisposable {
       this.#cut = undefined;
       return;
     }
-    this.#cut = undefined; // After a shutdown it would throw, where nobody can catch it.
+    this.#cut = undefined; // Aborting after a shutdown would throw an uncatchable error.
     this.#server.unref();
     this.#closed = this.#server.shutdown().catch(() => {});
   }
@@ -222,7 +228,7 @@ export class AdminServer implements AsyncDisposable {
     this.#cut = async () => {
       cut.abort();
       await finished;
-      await server.shutdown().catch(() => {}); // One that has failed is released only by this.
+      await server.shutdown().catch(() => {}); // Only this releases a server that has failed.
     };
     return server;
   }
@@ -253,9 +259,9 @@ export class AdminServer implements AsyncDisposable {
     await this.#change();
   }
 
-  /** The next server takes the place of this one, as soon as that can be. */
+  /** Starts the replacement server as soon as the port is free. */
   async #change(): Promise<void> {
-    this.#cut = undefined; // After a shutdown it would throw, where nobody can catch it.
+    this.#cut = undefined; // Aborting after a shutdown would throw an uncatchable error.
     let waitMs = retryMs;
     while (true) {
       await this.#wait(waitMs);
@@ -272,13 +278,12 @@ export class AdminServer implements AsyncDisposable {
   }
 }
 
-// Who may ask: the token, and the name by which the endpoint was asked.
+// The code below checks a request's token and Host header.
 //
-// The token is compared by digest and in constant time. The Host check stops
-// DNS rebinding: a page in a browser on this machine can make its own name
-// resolve to 127.0.0.1, but it cannot make the browser send another Host. An
-// IP literal cannot be rebound, so a node that listens beyond loopback takes
-// any of those; names beyond `localhost` must be listed.
+// The token is compared by digest and in constant time. The Host check prevents DNS rebinding: a
+// page in a local browser can make its own name resolve to 127.0.0.1, but cannot make the browser
+// send another Host. An IP literal cannot be rebound, so a node that listens beyond loopback
+// accepts any IP literal. Names other than `localhost` must be listed.
 
 /** A Host header without its port and brackets. */
 function hostOf(host: string): string {
@@ -286,9 +291,9 @@ function hostOf(host: string): string {
 }
 
 /**
- * Makes the check of the Host header.
- * @param bound the host that the endpoint listens on; loopback for a pure application.
- * @param allowed further names.
+ * Creates the check of the Host header.
+ * @param bound the host that the endpoint listens on; loopback if it has no socket.
+ * @param allowed additional names.
  */
 export function hostCheck(
   bound: string,

@@ -1,7 +1,6 @@
 /**
- * The two files of an admin endpoint in the node's state folder: the token
- * that lets a person in, and a note of where the endpoint listens, by which
- * the command line finds a running node. Both are their owner's alone.
+ * The admin endpoint's two files in the node's state folder: the bearer token, and the address file
+ * through which the command line finds a running node. Only their owner can read them.
  */
 import { hash } from "node:crypto";
 import { join } from "node:path";
@@ -12,11 +11,11 @@ import { nodePaths, opened, readIfThere, sealed, unlessMissing } from "../state_
 import { textOf } from "@mycnet/protocols/text";
 import { readText, unquote } from "../../../core/kit/text_input.ts";
 
-/** Where a running node can be asked. */
+/** The address file of a running node's admin endpoint. */
 export interface AdminNote {
   /** `http://host:port`. */
   readonly address: string;
-  /** The process. */
+  /** The process id. */
   readonly pid: number;
   /** Wall-clock time in ms at which the node started. */
   readonly startedAt: number;
@@ -32,10 +31,10 @@ export function adminNotePath(stateDir: string, id: string): string {
   return join(nodePaths(stateDir, id).dir, "admin.json");
 }
 
-/** The characters of a bearer token (RFC 6750, 2.1), enough of them that nobody guesses. */
+/** The characters of a bearer token (RFC 6750, 2.1), with a minimum length against guessing. */
 const tokenShape = /^[A-Za-z0-9._~+/=-]{16,512}$/;
 
-/** True for a text that can serve as a token. */
+/** True if a string is a valid token. */
 export function isToken(text: string): boolean {
   return tokenShape.test(text);
 }
@@ -55,7 +54,7 @@ export function tokenFiles(paths: readonly string[]): string[] {
   return [...new Set(paths.flatMap((it) => [it, ignoreFileOf(it)]))];
 }
 
-/** Writes a file whole or not at all, for its owner alone. */
+/** Writes a file atomically, readable only by its owner. */
 export async function writePrivate(path: string, text: string): Promise<void> {
   const draft = `${path}.${Deno.pid}.tmp`;
   try {
@@ -107,11 +106,11 @@ async function keepOutOfGit(host: Host, path: string): Promise<void> {
 }
 
 /**
- * The token in a file; made there if the file does not exist, so that an
- * endpoint without a token cannot happen. Where the file cannot be written, the
- * token is known to nobody until it can: that is logged, and the node runs.
- * @param isOwn it is the node's secret, and is encrypted where others of the state folder are; one that
- * the configuration places is for whoever is to read it there, and is added to `.gitignore` first.
+ * Reads a token file, and creates it if it is missing, so that an endpoint always has a token. If
+ * the file cannot be written, no client knows the token. That is logged, and the node still runs.
+ * @param isOwn true for the node's own token, which is encrypted like the other secrets in the
+ * state folder. A file at a configured path is meant for other readers, so it is plain and is added
+ * to `.gitignore` first.
  */
 export async function loadToken(host: Host, path: string, isOwn = false): Promise<string> {
   const found = await readToken(host, path);
@@ -126,7 +125,7 @@ export async function loadToken(host: Host, path: string, isOwn = false): Promis
   } catch (error) {
     const raced = error instanceof Deno.errors.AlreadyExists && await readToken(host, path);
     if (raced) return raced;
-    // A full disk may have taken the name and not the text.
+    // On a full disk the file may have been created empty.
     if (!(error instanceof Deno.errors.AlreadyExists)) await Deno.remove(path).catch(() => {});
     host.log.warn(
       "Failed to write the admin token, so clients cannot authenticate: set `token`, or free " +
@@ -140,8 +139,8 @@ export async function loadToken(host: Host, path: string, isOwn = false): Promis
 }
 
 /**
- * Notes where the endpoint listens; the note goes when this is disposed, unless another process has
- * replaced it. Where it cannot be written, that is logged.
+ * Writes the endpoint's address file, and logs a failure to do so. Disposal removes the file,
+ * unless another process has replaced it.
  */
 export async function noteAddress(
   host: Host,
@@ -166,7 +165,10 @@ export async function noteAddress(
   };
 }
 
-/** Reads a note; undefined if there is none or it makes no sense (a crash may have left anything). */
+/**
+ * Reads an address file. Returns undefined if it is missing or malformed, as it may be after a
+ * crash.
+ */
 export async function readNote(path: string): Promise<AdminNote | undefined> {
   try {
     const value = JSON.parse(await readText(path));

@@ -1,56 +1,59 @@
 /**
- * The bytes of a journal: groups of records, each as it was given to the disk.
+ * The on-disk format of a journal: groups of records, one for each write.
  *
- * A group begins with a sector of 512 bytes, so writing one touches no sector that holds another. Its
- * header, all numbers big-endian:
+ * A group starts at a 512-byte sector boundary, so writing one never touches a sector of another.
+ * Its header has these big-endian fields, by offset:
+ * - 0: checksum of the rest of the header (4 bytes)
+ * - 4: "MYJ1" (4)
+ * - 8: identity of the journal (8)
+ * - 16: number of the group (8)
+ * - 24: length of the records (4)
+ * - 28: checksum of the records (4)
  *
- *   0  sum of the rest of the header (4)     16  number of the group (8)
- *   4  "MYJ1" (4)                            24  length of the records (4)
- *   8  identity of the journal (8)           28  sum of the records (4)
- *
- * Then come the records, each behind its length (4), and zeros up to the next sector. Sums are CRC-32.
- * The identity is drawn with the journal, so nobody can write a record that looks like a group.
+ * The records follow, each prefixed with its length (4), and then zeros up to the next sector.
+ * Checksums are CRC-32. The identity is random for each journal, so a record cannot be crafted to
+ * look like a group.
  */
 import { crc32 } from "node:zlib";
 import { checkFormat, formatVersions, versionInMagic } from "../formats.ts";
 
-/** What a disk writes whole or not at all. */
+/** The unit that a disk writes atomically. */
 export const sectorBytes = 512;
 const headerBytes = 32;
 /** "MYJ" and the version as a digit. */
 const magic = 0x4d594a30 + formatVersions.journal;
 
-/** A group that stands in a segment. */
+/** A decoded group of a segment. */
 export interface Group {
-  /** Which journal it is of. */
+  /** The identity of its journal. */
   readonly identity: bigint;
-  /** Counts the groups of a journal. */
+  /** Its sequence number in the journal. */
   readonly number: number;
-  /** Where the next one begins. */
+  /** The offset of the next group. */
   readonly end: number;
-  /** What was written; undefined if that is damaged. */
+  /** The records, or undefined if they are damaged. */
   readonly records: readonly Uint8Array[] | undefined;
 }
 
-/** A writer keeps a buffer of so many bytes for the next group. */
+/** The largest buffer that a writer keeps for its next group, in bytes. */
 const keptBytes = 512 * 1024;
 
-/** Writes one group after the other, into the same buffer. */
+/** Encodes successive groups into a reused buffer. */
 export class GroupWriter {
   #bytes = new Uint8Array(sectorBytes);
   #at = headerBytes;
 
-  /** What the records of this group take, with their lengths; 0: there are none. */
+  /** The size of this group's records with their length prefixes. 0 if it has none. */
   get recordBytes(): number {
     return this.#at - headerBytes;
   }
 
-  /** How long it is on disk. */
+  /** The group's size on disk. */
   get length(): number {
     return toSectors(this.#at);
   }
 
-  /** Copies a record into it. */
+  /** Copies a record into the group. */
   add(record: Uint8Array): this {
     const at = this.#at;
     this.#at += 4 + record.length;
@@ -81,7 +84,8 @@ export class GroupWriter {
 }
 
 /**
- * The group that begins at an offset; undefined if none does. Its records are parts of `bytes`.
+ * Decodes the group at an offset, or returns undefined if none starts there. Its records are views
+ * of `bytes`.
  * @param view over the same bytes.
  */
 export function decodeGroup(bytes: Uint8Array, view: DataView, at: number): Group | undefined {

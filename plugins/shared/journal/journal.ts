@@ -1,24 +1,25 @@
 /**
- * A journal: records that are on disk, in their order, when their writer is told so.
+ * A write-ahead journal: records are on disk, in order, once their append is confirmed.
  *
- * What is appended in one turn of the event loop, and while the disk is busy, goes there together as
- * one group (`group.ts`), which a crash leaves whole or not at all. Groups fill segments, files whose
- * room is reserved before it is needed. The first group of a segment ends with a *summary*, a record
- * that says what all before it come to, so that older segments can be dropped. Nothing is kept in memory.
+ * Records appended in one event loop turn, or while the disk is busy, are written as one group
+ * (`group.ts`), which is atomic across a crash. Groups fill segments, which are preallocated files.
+ * The first group of a segment ends with a *summary* record of the state so far, so that older
+ * segments can be dropped. Records are not kept in memory.
  *
- * A group is written when the one before it is on disk. So a damaged one with none behind it is a write
- * that a crash cut off, of which nobody was told that it was done: it is written over. With another behind
- * it, it was whole once: then the disk has lost what it had promised to keep, and the journal is not
- * opened. (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018. That
- * the last group alone was damaged later cannot always be told from a crash: see `tail.ts`.)
+ * A group is written only after the previous one is on disk. A damaged last group is therefore a
+ * torn write that was never confirmed, and is overwritten. A damaged group followed by another was
+ * once complete, so the disk has lost confirmed data, and the journal refuses to open (Alagappan et
+ * al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Later damage to only the
+ * last group cannot always be told from a crash: see `tail.ts`.
  *
- * Once a write has failed, the system may take for written what is not (Rebello and others, "Can
- * Applications Recover from fsync Failures?", ATC 2020). Nothing more is taken then; and whoever opens
- * a journal first writes the end of it again. A lack of room is no failure: writers wait until there is
- * some.
+ * After a failed write, the operating system may treat unwritten data as written (Rebello et al.,
+ * "Can Applications Recover from fsync Failures?", ATC 2020). The journal then refuses further
+ * appends, and opening a journal always rewrites its tail. A full disk is not a failure: writers
+ * wait for space.
  *
- * Records may be encrypted. Checksums cover the stored bytes, so a missing key is never taken for a torn
- * write. Opening converts the segments that have another form or key, each by an atomic replacement.
+ * Records may be encrypted. Checksums cover the stored bytes, so a missing key is never taken for a
+ * torn write. Opening converts the segments that have another form or key, each by an atomic
+ * replacement.
  */
 import type { ReservedFile, Store } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
@@ -32,20 +33,23 @@ import { appendingStores, isBlank, isTailDamaged } from "./tail.ts";
 
 /** The usual length of a segment. A group that is longer gets one of its own. */
 const usualSegmentBytes = 4 * 1024 * 1024;
-/** Bytes that may wait for the disk. */
+/** The maximum number of bytes queued for the disk. */
 export const maxWaitingBytes: number = 64 * 1024 * 1024;
-/** When room is asked for again that was not there, in ms. */
+/** The retry interval while the disk is full, in ms. */
 const roomRetryMs = 1000;
 
-/** What a journal needs to know of those who write it. */
+/** Options of {@linkcode Journal.open}. */
 export interface JournalOptions {
   /** Names its files: `<name>-00000001.journal` and so on. */
   readonly name: string;
-  /** Gets each record in its order, summaries as well, with the segment it is in. It may keep the bytes. */
+  /**
+   * Receives each record in order, including summaries, with its segment number. It may keep the
+   * bytes.
+   */
   replay(record: Uint8Array, segment: number): void;
-  /** A record that says what all come to that were appended or replayed until now. */
+  /** Returns a record that summarizes all records appended or replayed so far. */
   summary(): Uint8Array;
-  /** What helps if the journal is damaged, as a sentence. */
+  /** The remedy to report if the journal is damaged. */
   readonly remedy: string;
   /** The usual length of a segment in bytes. Default 4 MiB. */
   readonly segmentBytes?: number;
@@ -68,14 +72,14 @@ export class Journal implements AsyncDisposable {
   readonly #commits: GroupCommit;
   readonly #closing = new AbortController();
   #identity = 0n;
-  /** One gathers records while the group of the other is on its way to disk. */
+  /** Double buffering: one writer collects records while the other's group is being written. */
   #gathering = new GroupWriter();
   #spare = new GroupWriter();
   #gatheredBytes = 0;
   #waitingBytes = 0;
-  /** The oldest segment that is there. */
+  /** The oldest existing segment. */
   #first = 1;
-  /** The segment that is written, and where the next group goes; undefined before the first one. */
+  /** The current segment and the offset of the next group. No file before the first group. */
   #file: ReservedFile | undefined;
   #segment = 0;
   #at = 0;
@@ -88,7 +92,7 @@ export class Journal implements AsyncDisposable {
   /** True while the next segment cannot be reserved. */
   #lacksRoom = false;
   #beginning = false;
-  /** Why nothing more is taken. */
+  /** The error that stopped the journal from accepting records. */
   #ended: MycnetError | undefined;
 
   private constructor(store: Store, host: Host, options: JournalOptions, lock: ReservedFile) {
@@ -101,9 +105,9 @@ export class Journal implements AsyncDisposable {
   }
 
   /**
-   * Opens a journal, a new one if there is none, and replays it.
-   * @throws `corrupted` if the disk has lost a part of it, naming the file and the place;
-   * `already_exists` while somebody has it open; `unavailable` while the disk cannot be written;
+   * Opens or creates a journal, and replays it.
+   * @throws `corrupted` if the disk has lost a part of it, naming the file and the offset;
+   * `already_exists` while it is open elsewhere; `unavailable` while the disk cannot be written;
    * `state_key_missing` if a record needs a key that is not set.
    */
   static async open(store: Store, host: Host, options: JournalOptions): Promise<Journal> {
@@ -118,7 +122,7 @@ export class Journal implements AsyncDisposable {
     return journal;
   }
 
-  /** What is appended now goes into this segment or a later one. */
+  /** The lowest segment that a record appended now can go to. */
   get segment(): number {
     return Math.max(1, this.#segment);
   }
@@ -135,8 +139,8 @@ export class Journal implements AsyncDisposable {
   }
 
   /**
-   * Adds a copy of a record. What is appended later is never there
-   * without it. @throws `overloaded` while too much waits, and why the journal takes nothing more.
+   * Appends a copy of a record. No later record becomes durable without it.
+   * @throws `overloaded` while too many bytes are queued, or the error that stopped the journal.
    */
   append(record: Uint8Array): void {
     if (this.#ended !== undefined || this.#closing.signal.aborted) {
@@ -155,29 +159,32 @@ export class Journal implements AsyncDisposable {
   }
 
   /**
-   * Resolves when all that was appended is on disk. Rejects once the journal takes nothing more; what
-   * waited may be there or not, and opening it again tells.
+   * Resolves when all appended records are on disk. Rejects once the journal has stopped. Queued
+   * records may then be durable or not, which reopening shows.
    */
   synced(): Promise<void> {
     return this.#commits.written();
   }
 
   /**
-   * Removes the segments before one, whose records are no longer needed beside the summaries of the
-   * others. What is not on disk yet keeps some of them until the next time.
+   * Removes the segments before `before`, which later summaries make redundant. Segments whose
+   * summary is not on disk yet are kept until the next call.
    */
   async drop(before: number): Promise<void> {
     const end = Math.min(before, this.#summarized);
-    for (let segment = this.#first; segment < end; segment++) { // In order, or it looks like damage.
+    // Oldest first: a gap would look like damage.
+    for (let segment = this.#first; segment < end; segment++) {
       await this.#store.remove(this.#nameOf(segment));
       this.#first = Math.max(this.#first, segment + 1);
     }
   }
 
-  /** Waits for what is on its way to the disk, unless that waits for room, and takes nothing more. */
+  /**
+   * Waits for pending writes, unless they are waiting for disk space, and stops accepting records.
+   */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort();
-    await this.synced().catch(() => {}); // Whoever appended is told.
+    await this.synced().catch(() => {}); // The writers get the error.
     this.#ended ??= this.#closed;
     for (const file of [this.#file, await this.#ahead, this.#lock]) {
       await file?.[Symbol.asyncDispose]();
@@ -196,7 +203,7 @@ export class Journal implements AsyncDisposable {
     return this.#options.cipher?.encode(recordLabel, record) ?? record;
   }
 
-  /** Puts on disk what has gathered. */
+  /** Writes the collected records as one group. */
   #commit(): Promise<void> | void {
     if (this.#ended !== undefined) throw this.#ended;
     const [writer, bytes] = [this.#gathering, this.#gatheredBytes];
@@ -222,7 +229,7 @@ export class Journal implements AsyncDisposable {
     }
   }
 
-  /** Goes on in the next segment, which gets room for a group of so many bytes. */
+  /** Switches to the next segment, with space for a group of `bytes`. */
   async #begin(bytes: number): Promise<void> {
     this.#beginning = true;
     let file = await this.#ahead;
@@ -256,7 +263,10 @@ export class Journal implements AsyncDisposable {
     }
   }
 
-  /** Early, so that nobody waits for it. Without success it is tried again when there is no other way. */
+  /**
+   * Preallocates the next segment so that no writer waits for it. A failure is retried when the
+   * segment is needed.
+   */
   async #reserveNext(): Promise<ReservedFile | undefined> {
     const file = await this.#store.reserve(this.#nameOf(this.#segment + 1), this.#segmentBytes)
       .catch(() => undefined);
@@ -264,7 +274,7 @@ export class Journal implements AsyncDisposable {
     return file;
   }
 
-  /** Reads what there is, and goes on behind the last whole group. */
+  /** Replays the existing segments, and positions the journal after the last complete group. */
   async #replay(): Promise<void> {
     const pattern = new RegExp(`^${this.#options.name}-(\\d{8})\\.journal$`);
     const segments = (await this.#store.list()).flatMap((name) => pattern.exec(name)?.[1] ?? [])
@@ -351,7 +361,7 @@ export class Journal implements AsyncDisposable {
   }
 }
 
-/** A place in a journal. */
+/** A position in a journal. */
 interface Place {
   readonly segment: number;
   readonly at: number;
@@ -366,14 +376,14 @@ class Reader {
   next: number | undefined;
   identity: bigint | undefined;
   readonly #first: number | undefined;
-  /** Where a group should be and none is. */
+  /** The position where a group was expected but missing. */
   #gap: Place | undefined;
 
   constructor(first: number | undefined) {
     this.#first = first;
   }
 
-  /** Hands out the groups of a segment. Returns where the journal is damaged, if it is. */
+  /** Passes a segment's groups to `take`. Returns the position of the damage, if there is any. */
   read(
     bytes: Uint8Array,
     segment: number,
@@ -412,7 +422,7 @@ class Reader {
     return new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(this.at + 8) === this.identity;
   }
 
-  /** Nobody was told of it: it is left of a write that a crash cut off, and others have come since. */
+  /** True for the unconfirmed remains of a torn write, which later groups have superseded. */
   #isStale({ identity, number }: Group): boolean {
     return this.next !== undefined && (identity !== this.identity || number < this.next);
   }

@@ -38,7 +38,7 @@ const pageBytes = 2 << 20;
 /** How often a watch checks that its token is still valid, in ms. */
 const recheckMs = 1000;
 
-/** What the handlers work with. */
+/** The dependencies of {@linkcode StoreApi}. */
 export interface StoreApiSetup {
   readonly host: Host;
   /** Aborts when the plugin stops. */
