@@ -141,7 +141,7 @@ class MemoryCluster implements TestCluster {
   /** Some node bootstraps the Raft group, or has done so. */
   #hasFounder: boolean;
   /** Serializes starts, because a node's seeds are the nodes that run when it starts. */
-  #turn: Promise<unknown> = Promise.resolve();
+  #lastStart: Promise<unknown> = Promise.resolve();
 
   constructor(linkTimeoutMs: number, hasFounder: boolean) {
     this.#hasFounder = hasFounder;
@@ -149,8 +149,8 @@ class MemoryCluster implements TestCluster {
   }
 
   start(options: TestNodeOptions): Promise<Node> {
-    const started = this.#turn.then(() => this.#start(options));
-    this.#turn = started.catch(() => {});
+    const started = this.#lastStart.then(() => this.#start(options));
+    this.#lastStart = started.catch(() => {});
     return started;
   }
 

@@ -9,7 +9,7 @@
  * computed from its format and its `lan` interval, before compression.
  */
 import { Random } from "../simulator/random.ts";
-import { beatMs, Colony, type End } from "../protocols/spore/fakes.ts";
+import { beatMs, type End, SimulatedCluster } from "../protocols/spore/fakes.ts";
 import { pushPullMs, swimPresets } from "../protocols/swim/config.ts";
 import { writeState } from "../protocols/swim/wire/messages.ts";
 import { MsgpackWriter } from "../protocols/swim/wire/msgpack.ts";
@@ -41,7 +41,7 @@ export function benchSpores({ members }: BenchOptions): Promise<Report> {
 
 function measure(nodes: number) {
   const random = new Random(nodes);
-  const colony = new Colony(nodes, random.float);
+  const colony = new SimulatedCluster(nodes, random.float);
   const { members } = colony;
   colony.isAlive = () => true;
   colony.mesh(3);

@@ -43,16 +43,16 @@ export interface AdminTarget {
 }
 
 /** The default timeout for a response, in ms. */
-const answerMs = 30_000;
+const responseTimeoutMs = 30_000;
 /** The timeout of a liveness probe, in ms. */
-const probeMs = 1000;
+const probeTimeoutMs = 1000;
 /** The idle timeout of a stream: three of the endpoint's heartbeats. */
-const maxQuietSeconds = 45;
+const idleTimeoutSeconds = 45;
 
 type Context = CommandContext<typeof adminOptions>;
 
 /** A node that has a note file in the state folder. */
-interface NotedNode extends AdminTarget {
+interface LocalNode extends AdminTarget {
   readonly id: string;
 }
 
@@ -67,8 +67,8 @@ async function readToken(stateDir: string, id: string): Promise<string | undefin
 }
 
 /** Lists the nodes that have a note file in the state folder. */
-async function notedNodes(stateDir: string): Promise<readonly NotedNode[]> {
-  const found: NotedNode[] = [];
+async function localNodes(stateDir: string): Promise<readonly LocalNode[]> {
+  const found: LocalNode[] = [];
   for (const { name } of await entriesIn(`${stateDir}/nodes`)) {
     const note = await readNote(adminNotePath(stateDir, name));
     if (note === undefined) continue;
@@ -78,7 +78,7 @@ async function notedNodes(stateDir: string): Promise<readonly NotedNode[]> {
 }
 
 /** Fetches with a timeout for the response headers. @throws `timeout` or `node_unreachable`. */
-async function fetchWithin(
+async function fetchWithTimeout(
   host: Host,
   limitMs: number,
   signal: AbortSignal,
@@ -107,9 +107,15 @@ async function fetchWithin(
 }
 
 /** Probes the endpoint. Any response counts. */
-async function answers({ runtime, signal }: Context, { address }: AdminTarget): Promise<boolean> {
+async function responds({ runtime, signal }: Context, { address }: AdminTarget): Promise<boolean> {
   try {
-    const response = await fetchWithin(runtime.host, probeMs, signal, `${address}/livez`, {});
+    const response = await fetchWithTimeout(
+      runtime.host,
+      probeTimeoutMs,
+      signal,
+      `${address}/livez`,
+      {},
+    );
     await response.body?.cancel();
     return true;
   } catch {
@@ -126,11 +132,11 @@ function originOf(text: string): string {
 }
 
 /** Chooses the node named by `--node`, or else the only one that is running. */
-async function choose(
+async function chooseNode(
   context: Context,
-  nodes: readonly NotedNode[],
+  nodes: readonly LocalNode[],
   stateDir: string,
-): Promise<NotedNode> {
+): Promise<LocalNode> {
   const { node } = context.options;
   if (node !== undefined) {
     const found = nodes.find((it) => it.id === node);
@@ -154,7 +160,7 @@ async function choose(
     );
   }
   if (nodes.length === 1) return nodes[0];
-  const running = await Promise.all(nodes.map((it) => answers(context, it)));
+  const running = await Promise.all(nodes.map((it) => responds(context, it)));
   const alive = nodes.filter((_, at) => running[at]);
   if (alive.length === 1) return alive[0];
   const ids = (alive.length === 0 ? nodes : alive).map((it) => it.id).join(", ");
@@ -174,12 +180,12 @@ export async function findAdmin(context: Context): Promise<AdminTarget> {
   // With both given, skip the configuration, which might be invalid.
   if (given && token) return { address: originOf(given), token };
   const stateDir = await stateFolder(io, options);
-  const nodes = await notedNodes(stateDir);
+  const nodes = await localNodes(stateDir);
   if (given) {
     const address = originOf(given);
     return { address, token: nodes.find((it) => it.address === address)?.token };
   }
-  const { address, token: own } = await choose(context, nodes, stateDir);
+  const { address, token: own } = await chooseNode(context, nodes, stateDir);
   return { address, token: token || own };
 }
 
@@ -203,7 +209,7 @@ export function errorOf(document: unknown, otherwise: string): MycnetError {
 }
 
 /** Converts an error response to a `MycnetError`. */
-async function refusal(response: Response, url: string): Promise<MycnetError> {
+async function responseError(response: Response, url: string): Promise<MycnetError> {
   const { status, headers } = response;
   // If the body is no problem document, only the status is reported.
   const document: unknown = await response.json().catch(() => undefined);
@@ -238,7 +244,7 @@ export function explainMissingRoute(feature: string): (error: unknown) => never 
 }
 
 /** Options of one request. */
-export interface AskOptions {
+export interface RequestOptions {
   readonly method?: "GET" | "POST" | "PUT" | "DELETE";
   readonly body?: BodyInit;
   readonly headers?: Readonly<Record<string, string>>;
@@ -268,11 +274,11 @@ export class AdminClient {
   }
 
   /** Sends a request and returns a successful response with its body unread. */
-  async ask(path: string, options: AskOptions = {}): Promise<Response> {
-    const { method = "GET", body, headers, limitMs = answerMs } = options;
+  async ask(path: string, options: RequestOptions = {}): Promise<Response> {
+    const { method = "GET", body, headers, limitMs = responseTimeoutMs } = options;
     const { token } = this.#target;
     const url = `${this.address}${path}`;
-    const response = await fetchWithin(this.#host, limitMs, this.#signal, url, {
+    const response = await fetchWithTimeout(this.#host, limitMs, this.#signal, url, {
       method,
       headers: {
         accept: "application/json",
@@ -282,7 +288,7 @@ export class AdminClient {
       ...(body === undefined ? {} : { body }),
     });
     if (response.ok) return response;
-    throw await refusal(response, url);
+    throw await responseError(response, url);
   }
 
   /** Gets a JSON response. Its shape is not validated. */
@@ -304,7 +310,7 @@ export class AdminClient {
     // Counted in timer ticks, so that time spent blocked on a pager does not count as idle.
     let quietSeconds = 0;
     using _watch = this.#host.every(1000, () => {
-      if (++quietSeconds > maxQuietSeconds) silent.abort();
+      if (++quietSeconds > idleTimeoutSeconds) silent.abort();
     });
     // The request's own signal is a composite, which can be collected while its body is still read.
     using _cancel = onAbort(this.#signal, () => silent.abort());
@@ -359,7 +365,7 @@ export interface ServerEvent {
 export const maxEventLength: number = 32 * 1024 * 1024;
 
 /** The overhead charged for each line, so that empty lines count towards the limit. */
-const lineCost = 16;
+const lineOverhead = 16;
 
 /** An event whose lines are still arriving. */
 class PartialEvent {
@@ -380,7 +386,7 @@ class PartialEvent {
     if (field === "event") this.#name = value;
     else if (field === "data") {
       this.#data.push(value);
-      this.#length += value.length + lineCost;
+      this.#length += value.length + lineOverhead;
     }
   }
 

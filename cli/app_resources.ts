@@ -12,14 +12,14 @@ import { resourceOf } from "./module.ts";
 /** The grace period for open connections, from the start of the node's shutdown, in ms. */
 const drainMs = 5000;
 /** The minimum grace period after the node has stopped, in ms. */
-const leastMs = 1000;
+const minGraceMs = 1000;
 
 /** The resources of one application. Create it before the module is loaded. */
 export class AppResources implements Disposable {
   readonly #host: Host;
   readonly #note: (text: string) => void;
   readonly #resources = new AsyncDisposableStack();
-  readonly #late: PromiseWithResolvers<void> = Promise.withResolvers();
+  readonly #deadline: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #original = Object.getOwnPropertyDescriptor(Deno, "serve")!;
   #closingServers = 0;
 
@@ -27,7 +27,7 @@ export class AppResources implements Disposable {
     this.#host = host;
     this.#note = note;
     const value = new Proxy(Deno.serve, {
-      apply: (serve, self, args) => this.#limited(Reflect.apply(serve, self, args)),
+      apply: (serve, self, args) => this.#withDeadline(Reflect.apply(serve, self, args)),
     });
     Object.defineProperty(Deno, "serve", { value, writable: true });
   }
@@ -39,19 +39,19 @@ export class AppResources implements Disposable {
     if (!isNodeServer) return void this.#resources.use(resource);
     const server = new AsyncDisposableStack();
     server.use(resource);
-    this.#resources.defer(() => this.#untilLate(server.disposeAsync()));
+    this.#resources.defer(() => this.#untilDeadline(server.disposeAsync()));
   }
 
   /** Disposes of the resources. @param sinceMs when the node started to stop. */
   async close(sinceMs: number): Promise<void> {
     const host = this.#host;
-    using _limit = host.after(Math.max(leastMs, sinceMs + drainMs - host.now()), () => {
+    using _limit = host.after(Math.max(minGraceMs, sinceMs + drainMs - host.now()), () => {
       this.#note(
         this.#closingServers > 0
           ? "The application's server still has open connections; they are closed on exit."
           : "Still waiting for the module's result to be disposed of. A second signal exits.",
       );
-      this.#late.resolve();
+      this.#deadline.resolve();
     });
     await this.#resources.disposeAsync();
   }
@@ -62,16 +62,16 @@ export class AppResources implements Disposable {
   }
 
   /** A server's `Symbol.asyncDispose` calls its `shutdown`. */
-  #limited(server: Deno.HttpServer): Deno.HttpServer {
+  #withDeadline(server: Deno.HttpServer): Deno.HttpServer {
     const shutdown = server.shutdown.bind(server);
     return Object.assign(server, {
-      shutdown: () => this.#untilLate(shutdown()),
-      finished: Promise.race([server.finished, this.#late.promise]),
+      shutdown: () => this.#untilDeadline(shutdown()),
+      finished: Promise.race([server.finished, this.#deadline.promise]),
     });
   }
 
-  async #untilLate(closed: Promise<void>): Promise<void> {
+  async #untilDeadline(closed: Promise<void>): Promise<void> {
     this.#closingServers++;
-    await Promise.race([closed, this.#late.promise]).finally(() => this.#closingServers--);
+    await Promise.race([closed, this.#deadline.promise]).finally(() => this.#closingServers--);
   }
 }

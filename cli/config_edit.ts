@@ -26,7 +26,7 @@ export interface Setting {
   readonly value: unknown;
 }
 
-async function loadIfThere(path: string): Promise<EditableConfig | undefined> {
+async function loadIfExists(path: string): Promise<EditableConfig | undefined> {
   try {
     return await loadConfigFile(path);
   } catch (error) {
@@ -55,7 +55,7 @@ export async function editableConfig(
   }
   const candidates = given === undefined ? ["deno.json", "deno.jsonc"] : [given];
   for (const name of candidates) {
-    const file = await loadIfThere(resolve(io.cwd, name));
+    const file = await loadIfExists(resolve(io.cwd, name));
     if (file !== undefined) return file;
   }
   return { path: resolve(io.cwd, candidates[0]), text: undefined, value: undefined };

@@ -103,7 +103,7 @@ export class FakeRuntime implements CliRuntime {
 }
 
 /** The exit code and output of a command line. */
-export interface Ran {
+export interface CliResult {
   readonly code: number;
   readonly out: string;
   readonly err: string;
@@ -114,7 +114,7 @@ export async function cli(
   args: readonly string[],
   io: FakeIo = new FakeIo(),
   runtime: CliRuntime = new FakeRuntime(),
-): Promise<Ran> {
+): Promise<CliResult> {
   io.stdout.text = io.stderr.text = "";
   const code = await runCli(args, io, runtime);
   return { code, out: io.stdout.text, err: io.stderr.text };

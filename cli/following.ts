@@ -13,7 +13,7 @@ import { printable } from "./output.ts";
 const pauseMs = 1000;
 
 /** Callbacks for connection outages. */
-export interface Outages {
+export interface OutageListener {
   /**
    * Called once for each outage, with a line to show. The items will restart from the beginning.
    */
@@ -29,7 +29,7 @@ export interface Outages {
 export async function* following<T>(
   context: CommandContext<typeof adminOptions>,
   path: string,
-  outages: Outages,
+  outages: OutageListener,
 ): AsyncGenerator<T> {
   const { runtime: { host }, signal } = context;
   let client = await AdminClient.open(context);

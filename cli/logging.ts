@@ -59,13 +59,13 @@ export function textLine({ timestamp, level, message, properties }: LogRecord): 
 }
 
 /** The reserved keys of a JSON log line. */
-const ownNames = new Set(["@timestamp", "level", "message", "logger"]);
+const reservedKeys = new Set(["@timestamp", "level", "message", "logger"]);
 
 /** Appends `_` to field names that collide with a reserved key. */
 function properties(fields: LogFields): Record<string, unknown> {
   const entries = Object.entries(fields);
   return Object.fromEntries(
-    entries.map(([name, value]) => [ownNames.has(name) ? `${name}_` : name, value]),
+    entries.map(([name, value]) => [reservedKeys.has(name) ? `${name}_` : name, value]),
   );
 }
 

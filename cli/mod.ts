@@ -55,7 +55,7 @@ async function find(commands: Commands, name: string): Promise<Command> {
 }
 
 /** Points a usage error at the command's help, unless it has a specific remedy. */
-function helpedBy(command: string, error: unknown): unknown {
+function withHelpHint(command: string, error: unknown): unknown {
   if (codeOf(error) !== "usage" || partsOf(error, "remedy").remedy !== errorCodes.usage) {
     return error;
   }
@@ -133,6 +133,6 @@ export async function runCli(
       remedy: "Free some space, or write it elsewhere.",
     });
   } catch (error) {
-    return out.fail(named === undefined ? error : helpedBy(named, error));
+    return out.fail(named === undefined ? error : withHelpHint(named, error));
   }
 }

@@ -34,16 +34,16 @@ export function printableJson(value: unknown, indent?: number): string {
 /** A table cell: untrusted text, optionally with a style. */
 export type Cell = string | readonly [style: Style, text: string];
 
-type Outside = Pick<CliIo, "stdout" | "stderr" | "env">;
+type OutputIo = Pick<CliIo, "stdout" | "stderr" | "env">;
 
 /** The output of one command. */
 export class Output {
   /** Whether `--json` was given. */
   readonly json: boolean;
-  readonly #io: Outside;
+  readonly #io: OutputIo;
   readonly #colour: boolean;
 
-  constructor(io: Outside, json: boolean) {
+  constructor(io: OutputIo, json: boolean) {
     this.#io = io;
     this.json = json;
     const refused = io.env("NO_COLOR");
@@ -108,7 +108,7 @@ export class Output {
       }
     }
     // A service's error code must not be read as a refusal by this node.
-    return mayHaveRun === undefined ? exitOf(code) : exitCodes.failed;
+    return mayHaveRun === undefined ? exitCodeOf(code) : exitCodes.failed;
   }
 
   #styled(writer: CliWriter, style: Style, text: string): string {
@@ -137,7 +137,7 @@ function describe(error: unknown): { code: string; message: string; remedy: stri
 }
 
 /** The exit code of an error code. */
-export function exitOf(code: string): number {
+export function exitCodeOf(code: string): number {
   switch (code) {
     case "usage":
     case "node_ambiguous":

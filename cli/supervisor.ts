@@ -19,23 +19,23 @@ import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
 
 /** Tells the child that it is supervised. */
-const variable = "MYCNET_SUPERVISED";
+const supervisedVariable = "MYCNET_SUPERVISED";
 /** A run shorter than this counts as a failed start, in ms. */
-const shortMs = 10_000;
+const minUptimeMs = 10_000;
 /** The number of consecutive failed starts after which the supervisor gives up. */
-const mostShort = 5;
+const maxFailedStarts = 5;
 /** How long a child has to exit after a second request to stop, in ms. */
 const killMs = 1500;
-const pause = { initial: 1000, cap: 30_000, least: 0.5 };
+const restartBackoff = { initial: 1000, cap: 30_000, least: 0.5 };
 /** Exit codes that cause no restart: an intended stop, or an error that would recur. */
-const final: readonly number[] = [exitCodes.ok, exitCodes.usage, exitCodes.interrupted];
+const finalExitCodes: readonly number[] = [exitCodes.ok, exitCodes.usage, exitCodes.interrupted];
 
 /**
  * Whether a supervisor restarts this process after exit code 75.
  * @param pid the id of this process.
  */
 export function isSupervised(env: CliIo["env"], pid: number): boolean {
-  const said = env(variable);
+  const said = env(supervisedVariable);
   if (said !== undefined) return said !== "" && said !== "0";
   if (env("KUBERNETES_SERVICE_HOST") !== undefined) return true;
   // All descendants of a systemd unit inherit INVOCATION_ID, including terminals. Newer versions
@@ -59,7 +59,7 @@ export interface Supervision {
  * Passes each request to stop on to the child, until disposed of. A second one means "at once", so
  * a child whose event loop is blocked is killed soon after it.
  */
-export function passOnStops(
+export function forwardStopRequests(
   { host, asked }: Pick<Supervision, "host" | "asked">,
   child: () => Deno.ChildProcess | undefined,
   onRequest: () => void,
@@ -69,9 +69,9 @@ export function passOnStops(
     for (let requests = 1; !done.signal.aborted; requests++) {
       await asked();
       onRequest();
-      end(child());
+      signalChild(child());
       if (requests !== 2) continue;
-      host.sleep(killMs, done.signal).then(() => end(child(), "SIGKILL"), () => {});
+      host.sleep(killMs, done.signal).then(() => signalChild(child(), "SIGKILL"), () => {});
     }
   })();
   return { [Symbol.dispose]: () => done.abort() };
@@ -84,26 +84,26 @@ export function passOnStops(
 export async function supervise({ command, host, asked, note }: Supervision): Promise<number> {
   const stopping = new AbortController();
   let child: Deno.ChildProcess | undefined;
-  using _requests = passOnStops({ host, asked }, () => child, () => stopping.abort());
+  using _requests = forwardStopRequests({ host, asked }, () => child, () => stopping.abort());
   let short = 0;
   while (!stopping.signal.aborted) {
     const sinceMs = host.now();
-    const { code, signal, how } = await live(command, (it) => void (child = it));
+    const { code, signal, how } = await runOnce(command, (it) => void (child = it));
     const restarts = code === exitCodes.restart;
     if (stopping.signal.aborted) return restarts ? exitCodes.ok : code;
-    if (signal === null && final.includes(code)) return code;
+    if (signal === null && finalExitCodes.includes(code)) return code;
     if (restarts) {
       note("Restarting the node on request.");
       continue;
     }
-    short = host.now() - sinceMs < shortMs ? short + 1 : 0;
-    if (short >= mostShort) {
+    short = host.now() - sinceMs < minUptimeMs ? short + 1 : 0;
+    if (short >= maxFailedStarts) {
       const message = `the node exited ${short} times shortly after starting, last with ${how}`;
       throw new MycnetError("internal", message, {
         remedy: "Fix the error shown above, and start the node again.",
       });
     }
-    const waitMs = backoffMs(pause, Math.max(0, short - 1), host.random());
+    const waitMs = backoffMs(restartBackoff, Math.max(0, short - 1), host.random());
     note(`The node stopped (${how}). Restarting in ${(waitMs / 1000).toFixed(1)} s.`);
     await host.sleep(waitMs, stopping.signal).catch(() => {});
   }
@@ -111,7 +111,7 @@ export async function supervise({ command, host, asked, note }: Supervision): Pr
 }
 
 /** Runs a command once, and returns its exit status with a description. */
-export async function live(
+export async function runOnce(
   command: readonly string[],
   started: (child: Deno.ChildProcess) => void,
 ): Promise<Pick<Deno.CommandStatus, "code" | "signal"> & { readonly how: string }> {
@@ -133,7 +133,7 @@ function start([program, ...args]: readonly string[]): Deno.ChildProcess {
   try {
     return new Deno.Command(program, {
       args,
-      env: { [variable]: "1" },
+      env: { [supervisedVariable]: "1" },
       stdin: "piped",
       stdout: "inherit",
       stderr: "inherit",
@@ -153,7 +153,10 @@ function start([program, ...args]: readonly string[]): Deno.ChildProcess {
 }
 
 /** Sends a signal to a child, unless it has exited. */
-export function end(child: Deno.ChildProcess | undefined, signal: Deno.Signal = "SIGTERM"): void {
+export function signalChild(
+  child: Deno.ChildProcess | undefined,
+  signal: Deno.Signal = "SIGTERM",
+): void {
   try {
     child?.kill(signal);
   } catch {

@@ -7,7 +7,7 @@ import type { Host } from "../core/kernel/host.ts";
 import { exitCodes } from "./output.ts";
 import { workspaceRoot } from "./project.ts";
 import { watchSources } from "./source_files.ts";
-import { end, live, passOnStops, type Supervision } from "./supervisor.ts";
+import { forwardStopRequests, runOnce, signalChild, type Supervision } from "./supervisor.ts";
 
 /** Editors write a file in several steps; a restart waits this long for the rest, in ms. */
 const settleMs = 100;
@@ -26,7 +26,7 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
   let child: Deno.ChildProcess | undefined;
   let isStopping = false;
   let wake = () => {};
-  using _requests = passOnStops({ host, asked }, () => child, () => {
+  using _requests = forwardStopRequests({ host, asked }, () => child, () => {
     isStopping = true;
     wake();
   });
@@ -34,7 +34,7 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
     const woken = Promise.withResolvers<void>();
     wake = woken.resolve;
     using sources = watchSources(workspaceRoot(folder), folder);
-    const running = live(command, (it) => void (child = it)).finally(() => endGroup(child));
+    const running = runOnce(command, (it) => void (child = it)).finally(() => endGroup(child));
     let changed = await Promise.race([sources.changed, running.then(() => undefined)]);
     if (changed === undefined && !isStopping) {
       const { code, how } = await running;
@@ -44,8 +44,8 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
     }
     if (!isStopping) {
       note(`${changed} changed. Restarting the node.`);
-      end(child);
-      using _deadline = host.after(stopTimeoutMs, () => end(child, "SIGKILL"));
+      signalChild(child);
+      using _deadline = host.after(stopTimeoutMs, () => signalChild(child, "SIGKILL"));
       await Promise.all([running, host.sleep(settleMs)]);
     }
     if (isStopping) return (await running).code;

@@ -13,13 +13,13 @@ const longestTimeoutMs = 2e9;
 const firstPauseMs = 200;
 const longestPauseMs = 5000;
 /** The idle timeout of a stream. The gateway sends a heartbeat every 15 s. */
-const silenceMs = 45_000;
+const idleTimeoutMs = 45_000;
 /** The statuses of transient failures; undefined stands for no response. */
-const passing = [undefined, 429, 502, 503, 504];
+const transientStatuses = [undefined, 429, 502, 503, 504];
 
 /** True for a failure that a retry may overcome. */
 export function isTransient({ status, error, code }: Problem): boolean {
-  return !error && passing.includes(status) && !/^(aborted|state_lost)$/.test(code);
+  return !error && transientStatuses.includes(status) && !/^(aborted|state_lost)$/.test(code);
 }
 
 /** Returns an idempotency key of 128 random bits. `randomUUID` is missing from plain HTTP pages. */
@@ -164,7 +164,7 @@ export class Call {
         const { code, status } = problem;
         if (code !== "aborted" && (status ?? 502) >= 502) gateways.failed(this.#url);
         // A failed request for the description says nothing about the call.
-        if (isAsking && !passing.includes(status)) break;
+        if (isAsking && !transientStatuses.includes(status)) break;
         failure = new CallError(
           { ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun || !!pinned },
           cause,
@@ -184,7 +184,7 @@ export class Call {
 
   #pause(ms: number): Promise<unknown> {
     let timer: ReturnType<typeof setTimeout>;
-    return this.#unlessEnded(new Promise((resolve) => timer = setTimeout(resolve, ms)))
+    return this.#unlessAborted(new Promise((resolve) => timer = setTimeout(resolve, ms)))
       .finally(() => clearTimeout(timer));
   }
 
@@ -231,7 +231,7 @@ export class Call {
     more: Record<string, string | undefined>,
   ): Promise<Response> {
     const { token, credentials, fetch: send = fetch } = this.#options;
-    const bearer = await this.#unlessEnded(typeof token === "function" ? token() : token);
+    const bearer = await this.#unlessAborted(typeof token === "function" ? token() : token);
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);
@@ -254,7 +254,7 @@ export class Call {
     const read = () => {
       const timer = setTimeout(
         () => this.#end("unreachable", "the stream stalled: no data from the gateway"),
-        silenceMs,
+        idleTimeoutMs,
       );
       return reader.read().finally(() => clearTimeout(timer));
     };
@@ -281,7 +281,7 @@ export class Call {
     return Math.max(1, Math.ceil(this.#untilMs - performance.now()));
   }
 
-  #unlessEnded<T>(value: T | Promise<T>): Promise<T> {
+  #unlessAborted<T>(value: T | Promise<T>): Promise<T> {
     const { signal } = this.#abort;
     return new Promise((resolve, reject) => {
       Promise.resolve(value).then(resolve, reject);

@@ -46,11 +46,11 @@ export const defaultHealthLimits: HealthLimits = Object.freeze({
 });
 
 /** The number of checks in the window. */
-const remembered = 100;
+const windowChecks = 100;
 /** A latency sample has a weight of one over this number. */
-const smoothed = 8;
+const smoothingDivisor = 8;
 /** Marks a failed check in the window. */
-const failure = -1;
+const failedCheck = -1;
 /** A slow peer recovers at this fraction of the latency limit. */
 const latencyRecovery = 0.75;
 /** A lossy peer recovers at this fraction of the loss limit. */
@@ -60,11 +60,11 @@ const lossRecovery = 0.5;
 export class HealthTracker {
   readonly #limits: () => HealthLimits;
   /** A ring buffer of the latest check durations. */
-  readonly #tookMs = new Float32Array(remembered);
+  readonly #tookMs = new Float32Array(windowChecks);
   #next = 0;
   #count = 0;
   #failures = 0;
-  #inRow = 0;
+  #consecutiveFailures = 0;
   /** The number of passed checks, capped at the smoothing divisor. */
   #passes = 0;
   #latencyMs: number | undefined;
@@ -81,8 +81,8 @@ export class HealthTracker {
 
   /** Records a passed check and its duration. */
   passed(tookMs: number): void {
-    this.#inRow = 0;
-    this.#passes = Math.min(this.#passes + 1, smoothed);
+    this.#consecutiveFailures = 0;
+    this.#passes = Math.min(this.#passes + 1, smoothingDivisor);
     const before = this.#latencyMs ?? 0;
     this.#latencyMs = before + (tookMs - before) / this.#passes;
     this.#note(tookMs);
@@ -90,8 +90,8 @@ export class HealthTracker {
 
   /** Records a failed check. */
   failed(): void {
-    this.#inRow++;
-    this.#note(failure);
+    this.#consecutiveFailures++;
+    this.#note(failedCheck);
   }
 
   /**
@@ -99,16 +99,18 @@ export class HealthTracker {
    * `healthy`.
    */
   get status(): HealthStatus {
-    if (this.#inRow >= this.#limits().failureThreshold) return "unhealthy";
+    if (this.#consecutiveFailures >= this.#limits().failureThreshold) return "unhealthy";
     return this.#slow || this.#lossy ? "degraded" : "healthy";
   }
 
   /** The reason why the peer is not healthy, if any. */
   get reason(): string | undefined {
-    if (this.status === "unhealthy") return `${this.#inRow} consecutive health checks failed`;
+    if (this.status === "unhealthy") {
+      return `${this.#consecutiveFailures} consecutive health checks failed`;
+    }
     const slow = this.#slow ? `the latency is ${Math.round(this.#latencyMs!)} ms` : undefined;
     const lossy = this.#lossy
-      ? `${this.#failures} of ${remembered} health checks failed`
+      ? `${this.#failures} of ${windowChecks} health checks failed`
       : undefined;
     return slow === undefined || lossy === undefined ? slow ?? lossy : `${slow}, ${lossy}`;
   }
@@ -120,7 +122,7 @@ export class HealthTracker {
 
   /** The fraction of the last 100 checks that failed, 0 to 1. */
   get loss(): number {
-    return this.#failures / remembered;
+    return this.#failures / windowChecks;
   }
 
   /**
@@ -133,7 +135,7 @@ export class HealthTracker {
     let second = 0;
     for (let at = 0; at < this.#count; at++) {
       const ms = this.#tookMs[at];
-      if (ms === failure) continue;
+      if (ms === failedCheck) continue;
       sum += ms;
       if (ms > longest) {
         second = longest;
@@ -142,7 +144,7 @@ export class HealthTracker {
     }
     const passed = this.#count - this.#failures;
     if (passed === 0) return undefined;
-    return { averageMs: sum / passed, p99Ms: passed === remembered ? second : longest };
+    return { averageMs: sum / passed, p99Ms: passed === windowChecks ? second : longest };
   }
 
   /**
@@ -161,22 +163,22 @@ export class HealthTracker {
   }
 
   #note(tookMs: number): void {
-    if (this.#count < remembered) this.#count++;
-    else if (this.#tookMs[this.#next] === failure) this.#failures--;
-    if (tookMs === failure) this.#failures++;
+    if (this.#count < windowChecks) this.#count++;
+    else if (this.#tookMs[this.#next] === failedCheck) this.#failures--;
+    if (tookMs === failedCheck) this.#failures++;
     this.#tookMs[this.#next] = tookMs;
-    this.#next = (this.#next + 1) % remembered;
+    this.#next = (this.#next + 1) % windowChecks;
     const { maxLatencyMs, maxLoss } = this.#limits();
-    const latency = this.#passes < smoothed ? 0 : this.#latencyMs!;
+    const latency = this.#passes < smoothingDivisor ? 0 : this.#latencyMs!;
     this.#slow = latency > (this.#slow ? latencyRecovery : 1) * maxLatencyMs;
     this.#lossy = this.loss > (this.#lossy ? lossRecovery : 1) * maxLoss;
   }
 }
 
 /** The time in which the peak bandwidth decays to 1/e, in ms. */
-const bandwidthLastsMs = 300_000;
+const bandwidthDecayMs = 300_000;
 /** The minimum duration of a bandwidth sample, in ms. */
-const bandwidthEveryMs = 1000;
+const minBandwidthSampleMs = 1000;
 
 /**
  * Measures the observed throughput of the links to a node. It reflects demand, not capacity or
@@ -195,8 +197,8 @@ export class BandwidthMeter {
   /** Records the cumulative number of bytes carried. */
   carried(bytes: number, nowMs: number): void {
     const passedMs = nowMs - this.#atMs;
-    if (passedMs < bandwidthEveryMs) return;
-    const faded = this.#highest * Math.exp(-passedMs / bandwidthLastsMs);
+    if (passedMs < minBandwidthSampleMs) return;
+    const faded = this.#highest * Math.exp(-passedMs / bandwidthDecayMs);
     if (passedMs < Infinity) {
       this.#highest = Math.max(faded, (bytes - this.#bytes) * 1000 / passedMs);
     }

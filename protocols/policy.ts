@@ -96,7 +96,7 @@ export function refusalOf(
   for (const rule of rules) {
     const allowed: readonly string[] = rule[act] ?? [];
     if (!allowed.includes(what) && !allowed.includes("*")) continue;
-    if (isAbout(rule, { type, id })) return undefined;
+    if (matchesNode(rule, { type, id })) return undefined;
   }
   const done = act === "send" ? `send messages of the class "${what}"` : `${act} "${what}"`;
   return `"${id}" is a ${type}, which may not ${done} unless this node's policy allows it`;
@@ -114,7 +114,7 @@ export function callRefusal(
   service: string,
 ): string | undefined {
   const isAllowed = allow.some((rule) =>
-    isAbout(rule, node) && trustOf(node.type, tags) >= (rule.minTrust ?? 0) &&
+    matchesNode(rule, node) && trustOf(node.type, tags) >= (rule.minTrust ?? 0) &&
     Object.entries(rule.tags ?? {}).every(([name, value]) =>
       Object.hasOwn(tags, name) && tags[name] === value
     )
@@ -123,6 +123,6 @@ export function callRefusal(
   return `"${node.id}" (${node.type}) is not allowed to call "${service}" on this node`;
 }
 
-function isAbout({ types, nodes }: Who, { type, id }: Pick<Principal, "type" | "id">): boolean {
+function matchesNode({ types, nodes }: Who, { type, id }: Pick<Principal, "type" | "id">): boolean {
   return (types?.includes(type) ?? true) && (nodes?.includes(id) ?? true);
 }

@@ -136,8 +136,8 @@ export class Removals {
     const next: RemovedNode = {
       id,
       count: Math.max(count, added.count),
-      keys: unite([keys, added.keys], (it) => it, removalLimits.keys),
-      spared: unite(
+      keys: sortedUnion([keys, added.keys], (it) => it, removalLimits.keys),
+      spared: sortedUnion(
         [added.count < count ? [] : added.spared, count < added.count ? [] : spared],
         textOf,
         removalLimits.spared,
@@ -185,7 +185,11 @@ const textOf = ({ id, type, key }: SparedNode) => `${id} ${type} ${key}`;
 const isSame = (a: SparedNode, b: SparedNode) => textOf(a) === textOf(b);
 
 /** Returns the union of several lists, sorted by `text` and truncated to `limit`. */
-function unite<T>(lists: readonly (readonly T[])[], text: (it: T) => string, limit: number): T[] {
+function sortedUnion<T>(
+  lists: readonly (readonly T[])[],
+  text: (it: T) => string,
+  limit: number,
+): T[] {
   const all = new Map(lists.flat().map((it) => [text(it), it]));
   return [...all].sort(([a], [b]) => order(a, b)).slice(0, limit).map(([, it]) => it);
 }

@@ -26,7 +26,7 @@ const maxValues = 100;
  * ```
  */
 export function textOf(value: unknown): string {
-  return cut(attempt(() => rendered(value)) ?? "an unprintable value");
+  return truncate(attempt(() => rendered(value)) ?? "an unprintable value");
 }
 
 /**
@@ -34,7 +34,7 @@ export function textOf(value: unknown): string {
  */
 export function stackOf(error: unknown): string {
   const stack = attempt(() => (error as { stack?: unknown } | null | undefined)?.stack);
-  return typeof stack === "string" && stack !== "" ? cut(stack) : textOf(error);
+  return typeof stack === "string" && stack !== "" ? truncate(stack) : textOf(error);
 }
 
 function rendered(value: unknown): string | undefined {
@@ -50,12 +50,12 @@ function rendered(value: unknown): string | undefined {
     JSON.stringify(value, (_key, it) => {
       if (left-- <= 0) return undefined;
       if (typeof it === "bigint") return String(it);
-      return typeof it === "string" ? cut(it) : it;
+      return typeof it === "string" ? truncate(it) : it;
     })
   ) ?? Object.prototype.toString.call(value);
 }
 
-function cut(text: string): string {
+function truncate(text: string): string {
   return text.length <= maxTextLength ? text : `${text.slice(0, maxTextLength - 1)}…`;
 }
 

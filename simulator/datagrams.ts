@@ -26,7 +26,13 @@ import {
 } from "./network.ts";
 import type { Loop } from "./scheduler.ts";
 import { dial } from "./stream.ts";
-import { AcceptQueue, parseBindAddress, type Place, portOf, resolveHost } from "./transport.ts";
+import {
+  AcceptQueue,
+  parseBindAddress,
+  type PluginLocation,
+  portOf,
+  resolveHost,
+} from "./transport.ts";
 
 /** The maximum datagram size. As in memberlist, it fits one Ethernet frame with headers. */
 export const maxDatagramBytes = 1400;
@@ -193,7 +199,10 @@ class Receiver {
  * Returns the simulated datagrams plugin. Without `original`, its configuration is
  * `{ bindAddress?: "host:port" }`.
  */
-export function simulatedDatagrams(place: Place, original?: Plugin<unknown>): Plugin<Datagrams> {
+export function simulatedDatagrams(
+  place: PluginLocation,
+  original?: Plugin<unknown>,
+): Plugin<Datagrams> {
   const { network, machine, loop } = place;
   return {
     name: original?.name ?? "simulated-datagrams",
@@ -226,7 +235,10 @@ export function simulatedDatagrams(place: Place, original?: Plugin<unknown>): Pl
 // unauthenticated, like plain TCP.
 
 /** Returns the simulated replacement of a sockets plugin. */
-export function simulatedSockets(place: Place, original: Plugin<unknown>): Plugin<Sockets> {
+export function simulatedSockets(
+  place: PluginLocation,
+  original: Plugin<unknown>,
+): Plugin<Sockets> {
   return {
     ...original,
     provides: sockets,
@@ -251,7 +263,7 @@ export function simulatedSockets(place: Place, original: Plugin<unknown>): Plugi
   };
 }
 
-function bind(id: string, place: Place, options: PortOptions, closed: () => void): Port {
+function bind(id: string, place: PluginLocation, options: PortOptions, closed: () => void): Port {
   const { network, machine, loop } = place;
   const wanted = parseAddress(options.bindAddress).port;
   const number = wanted === 0 ? machine.freePort() : wanted;

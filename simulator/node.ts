@@ -281,7 +281,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     const place = { network, machine: network.machine(this.name), loop };
     const track = <V>(what: string, work: Promise<V>) =>
       this.#world.track(`node "${loop.label}": ${what}`, work);
-    const stand = (plugin: Plugin<unknown>): Plugin<unknown> => {
+    const simulated = (plugin: Plugin<unknown>): Plugin<unknown> => {
       switch (plugin.provides.id) {
         case transportCapability.id:
           if (plugin.name === "relay") return plugin; // It uses links, not sockets.
@@ -303,7 +303,9 @@ export class SimNode<T extends Stoppable = Stoppable> {
       let byId = known.get(plugin);
       if (byId === undefined) known.set(plugin, byId = new Map());
       let standIn = byId.get(id);
-      if (standIn === undefined) byId.set(id, standIn = named(id, stand(plugin), track));
+      if (standIn === undefined) {
+        byId.set(id, standIn = withTrackedSetup(id, simulated(plugin), track));
+      }
       return { ...rest, id, plugin: standIn };
     };
     const roles = this.#world.roles ?? defaultRoles.getOrInsert(network, new Map());
@@ -326,7 +328,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
 }
 
 /** Wraps a plugin so that its pending setup is listed in hang reports. */
-function named(
+function withTrackedSetup(
   id: string,
   plugin: Plugin<unknown>,
   track: NodeContext["track"],

@@ -67,7 +67,7 @@ export class SimHost implements Host {
     freeMethods(this);
   }
 
-  readonly #parts: SimHostParts;
+  readonly #dependencies: SimHostParts;
   readonly #hub: EventHub;
   #timers = 0;
   /** The logger, which writes to the trace. */
@@ -75,7 +75,7 @@ export class SimHost implements Host {
 
   /** Creates a host for one incarnation. */
   constructor(parts: SimHostParts) {
-    this.#parts = parts;
+    this.#dependencies = parts;
     this.log = createLogger((level, message, fields) => this.#write(level, message, fields));
     this.#hub = new EventHub((topic, error) => {
       this.log.error("a subscriber threw", { topic, ...errorFields(error) });
@@ -83,11 +83,11 @@ export class SimHost implements Host {
   }
 
   now(): number {
-    return this.#parts.clock.monotonic;
+    return this.#dependencies.clock.monotonic;
   }
 
   wallTime(): number {
-    return this.#parts.clock.wall;
+    return this.#dependencies.clock.wall;
   }
 
   processorTime(): number {
@@ -95,15 +95,15 @@ export class SimHost implements Host {
   }
 
   random(): number {
-    return this.#parts.random.float();
+    return this.#dependencies.random.float();
   }
 
   randomBytes(length: number): Uint8Array<ArrayBuffer> {
-    return this.#parts.random.bytes(length);
+    return this.#dependencies.random.bytes(length);
   }
 
   id(): string {
-    return this.#parts.random.hex(32);
+    return this.#dependencies.random.hex(32);
   }
 
   after(delayMs: number, run: () => void): Timer {
@@ -124,7 +124,7 @@ export class SimHost implements Host {
   }
 
   emit<T>(topic: Topic<T>, payload: NoInfer<T>): void {
-    const { loop, trace, scheduler } = this.#parts;
+    const { loop, trace, scheduler } = this.#dependencies;
     if (!loop.alive) return;
     trace.add(`${scheduler.now.toFixed(3)} ${loop.label} emit ${topic.id}`);
     runOnLoop(loop, () => this.#hub.emit(topic, payload));
@@ -138,7 +138,7 @@ export class SimHost implements Host {
     if (!Number.isFinite(delayMs)) {
       throw new RangeError(`a delay must be a finite number of ms, not ${delayMs}`);
     }
-    const { loop, clock, scheduler, trace } = this.#parts;
+    const { loop, clock, scheduler, trace } = this.#dependencies;
     const number = ++this.#timers;
     let due = clock.monotonic + Math.max(0, delayMs);
     let ended = !loop.alive;
@@ -174,7 +174,7 @@ export class SimHost implements Host {
   }
 
   #write(level: LogLevel, message: string, fields: LogFields): void {
-    const { loop, trace, scheduler, onLog } = this.#parts;
+    const { loop, trace, scheduler, onLog } = this.#dependencies;
     if (!loop.alive) return;
     const at = scheduler.now;
     trace.add(`${at.toFixed(3)} ${loop.label} ${level} ${message} ${render(fields)}`);

@@ -93,8 +93,8 @@ async function runOnce<T>(
     () => drive(sim, options, script, trace),
   );
   sim.abandon();
-  await crossing(); // Rejections of the last event are reported a turn later.
-  await crossing();
+  await eventLoopTurn(); // Rejections of the last event are reported a turn later.
+  await eventLoopTurn();
   const divergence = trace.divergence ?? (outcome.ok ? trace.end() : undefined);
   if (divergence !== undefined) throw report(sim, trace, diverged(divergence));
   if (!outcome.ok) throw report(sim, trace, outcome.error);
@@ -168,7 +168,7 @@ function drive<T>(
   });
 }
 
-function crossing(): Promise<void> {
+function eventLoopTurn(): Promise<void> {
   return new Promise((resolve) => nextTurn(resolve));
 }
 

@@ -319,7 +319,7 @@ export class Simulation {
 // Labelled waits, so that a hung run can report the promises that never settled.
 
 /** The URL prefixes of the simulator's own stack frames. */
-const own = [
+const simulatorUrls = [
   new URL("./", import.meta.url).href,
   new URL("../simulation.ts", import.meta.url).href,
 ];
@@ -348,7 +348,8 @@ function callSite(origin: Error): string {
   for (const line of origin.stack?.split("\n").slice(1) ?? []) {
     const place = /\(?((?:file|https?):\/\/[^)\s]+)\)?$/.exec(line.trim())?.[1];
     if (place === undefined) continue;
-    const inside = own.some((prefix) => place.startsWith(prefix)) && !place.includes("_test.ts");
+    const inside = simulatorUrls.some((prefix) => place.startsWith(prefix)) &&
+      !place.includes("_test.ts");
     if (!inside) return place;
   }
   return "unknown";

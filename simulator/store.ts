@@ -242,16 +242,16 @@ export class SimDisk {
 }
 
 /** Queues a disk operation. @throws `closed`, `overloaded`. */
-type Do = <T>(what: string, effect: Effect<T>) => Promise<T>;
+type QueueOperation = <T>(what: string, effect: Effect<T>) => Promise<T>;
 
 /** The store of one incarnation. */
 class SimStore implements Store {
   readonly id: string;
   readonly #files: Files;
-  readonly #do: Do;
+  readonly #do: QueueOperation;
   readonly #reserved = new Set<string>();
 
-  constructor(id: string, files: Files, run: Do) {
+  constructor(id: string, files: Files, run: QueueOperation) {
     this.id = id;
     this.#files = files;
     this.#do = run;

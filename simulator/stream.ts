@@ -37,7 +37,7 @@ interface PendingWrite {
 }
 
 /** The dependencies of one end. */
-interface EndParts {
+interface StreamEndDependencies {
   readonly network: Network;
   readonly machine: Machine;
   readonly loop: Loop;
@@ -48,7 +48,7 @@ interface EndParts {
 
 /** One end of a connection. */
 export class StreamEnd implements End {
-  readonly #parts: EndParts;
+  readonly #dependencies: StreamEndDependencies;
   readonly authentication: PeerAuthentication;
   #other!: StreamEnd;
   #out!: Pipe;
@@ -63,17 +63,21 @@ export class StreamEnd implements End {
   /** True once this end is closed. */
   #gone = false;
   #error: Error | undefined;
-  #told = false;
+  #notified = false;
   #closeTimer: Timer | undefined;
 
-  private constructor(parts: EndParts, authentication: PeerAuthentication) {
-    this.#parts = parts;
+  private constructor(parts: StreamEndDependencies, authentication: PeerAuthentication) {
+    this.#dependencies = parts;
     this.authentication = authentication;
     parts.machine.ends.add(this);
   }
 
   /** Creates both ends. Nothing arrives at the second before `secondOpensAt`. */
-  static pair(first: EndParts, second: EndParts, secondOpensAt: number): [StreamEnd, StreamEnd] {
+  static pair(
+    first: StreamEndDependencies,
+    second: StreamEndDependencies,
+    secondOpensAt: number,
+  ): [StreamEnd, StreamEnd] {
     const { network } = first;
     const a = new StreamEnd(first, authenticate(first.facts, second.facts));
     const b = new StreamEnd(second, authenticate(second.facts, first.facts));
@@ -92,15 +96,15 @@ export class StreamEnd implements End {
   }
 
   get transport(): string {
-    return this.#parts.facts.transport;
+    return this.#dependencies.facts.transport;
   }
 
   get localAddress(): string {
-    return this.#parts.localAddress;
+    return this.#dependencies.localAddress;
   }
 
   get remoteAddress(): string {
-    return this.#parts.remoteAddress;
+    return this.#dependencies.remoteAddress;
   }
 
   get encryption(): "standard" | "none" {
@@ -109,7 +113,7 @@ export class StreamEnd implements End {
 
   /** The event loop of the owning process. */
   get loop(): Loop {
-    return this.#parts.loop;
+    return this.#dependencies.loop;
   }
 
   /** True once this end is closed, whether or not its process has been notified. */
@@ -120,17 +124,17 @@ export class StreamEnd implements End {
   open(handlers: ConnectionHandlers): void {
     if (this.#handlers !== undefined) throw new Error("open() may only be called once");
     this.#handlers = handlers;
-    if (this.#gone) this.#tell();
-    else this.#parts.network.scheduler.after(0, pump, this); // Never inside open() itself.
+    if (this.#gone) this.#notifyClosed();
+    else this.#dependencies.network.scheduler.after(0, pump, this); // Never inside open() itself.
   }
 
   write(bytes: Uint8Array, written: () => void): void {
-    if (this.#gone || this.#finished || this.#closing || !this.#parts.loop.alive) return;
+    if (this.#gone || this.#finished || this.#closing || !this.#dependencies.loop.alive) return;
     if (this.#pending !== undefined) {
       throw new Error("a write is in progress; wait for `written` before starting the next");
     }
     this.#pending = { bytes, written, offset: 0 };
-    this.#parts.network.scheduler.after(0, flush, this);
+    this.#dependencies.network.scheduler.after(0, flush, this);
   }
 
   pause(): void {
@@ -139,27 +143,30 @@ export class StreamEnd implements End {
 
   resume(): void {
     this.#paused = false;
-    this.#parts.network.scheduler.after(0, pump, this);
+    this.#dependencies.network.scheduler.after(0, pump, this);
   }
 
   close(): void {
-    if (this.#gone || this.#closing || !this.#parts.loop.alive) return;
+    if (this.#gone || this.#closing || !this.#dependencies.loop.alive) return;
     this.#closing = true;
-    this.#closeTimer = this.#parts.network.scheduler.after(closeTimeoutMs, () => this.destroy());
+    this.#closeTimer = this.#dependencies.network.scheduler.after(
+      closeTimeoutMs,
+      () => this.destroy(),
+    );
     if (this.#pending === undefined) this.finish();
   }
 
   destroy(): void {
-    if (this.#gone || !this.#parts.loop.alive) return;
+    if (this.#gone || !this.#dependencies.loop.alive) return;
     this.reset();
     this.#end(undefined);
   }
 
   /** Sends a reset to the peer, as the operating system does for a dead process. */
   reset(): void {
-    const { network, machine } = this.#parts;
+    const { network, machine } = this.#dependencies;
     const other = this.#other;
-    const to = other.#parts.machine;
+    const to = other.#dependencies.machine;
     network.note(`${this.localAddress}>${this.remoteAddress} reset`);
     network.scheduler.after(network.transitMs(machine, to), () => {
       if (!network.blocked(machine, to)) other.fail("the peer reset the connection");
@@ -198,7 +205,7 @@ export class StreamEnd implements End {
 
   /** Receives a segment, or undefined for the end of the stream. */
   arrived(bytes: Uint8Array | undefined): void {
-    const { network } = this.#parts;
+    const { network } = this.#dependencies;
     if (network.traced) {
       const what = bytes === undefined ? "end" : `${bytes.length} ${crc32(bytes).toString(16)}`;
       network.note(`${this.remoteAddress}>${this.localAddress} ${what}`);
@@ -210,7 +217,7 @@ export class StreamEnd implements End {
   /** Moves as much of the pending write into the pipe as the window allows. */
   flush(): void {
     const pending = this.#pending;
-    const { loop, machine } = this.#parts;
+    const { loop, machine } = this.#dependencies;
     if (pending === undefined || this.#gone || !loop.alive) return;
     const { bytes } = pending;
     while (pending.offset < bytes.length) {
@@ -226,7 +233,7 @@ export class StreamEnd implements End {
     this.#pending = undefined;
     if (this.#closing) this.finish();
     loop.enter(() => {
-      if (!this.#told && !this.#gone) this.#guard(pending.written);
+      if (!this.#notified && !this.#gone) this.#guard(pending.written);
     });
   }
 
@@ -234,7 +241,7 @@ export class StreamEnd implements End {
   pump(): void {
     if (this.#reading || this.#unread.length === 0 || !this.#wantsData()) return;
     this.#reading = true;
-    this.#parts.loop.enter(() => {
+    this.#dependencies.loop.enter(() => {
       this.#reading = false;
       while (this.#unread.length > 0 && this.#wantsData()) this.#deliver();
     });
@@ -271,15 +278,15 @@ export class StreamEnd implements End {
   #end(error: Error | undefined): void {
     this.#error = error;
     this.#forget();
-    this.#tell();
+    this.#notifyClosed();
   }
 
-  #tell(): void {
+  #notifyClosed(): void {
     if (this.#handlers === undefined) return; // `open()` calls this again.
-    this.#parts.network.scheduler.after(0, () => {
-      this.#parts.loop.enter(() => {
-        if (this.#told) return;
-        this.#told = true;
+    this.#dependencies.network.scheduler.after(0, () => {
+      this.#dependencies.loop.enter(() => {
+        if (this.#notified) return;
+        this.#notified = true;
         this.#guard(() => this.#handlers!.closed(this.#error));
       });
     });
@@ -289,11 +296,11 @@ export class StreamEnd implements End {
     this.#unread = [];
     this.#pending = undefined;
     this.#closeTimer?.[Symbol.dispose]();
-    this.#parts.machine.ends.delete(this);
+    this.#dependencies.machine.ends.delete(this);
   }
 
   #guard(run: () => void): void {
-    this.#parts.network.guard(this.#parts.loop.label, run);
+    this.#dependencies.network.guard(this.#dependencies.loop.label, run);
   }
 }
 
@@ -418,14 +425,14 @@ export class Pipe {
     } else {
       this.#acks.push({ at, cost });
     }
-    if (this.#waiting !== undefined) this.#checkRoom();
+    if (this.#waiting !== undefined) this.#checkWindow();
   }
 
   /** Calls `run` once the window has space. There is at most one waiter. */
   awaitRoom(run: () => void): void {
     this.#waiting = run;
     this.#checkMs = minRetransmitMs;
-    this.#checkRoom();
+    this.#checkWindow();
   }
 
   /** Discards all segments and timers. */
@@ -484,7 +491,7 @@ export class Pipe {
     if (taken > 0) this.#acks.splice(0, taken);
   }
 
-  #checkRoom(): void {
+  #checkWindow(): void {
     const run = this.#waiting;
     if (run === undefined || this.#dead) return;
     this.#check?.[Symbol.dispose]();
@@ -506,14 +513,14 @@ export class Pipe {
 
   /** Checks the window again. */
   look(): void {
-    this.#checkRoom();
+    this.#checkWindow();
   }
 
   /** Probes whether the receiving end still exists. */
   probe(): void {
     const reached = !this.#network.blocked(this.#from, this.#to);
     if (reached && this.#ends.receiverGone()) this.#ends.refuse();
-    else this.#checkRoom();
+    else this.#checkWindow();
   }
 }
 
@@ -553,17 +560,17 @@ export interface DialOptions {
 
 /** Connects. Rejects with code `unreachable`, `timeout`, `aborted` or `address_invalid`. */
 export function dial(options: DialOptions): Promise<StreamEnd> {
-  return new Promise((resolve, reject) => new Attempt(options, resolve, reject).start());
+  return new Promise((resolve, reject) => new DialAttempt(options, resolve, reject).start());
 }
 
-class Attempt {
+class DialAttempt {
   readonly #options: DialOptions;
   readonly #resolve: (end: StreamEnd) => void;
   readonly #reject: (error: Error) => void;
   #timer: Timer | undefined;
   #next: Timer | undefined;
   #retryMs = firstRetryMs;
-  #over = false;
+  #done = false;
 
   constructor(
     options: DialOptions,
@@ -600,7 +607,7 @@ class Attempt {
   #request(target: Machine, port: number): void {
     const { network, machine } = this.#options;
     const lost = network.blocked(machine, target) || network.lost(machine, target);
-    if (lost) return this.#again(target, port);
+    if (lost) return this.#retry(target, port);
     const transit = network.transitMs(machine, target);
     this.#next = network.scheduler.after(transit, () => this.#answer(target, port));
   }
@@ -608,9 +615,9 @@ class Attempt {
   /** Handles the request's arrival at the target. */
   #answer(target: Machine, port: number): void {
     const { network, machine } = this.#options;
-    if (network.blocked(machine, target)) return this.#again(target, port);
+    if (network.blocked(machine, target)) return this.#retry(target, port);
     if (network.blocked(target, machine) || network.lost(target, machine)) {
-      return this.#again(target, port);
+      return this.#retry(target, port);
     }
     const transit = network.transitMs(target, machine);
     this.#next = network.scheduler.after(transit, () => this.#establish(target, port));
@@ -655,7 +662,7 @@ class Attempt {
     loop.enter(() => this.#resolve(mine));
   }
 
-  #again(target: Machine, port: number): void {
+  #retry(target: Machine, port: number): void {
     this.#next = this.#options.network.scheduler.after(
       this.#retryMs,
       () => this.#request(target, port),
@@ -664,13 +671,13 @@ class Attempt {
   }
 
   #fail(code: "timeout" | "unreachable" | "aborted", message: string): void {
-    if (this.#over) return;
+    if (this.#done) return;
     this.#end();
     this.#options.loop.enter(() => this.#reject(new MycnetError(code, message)));
   }
 
   #end(): void {
-    this.#over = true;
+    this.#done = true;
     this.#timer?.[Symbol.dispose]();
     this.#next?.[Symbol.dispose]();
     this.#options.signal.removeEventListener("abort", this.#aborted);

@@ -24,7 +24,7 @@ import {
 } from "./network.ts";
 
 /** The network, machine and process that a simulated plugin runs in. */
-export interface Place {
+export interface PluginLocation {
   readonly network: Network;
   readonly machine: Machine;
   readonly loop: Loop;
@@ -41,7 +41,7 @@ const needs = { simulatedSettings: maybe(settings), simulatedIdentity: maybe(ide
 /** Returns the simulated replacement of a transport plugin. */
 export function simulatedTransport(
   original: Plugin<unknown>,
-  place: Place,
+  place: PluginLocation,
   options: SimTransportOptions = {},
 ): Plugin<Transport> {
   return {
@@ -99,18 +99,18 @@ export function portOf(config: unknown, node: Settings | undefined): number | un
 }
 
 /** Host names that mean the local machine. */
-const ownHosts = new Set(["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"]);
+const localHosts = new Set(["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"]);
 
 /** Replaces a local host name in an address with the machine's name. */
 export function resolveHost(address: string, machine: Machine): string {
   const { host, port } = parseAddress(address);
-  return ownHosts.has(host) ? `${machine.name}:${port}` : address;
+  return localHosts.has(host) ? `${machine.name}:${port}` : address;
 }
 
 function setUp(
   scope: Scope<unknown, Needs>,
   scheme: string,
-  { network, machine, loop }: Place,
+  { network, machine, loop }: PluginLocation,
   options: SimTransportOptions,
 ): Transport {
   const { simulatedSettings, simulatedIdentity } = scope.needs as {

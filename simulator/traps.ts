@@ -48,14 +48,14 @@ interface Replacement {
 }
 
 /** Throws the error of a trap. */
-type Spring = (what: string, instead: string) => never;
+type Trap = (what: string, instead: string) => never;
 
 /**
  * Makes all nondeterministic APIs throw until disposed, including the clocks, timers and randomness
  * that `simulate` provides. @throws `simulation_failed` if already set.
  */
 export function setTraps(onTrap: (what: string) => void = () => {}): Disposable {
-  const spring = springFor(onTrap);
+  const spring = trapFor(onTrap);
   return install(() => [...ioTraps(spring), ...hostTraps(spring)]);
 }
 
@@ -64,7 +64,7 @@ export function simulateGlobals(onTrap: (what: string) => void): Disposable {
   const ids = new TimerIds();
   const stack = new DisposableStack();
   stack.use(install(() => [
-    ...ioTraps(springFor(onTrap)),
+    ...ioTraps(trapFor(onTrap)),
     ...virtualClocks(),
     ...virtualTimers(ids),
     ...virtualNodeTimers(ids, stack),
@@ -74,7 +74,7 @@ export function simulateGlobals(onTrap: (what: string) => void): Disposable {
   return stack;
 }
 
-function springFor(onTrap: (what: string) => void): Spring {
+function trapFor(onTrap: (what: string) => void): Trap {
   return (what, instead) => {
     onTrap(what);
     throw new MycnetError(
@@ -113,7 +113,7 @@ function replace(target: object, key: PropertyKey, value: unknown): Replacement 
 }
 
 /** Returns the traps for some functions of the global object, or of its member `owner`. */
-function traps(spring: Spring, owner: string, advice: Record<string, string>): Replacement[] {
+function traps(spring: Trap, owner: string, advice: Record<string, string>): Replacement[] {
   const path = owner === "" ? [] : owner.split(".");
   const target = path.reduce<object>((it, key) => Reflect.get(it, key), globalThis);
   return Object.keys(advice).filter((key) => key in target).map((key) =>
@@ -124,7 +124,7 @@ function traps(spring: Spring, owner: string, advice: Record<string, string>): R
   );
 }
 
-function ioTraps(spring: Spring): Replacement[] {
+function ioTraps(spring: Trap): Replacement[] {
   const subtle = new Proxy({}, {
     get: (_target, key) => () =>
       spring(`crypto.subtle.${String(key)}()`, "use the synchronous functions of node:crypto"),
@@ -144,7 +144,7 @@ function ioTraps(spring: Spring): Replacement[] {
   ];
 }
 
-function hostTraps(spring: Spring): Replacement[] {
+function hostTraps(spring: Trap): Replacement[] {
   const temporalNames = Object.getOwnPropertyNames(Temporal.Now);
   return [
     ...traps(spring, "", {
@@ -169,7 +169,7 @@ function sameAdvice(names: readonly string[], instead: string): Record<string, s
 }
 
 /** Returns a `Date` that parses and formats, but throws when asked for the current time. */
-function trappedDate(spring: Spring): DateConstructor {
+function trappedDate(spring: Trap): DateConstructor {
   const now = () => spring("Date.now", "use host.wallTime()");
   return new Proxy(Date, {
     get: (target, key, receiver) => key === "now" ? now : Reflect.get(target, key, receiver),

@@ -64,7 +64,7 @@ async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array
   yield encoder.encode(`${input === "" ? "null" : input}\n`);
   const exact = (line: string) => {
     try {
-      return JSON.stringify(readExact(line));
+      return JSON.stringify(parseUserJson(line));
     } catch {
       return line;
     }
@@ -86,7 +86,7 @@ async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array
 /** Validates JSON and returns it on one line, in the gateway's encoding. */
 function checkJson(text: string, what: string): string {
   try {
-    return JSON.stringify(readExact(text));
+    return JSON.stringify(parseUserJson(text));
   } catch (error) {
     throw new MycnetError("usage", `${what} is not JSON: ${textOf(error)}`, {
       remedy: `In a shell, a string needs two pairs of quotes: '"text"'. See \`mycnet help call\`.`,
@@ -146,7 +146,7 @@ async function printStream(
     for await (const { name, data } of readEvents(body)) {
       if (name === "end") return exitCodes.ok;
       if (name === "error") throw errorOf(JSON.parse(data), "the stream failed");
-      if (name === "item") out.line(printableJson(showExact(data)));
+      if (name === "item") out.line(printableJson(parseGatewayJson(data)));
       if (io.stdout.broken) return exitCodes.ok; // The reader has exited, as with `| head`.
     }
   } catch (error) {
@@ -205,7 +205,7 @@ export const call: Command = defineCommand({
     if (response.headers.get("content-type")?.startsWith("text/event-stream") && response.body) {
       return await printStream(context, response.body);
     }
-    out.value(showExact(await response.text()));
+    out.value(parseGatewayJson(await response.text()));
     return exitCodes.ok;
   },
 });
@@ -234,7 +234,7 @@ function timeoutOf(text: string): number {
 const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown };
 
 /** Parses the user's JSON into the gateway's encoding. @throws {SyntaxError} */
-export function readExact(text: string): unknown {
+export function parseUserJson(text: string): unknown {
   return parseJsonInput(text, (_key, value, context) => {
     const source = context?.source ?? "";
     const large = typeof value === "number" && !Number.isSafeInteger(value) &&
@@ -244,7 +244,7 @@ export function readExact(text: string): unknown {
 }
 
 /** Parses the gateway's JSON into a value for `JSON.stringify`. @throws {SyntaxError} */
-export function showExact(text: string): unknown {
+export function parseGatewayJson(text: string): unknown {
   return JSON.parse(text, (key, value) => {
     const digits = value?.$bigint;
     // `$plain` escapes an object that only looks like a wrapper.

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
-import { readExact, showExact } from "./call.ts";
+import { parseGatewayJson, parseUserJson } from "./call.ts";
 
 Deno.test("integers keep every digit both ways, and other numbers stay what they are", () => {
   const text =
     '{"id":12345678901234567891,"few":-3,"real":1.5,"huge":1e300,"in":[9007199254740993]}';
-  const sent = readExact(text);
+  const sent = parseUserJson(text);
   assert.deepEqual(sent, {
     id: { $bigint: "12345678901234567891" },
     few: -3,
@@ -12,7 +12,10 @@ Deno.test("integers keep every digit both ways, and other numbers stay what they
     huge: 1e300,
     in: [{ $bigint: "9007199254740993" }],
   });
-  assert.equal(JSON.stringify(showExact(JSON.stringify(sent))), text.replace("1e300", "1e+300"));
+  assert.equal(
+    JSON.stringify(parseGatewayJson(JSON.stringify(sent))),
+    text.replace("1e300", "1e+300"),
+  );
 });
 
 Deno.test("what only looks like a big integer is shown as it is", () => {
@@ -24,6 +27,6 @@ Deno.test("what only looks like a big integer is shown as it is", () => {
       "null",
     ]
   ) {
-    assert.equal(JSON.stringify(showExact(text)), text);
+    assert.equal(JSON.stringify(parseGatewayJson(text)), text);
   }
 });

@@ -27,13 +27,13 @@ import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { type Cell, exitCodes } from "../output.ts";
 import { stateFolder } from "../state_folder.ts";
-import { spanText } from "./status.ts";
+import { formatTimeSpan } from "./status.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 
 /** Renewal is overdue when less than this fraction of the lifetime is left. */
-const worryingShare = 0.25;
+const overdueFraction = 0.25;
 
 /** The nodes of a state folder. */
 async function nodesOf(stateDir: string): Promise<readonly Principal[]> {
@@ -110,10 +110,10 @@ async function list(context: Context): Promise<number> {
     out.note(`Showing only the certificates on this disk, because ${answer}.`);
   }
   const now = runtime.host.wallTime();
-  const isWorrying = ({ from, until }: CertificateReport) =>
-    until - now < (until - from) * worryingShare;
+  const isOverdue = ({ from, until }: CertificateReport) =>
+    until - now < (until - from) * overdueFraction;
   const advice = [
-    ...found.filter(isWorrying).map((it) => adviceFor(it, hasRoot)),
+    ...found.filter(isOverdue).map((it) => adviceFor(it, hasRoot)),
     ...missing.map((node) => {
       const what = { node, what: "authority", by: undefined, from: 0, until: 0 } as const;
       return `${node} cannot issue certificates yet. ${adviceFor(what, hasRoot)}`;
@@ -132,7 +132,7 @@ async function list(context: Context): Promise<number> {
     new Date(it.until).toISOString().slice(0, 16).replace("T", " "),
     it.until <= now
       ? ["red", "expired"]
-      : [isWorrying(it) ? "yellow" : "green", spanText(it.until - now)],
+      : [isOverdue(it) ? "yellow" : "green", formatTimeSpan(it.until - now)],
   ];
   const order = (it: CertificateReport) => `${it.node ?? ""} ${it.what}`;
   out.table(

@@ -8,7 +8,7 @@ import { allOptions, type Command, defineCommand, exitCodes } from "../command.t
 type Table = readonly (readonly [name: string, command: Command])[];
 
 /** Extracts a command's subcommands from its usage lines. */
-function verbsOf({ usage }: Command): string[] {
+function subcommandsOf({ usage }: Command): string[] {
   return [
     ...new Set(usage.flatMap((it) => /^\S+ ([a-z][a-z|-]*)( |$)/.exec(it)?.[1].split("|") ?? [])),
   ];
@@ -17,11 +17,11 @@ function verbsOf({ usage }: Command): string[] {
 /**
  * A `case` statement for bash and zsh that sets `offer` from `name`, `word` and the 1-based `at`.
  */
-function choice(table: Table): string {
+function caseStatement(table: Table): string {
   const names = table.map(([name]) => name).join(" ");
   const branches = table.flatMap(([name, command]) => {
     const options = Object.keys(allOptions(command)).map((it) => `--${it}`).join(" ");
-    const verbs = verbsOf(command).join(" ");
+    const verbs = subcommandsOf(command).join(" ");
     return [
       `*:${name}:-*) offer="${options}" ;;`,
       ...verbs ? [`2:${name}:*) offer="${verbs}" ;;`] : [],
@@ -36,7 +36,7 @@ function choice(table: Table): string {
 function bash(table: Table): string {
   return `_mycnet() {
   local at=$COMP_CWORD name=\${COMP_WORDS[1]} word=\${COMP_WORDS[COMP_CWORD]} offer=
-  ${choice(table)}
+  ${caseStatement(table)}
   COMPREPLY=($(compgen -W "$offer" -- "$word"))
 }
 complete -o default -F _mycnet mycnet`;
@@ -45,7 +45,7 @@ complete -o default -F _mycnet mycnet`;
 function zsh(table: Table): string {
   return `_mycnet() {
   local at=$((CURRENT - 1)) name=$words[2] word=$words[CURRENT] offer=
-  ${choice(table)}
+  ${caseStatement(table)}
   compadd -- $=offer || _files
 }
 compdef _mycnet mycnet`;
@@ -57,7 +57,7 @@ function fish(table: Table): string {
     const within = `-n 'contains -- ${name} (commandline -opc)[2]'`;
     return [
       `-f -n __fish_use_subcommand -a ${name} -d ${quoted(command.summary)}`,
-      ...verbsOf(command).map((verb) => `-f ${within} -n '__fish_is_nth_token 2' -a ${verb}`),
+      ...subcommandsOf(command).map((verb) => `-f ${within} -n '__fish_is_nth_token 2' -a ${verb}`),
       ...Object.entries(allOptions(command)).map(([option, { type, description }]) =>
         `${within} -l ${option}${type === "string" ? " -r" : ""} -d ${quoted(description)}`
       ),

@@ -11,11 +11,11 @@ import { isKeyMissing } from "../../plugins/shared/record_cipher.ts";
 import { privateMode, writeWhole } from "../../plugins/shared/state_files.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
 import { cronOptions, runJob } from "./cron_run.ts";
-import { tellLoss } from "./spores.ts";
-import { spanText } from "./status.ts";
+import { printLostWrites } from "./spores.ts";
+import { formatTimeSpan } from "./status.ts";
 
 /** The timeout for transferring the coordination state, in ms. */
-const stateMs = 600_000;
+const stateTimeoutMs = 600_000;
 const path = "/api/v1/coordination";
 
 async function show(client: AdminClient, out: Output): Promise<number> {
@@ -67,7 +67,7 @@ function showDatacenters(out: Output, { voters, datacenters = [] }: Coordination
 }
 
 async function backup(client: AdminClient, out: Output, file: string): Promise<number> {
-  const { body } = await client.ask(`${path}/state`, { limitMs: stateMs });
+  const { body } = await client.ask(`${path}/state`, { limitMs: stateTimeoutMs });
   await writeWhole(file, body!, privateMode, `${Deno.pid}`);
   if (out.json) out.value({ file });
   else out.note(`Saved the coordination state to ${file}.`);
@@ -143,7 +143,7 @@ export const coordination: Command = defineCommand({
     }
     const at = operation === "recover" ? `${path}/state/recover` : `${path}/state`;
     const body = operation === "recover" ? undefined : (await Deno.open(named!)).readable;
-    const answer = await client.ask(`${at}?wait`, { method: "POST", body, limitMs: stateMs })
+    const answer = await client.ask(`${at}?wait`, { method: "POST", body, limitMs: stateTimeoutMs })
       .catch((error) => {
         if (named === undefined || !isKeyMissing(error)) throw error;
         throw new MycnetError(error.code, `${named}: ${error.message}`, {
@@ -160,7 +160,7 @@ export const coordination: Command = defineCommand({
       const nodes = printable(restored.formerMembers.join(", "));
       out.note(`Warning: ${nodes} may still be in the old Raft group, whose writes will be lost.`);
     }
-    if (operation === "restore") tellLoss(out, await client.get("/api/v1/spores"), restored);
+    if (operation === "restore") printLostWrites(out, await client.get("/api/v1/spores"), restored);
     else if (out.json) out.value(restored);
     return exitCodes.ok;
   },
@@ -210,7 +210,7 @@ export const cron: Command = defineCommand({
     const time = (ms: number) => new Date(ms).toISOString().slice(0, 19).replace("T", " ");
     const took = ({ startedAt, tookMs }: CronRun) => {
       const ms = tookMs ?? Math.max(0, runtime.host.wallTime() - startedAt);
-      return ms < 1000 ? `${ms}ms` : spanText(ms);
+      return ms < 1000 ? `${ms}ms` : formatTimeSpan(ms);
     };
     const cells = (run: CronRun | undefined): Cell[] =>
       run === undefined ? ["", "", "", ""] : [time(run.at), run.node, took(run), stateOf(run)];

@@ -3,10 +3,10 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { exitCodes, printable } from "../output.ts";
-import type { CopiedTree, CopyResult, CopySetup } from "./cp/copying.ts";
+import type { CopiedTree, CopyContext, CopyResult } from "./cp/copying.ts";
 import { download, downloadTree, statOf } from "./cp/download.ts";
-import { type Copy, copyOf } from "./cp/places.ts";
-import { ProgressLine, reportTree, shownCopy } from "./cp/progress.ts";
+import { type Copy, parseCopy } from "./cp/paths.ts";
+import { formatCopy, ProgressLine, reportTree } from "./cp/progress.ts";
 import { uploadFile, uploadStream, uploadTree } from "./cp/upload.ts";
 
 const options = {
@@ -32,7 +32,7 @@ function retriesOf(text: string | undefined): number {
 }
 
 async function run(
-  copying: CopySetup & { readonly progress: ProgressLine },
+  copying: CopyContext & { readonly progress: ProgressLine },
   copy: Copy,
   stdin: () => ReadableStream<Uint8Array>,
   recursive: boolean,
@@ -75,7 +75,7 @@ export const cp: Command = defineCommand({
   async run(context) {
     const { io, out, runtime: { host }, positionals, signal } = context;
     const { recursive } = context.options;
-    const copy = copyOf(positionals, io.cwd, recursive);
+    const copy = parseCopy(positionals, io.cwd, recursive);
     const retries = retriesOf(context.options.retries);
     const client = await AdminClient.open(context);
     const startMs = host.now();
@@ -93,7 +93,7 @@ export const cp: Command = defineCommand({
     }
     out.line(
       printable(`${positionals[0]} to ${positionals[1]}: `) +
-        shownCopy(copied.bytes, copied.resumedAt, seconds),
+        formatCopy(copied.bytes, copied.resumedAt, seconds),
     );
     return exitCodes.ok;
   },

@@ -6,12 +6,12 @@ import type { Host } from "../../core/kernel/host.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { FakeIo, inFolder } from "../fakes.ts";
 import { retrying, RunningHash } from "./cp/copying.ts";
-import { copyOf, routeOf } from "./cp/places.ts";
-import { ProgressLine, shownBytes, shownTime } from "./cp/progress.ts";
+import { parseCopy, routeOf } from "./cp/paths.ts";
+import { formatBytes, formatTime, ProgressLine } from "./cp/progress.ts";
 import { openLocal } from "./cp/upload.ts";
 
 Deno.test("a line names a local and a remote place, one each", () => {
-  const read = (...args: string[]) => copyOf(args, "/desk", false);
+  const read = (...args: string[]) => parseCopy(args, "/desk", false);
   assert.deepEqual(read("data.bin", "bob:backups/today.bin"), {
     kind: "upload",
     from: "/desk/data.bin",
@@ -67,7 +67,7 @@ Deno.test("a folder keeps its name where it has one and none is given", () => {
     ["bob:a/..", "new", "a/..", undefined],
   ];
   for (const [from, to, path, keep] of rows) {
-    const copy = copyOf([from, to], "/desk", true);
+    const copy = parseCopy([from, to], "/desk", true);
     const remote = copy.kind === "upload" ? copy.to : copy.from;
     assert.deepEqual([remote.path, copy.keep], [path, keep], `${from} ${to}`);
   }
@@ -206,7 +206,7 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     tick();
     assert.equal(line.text(), "12 files  1.50 MB of 3.00 MB found  1.50 MB/s");
   }
-  assert.deepEqual([0, 13.412077698016972, 999, 1500, 15_000_000, 2e12].map(shownBytes), [
+  assert.deepEqual([0, 13.412077698016972, 999, 1500, 15_000_000, 2e12].map(formatBytes), [
     "0 B",
     "13 B",
     "999 B",
@@ -214,7 +214,7 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     "15.0 MB",
     "2.00 TB",
   ]);
-  assert.deepEqual([0.2, 60, 185, 7800].map(shownTime), ["1s", "1m00s", "3m05s", "2h10m"]);
+  assert.deepEqual([0.2, 60, 185, 7800].map(formatTime), ["1s", "1m00s", "3m05s", "2h10m"]);
   await host.barrier();
 });
 

@@ -10,7 +10,7 @@ const path = "/api/v1/coordination/jobs/run";
 /** How long one request waits for the end of the run, in ms. */
 const pollMs = 15_000;
 /** How long the node may take to answer, in ms: it may have to wait for a quorum several times. */
-const answerMs = 120_000;
+const responseTimeoutMs = 120_000;
 
 /** The options of `mycnet cron`. */
 export const cronOptions = {
@@ -48,7 +48,7 @@ export async function runJob(
   const limitMs = timeout === undefined ? Infinity : parseDuration(timeout, "--timeout");
   const client = await AdminClient.open(context);
   const title = `Job ${printableJson(job)}`;
-  let { run } = await client.post<{ run: CronRun }>(path, { job }, answerMs)
+  let { run } = await client.post<{ run: CronRun }>(path, { job }, responseTimeoutMs)
     .catch(explainMissingRoute("mycnet cron run"));
   const untilMs = host.now() + limitMs;
   if (!detach && !out.json && run.state === "running") {
@@ -64,10 +64,12 @@ export async function runJob(
       throw new MycnetError("timeout", message, { remedy });
     }
     const query = new URLSearchParams({ job, at: `${run.at}`, waitMs: `${waitMs}` });
-    ({ run } = await client.get<{ run: CronRun }>(`${path}?${query}`, answerMs).catch((cause) => {
-      if (!(cause instanceof MycnetError)) throw cause;
-      throw new MycnetError(cause.code, cause.message, { cause, remedy });
-    }));
+    ({ run } = await client.get<{ run: CronRun }>(`${path}?${query}`, responseTimeoutMs).catch(
+      (cause) => {
+        if (!(cause instanceof MycnetError)) throw cause;
+        throw new MycnetError(cause.code, cause.message, { cause, remedy });
+      },
+    ));
   }
   if (out.json) out.value({ job, run });
   else out.line(`${title} ${printable(outcomeOf(run))}`);

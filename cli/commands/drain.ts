@@ -5,9 +5,9 @@ import { type Command, defineCommand, exitCodes } from "../command.ts";
 import { printable } from "../output.ts";
 
 /** The base path of the maintenance routes. */
-export const upkeepPath = "/api/v1/network/upkeep";
+export const maintenancePath = "/api/v1/network/upkeep";
 /** The interval at which a node's state is polled, in ms. */
-export const lookMs = 200;
+export const pollIntervalMs = 200;
 
 export const drain: Command = defineCommand({
   summary: "Stop a node from taking new work, and wait for work in flight.",
@@ -29,14 +29,14 @@ export const drain: Command = defineCommand({
     const { out, runtime, signal, options: { timeout }, positionals: [id] } = context;
     const client = await AdminClient.open(context);
     const { self } = id === undefined
-      ? await client.get<{ readonly self: string }>(upkeepPath)
+      ? await client.get<{ readonly self: string }>(maintenancePath)
       : { self: id };
-    await client.post(`${upkeepPath}/drain`, { id: self, timeout });
+    await client.post(`${maintenancePath}/drain`, { id: self, timeout });
     if (!out.json) out.note(`"${self}" is draining. Waiting for work in flight.`);
-    const path = `${upkeepPath}/${encodeURIComponent(self)}`;
+    const path = `${maintenancePath}/${encodeURIComponent(self)}`;
     let report = await client.get<NodeReport>(path);
     while (report.state !== "drained") {
-      await runtime.host.sleep(lookMs, signal);
+      await runtime.host.sleep(pollIntervalMs, signal);
       report = await client.get<NodeReport>(path);
     }
     if (out.json) out.value(report);

@@ -35,7 +35,7 @@ const options = {
 } as const satisfies OptionSpecs;
 
 /** The subcommand that each of these options belongs to. */
-const owners = {
+const optionSubcommands = {
   "service": "create",
   "print-only": "create",
   "keep-previous": "rotate",
@@ -229,8 +229,8 @@ export const gatewayToken: Command = defineCommand({
       const takes = verb === "list" ? "no name" : "the name of the token";
       throw new MycnetError("usage", `gateway-token ${verb} takes ${takes}`);
     }
-    for (const [option, owner] of Object.entries(owners)) {
-      const given = context.options[option as keyof typeof owners];
+    for (const [option, owner] of Object.entries(optionSubcommands)) {
+      const given = context.options[option as keyof typeof optionSubcommands];
       if (owner === verb || (typeof given === "boolean" ? !given : given.length === 0)) continue;
       throw new MycnetError("usage", `--${option} is for gateway-token ${owner}`);
     }

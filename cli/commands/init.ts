@@ -165,29 +165,33 @@ async function countNodes(stateDir: string): Promise<number> {
 }
 
 /** Prints the steps that follow the renewal of the root CA. */
-function tellRenewed({ cluster, caPath, caExpiresAt }: InitResult, cwd: string, out: Output): void {
+function printRenewed(
+  { cluster, caPath, caExpiresAt }: InitResult,
+  cwd: string,
+  out: Output,
+): void {
   const until = new Date(caExpiresAt).toISOString().slice(0, 10);
   out.line(`Renewed the root CA of the cluster ${out.style("bold", cluster)} until ${until}.`);
   out.line(
-    `Copy ${shown(caPath, cwd)} to the state folder of every machine. Running nodes reload ` +
+    `Copy ${displayPath(caPath, cwd)} to the state folder of every machine. Running nodes reload ` +
       "it and keep their certificates.",
   );
 }
 
 /** Formats a path relative to `cwd` if it is inside it. */
-function shown(path: string, cwd: string): string {
+function displayPath(path: string, cwd: string): string {
   const near = relative(cwd, path);
   return near === "" ? "." : near.startsWith("..") ? path : near;
 }
 
 /** Prints the commands that start the nodes. */
-async function tellNextSteps(
+async function printNextSteps(
   result: InitResult,
   file: EditableConfig,
   stateDir: string,
   { io, out, options }: CommandContext<typeof specs>,
 ): Promise<void> {
-  const config = options.config === undefined ? "" : ` --config ${shown(file.path, io.cwd)}`;
+  const config = options.config === undefined ? "" : ` --config ${displayPath(file.path, io.cwd)}`;
   const made = result.nodes.filter(({ created }) => created);
   const all = await countNodes(stateDir);
   const earlier = all - made.length;
@@ -199,7 +203,7 @@ async function tellNextSteps(
     out.line(["  mycnet node" + config, ...options].join(" "));
   }
   if (result.nodes.some(({ type }) => type !== "hyphae")) {
-    const key = shown(result.gossipKeyringPath, io.cwd);
+    const key = displayPath(result.gossipKeyringPath, io.cwd);
     out.line(
       out.style("dim", `Gossip uses the node's port plus 946. Its encryption key is in ${key}.`),
     );
@@ -245,11 +249,11 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
     out.value({ ...result, config: file.path });
     return exitCodes.ok;
   }
-  if (options["renew-authority"]) tellRenewed(result, io.cwd, out);
+  if (options["renew-authority"]) printRenewed(result, io.cwd, out);
   if (nodes.length === 0) return exitCodes.ok;
   const verb = result.created ? "Created" : "Extended";
   out.line(
-    `${verb} the cluster ${out.style("bold", result.cluster)} in ${shown(stateDir, io.cwd)}`,
+    `${verb} the cluster ${out.style("bold", result.cluster)} in ${displayPath(stateDir, io.cwd)}`,
   );
   out.line();
   out.table(
@@ -268,8 +272,8 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
         "renew the nodes with --force.",
     );
   }
-  out.line(`${after === before ? "" : `Updated ${shown(file.path, io.cwd)}. `}Next:`);
-  await tellNextSteps(result, file, stateDir, context);
+  out.line(`${after === before ? "" : `Updated ${displayPath(file.path, io.cwd)}. `}Next:`);
+  await printNextSteps(result, file, stateDir, context);
   return exitCodes.ok;
 }
 

@@ -7,7 +7,7 @@ import { isLoopback, parseHostPort } from "../../core/kit/address.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../command.ts";
 import { type Output, printable } from "../output.ts";
-import { spanText } from "./status.ts";
+import { formatTimeSpan } from "./status.ts";
 
 const path = "/api/v1/network/invitations";
 
@@ -22,7 +22,7 @@ function show(all: readonly Invitation[], nowMs: number, out: Output): void {
       ? "expired"
       : joined.length >= uses
       ? "used"
-      : `valid for ${spanText(expiresAt - nowMs)}`;
+      : `valid for ${formatTimeSpan(expiresAt - nowMs)}`;
   out.table(
     ["TOKEN", "TYPE", "NODE", "USED", "STATE", "BY"],
     all.map((it) => [
@@ -119,7 +119,7 @@ export const invite: Command = defineCommand({
     });
     if (out.json) out.value(made);
     else {
-      const span = spanText(made.expiresAt - runtime.host.wallTime());
+      const span = formatTimeSpan(made.expiresAt - runtime.host.wallTime());
       const who = made.uses === 1 ? "the other machine" : `up to ${made.uses} machines`;
       out.note(`Run this on ${who} within ${span}:`);
       out.line(`mycnet join ${made.token}`);

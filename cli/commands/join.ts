@@ -17,8 +17,18 @@ import { type JoiningFolder, openJoiningFolder } from "../../plugins/identity/jo
 import { hostId } from "../../plugins/settings/plugin.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { type EditableConfig, editableConfig, withSettings, writeConfig } from "../config_edit.ts";
-import { askToJoin, type JoinSession, mayPass, type Wish } from "../joining/ask.ts";
-import { clientAdminAddress, isOwnAddress, type Place, takePlace } from "../joining/place.ts";
+import {
+  askToJoin,
+  isTransient,
+  type JoinSession,
+  type RequestedIdentity,
+} from "../joining/ask.ts";
+import {
+  clientAdminAddress,
+  isOwnAddress,
+  type PortReservation,
+  reservePort,
+} from "../joining/port_reservation.ts";
 import { isKeyNamed, keyPathVariable } from "../../plugins/shared/sealing.ts";
 import { serviceUnit } from "../joining/service.ts";
 import { moduleSpecifier, refuseSecondApp } from "../module.ts";
@@ -63,7 +73,7 @@ type Context = CommandContext<typeof specs>;
 const backoff = { initial: 500, cap: 5000, least: 0.5 };
 
 /** The outcome of a join. */
-interface Result {
+interface JoinOutcome {
   readonly node: Principal;
   /** The address at which other nodes reach this one; undefined if unreachable or not checked. */
   readonly reached: string | undefined;
@@ -72,7 +82,9 @@ interface Result {
 }
 
 /** Returns the token, from the arguments or else the environment, and the application module. */
-function wordsOf({ positionals, io }: Context): readonly [JoinToken, module: string | undefined] {
+function parseArguments(
+  { positionals, io }: Context,
+): readonly [JoinToken, module: string | undefined] {
   const kept = unquote(io.env("MYCNET_JOIN_TOKEN") ?? "") || undefined;
   const isGiven = kept === undefined || unquote(positionals[0] ?? "").startsWith("mycnet_");
   const [text, module] = isGiven ? positionals : [kept, ...positionals];
@@ -89,7 +101,11 @@ function wordsOf({ positionals, io }: Context): readonly [JoinToken, module: str
 }
 
 /** Sends the join request, and retries transient failures until `--timeout`. */
-async function ask(token: JoinToken, wish: Wish, context: Context): Promise<JoinSession> {
+async function joinWithRetry(
+  token: JoinToken,
+  wish: RequestedIdentity,
+  context: Context,
+): Promise<JoinSession> {
   const { runtime, signal, out, options: { timeout = "1m" } } = context;
   const { host } = runtime;
   const untilMs = host.now() + parseDuration(timeout, "--timeout");
@@ -98,7 +114,7 @@ async function ask(token: JoinToken, wish: Wish, context: Context): Promise<Join
       return await askToJoin(token, wish, { runtime, signal });
     } catch (error) {
       const waitMs = backoffMs(backoff, failures, host.random());
-      if (!mayPass(error) || host.now() + waitMs > untilMs) throw error;
+      if (!isTransient(error) || host.now() + waitMs > untilMs) throw error;
       if (failures === 0) out.note(`${printable(textOf(error))} Retrying.`);
       await host.sleep(waitMs, signal);
     }
@@ -109,14 +125,14 @@ async function ask(token: JoinToken, wish: Wish, context: Context): Promise<Join
  * Reserves the node's port. Returns undefined for a client without a bind address, and if the
  * configured port is 0 or in use.
  */
-async function placeFor(
+async function reservePortFor(
   { type }: JoinToken,
   declared: string | undefined,
   { runtime, out }: Context,
-): Promise<Place | undefined> {
+): Promise<PortReservation | undefined> {
   if (declared === undefined ? type === "hyphae" : declared.endsWith(":0")) return undefined;
   try {
-    return await takePlace(declared, runtime.host);
+    return await reservePort(declared, runtime.host);
   } catch (error) {
     if (!(error instanceof Deno.errors.AddrInUse)) throw error;
     out.note(`${declared} is in use, so the check that other nodes can reach it is skipped.`);
@@ -125,12 +141,12 @@ async function placeFor(
 }
 
 /** Joins, and finds out where others reach this machine. */
-async function enter(
+async function joinCluster(
   token: JoinToken,
   folder: JoiningFolder,
   config: unknown,
   context: Context,
-): Promise<Result> {
+): Promise<JoinOutcome> {
   const { options: { advertise, id }, out } = context;
   const { privateKey } = folder;
   const declared = declaredNode(config);
@@ -140,8 +156,8 @@ async function enter(
     privateKey,
     unanswered: 0,
   };
-  using place = await placeFor(token, declared.bindAddress, context);
-  using joined = await ask(token, wish, context).catch(async (error) => {
+  using place = await reservePortFor(token, declared.bindAddress, context);
+  using joined = await joinWithRetry(token, wish, context).catch(async (error) => {
     if (wish.unanswered === 0) await folder.abandon();
     throw error;
   });
@@ -171,16 +187,16 @@ async function enter(
 }
 
 /** Writes the settings to a configuration file that only this node uses. */
-async function declare(
+async function writeSettings(
   file: EditableConfig,
   id: string,
-  settings: Result["settings"],
+  settings: JoinOutcome["settings"],
   stateDir: string,
   { runtime }: Context,
 ): Promise<void> {
   const folder = dirname(file.path);
   const isNamed = file.value !== undefined && (declaredNode(file.value).id ?? id) === id;
-  const all: Result["settings"] = [
+  const all: JoinOutcome["settings"] = [
     ...(isNamed ? [] : [["node.id", id] as const]),
     ...(stateDir === stateDirOf(file)
       ? []
@@ -242,7 +258,7 @@ async function writeService(
 
 async function run(context: Context): Promise<number> {
   const { io, out, runtime, options } = context;
-  const [token, module] = wordsOf(context);
+  const [token, module] = parseArguments(context);
   if (options.id !== undefined && !isNodeId(options.id)) {
     throw new MycnetError(
       "usage",
@@ -259,11 +275,11 @@ async function run(context: Context): Promise<number> {
   using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id);
   const before = folder.joined;
   const { node, reached, settings } = before === undefined
-    ? await enter(token, folder, file.value, context)
+    ? await joinCluster(token, folder, file.value, context)
     : { node: before, reached: undefined, settings: [] };
   // If several nodes share the file, this node's settings go on the command line.
   const isAlone = folder.others === 0;
-  if (isAlone) await declare(file, node.id, settings, stateDir, context);
+  if (isAlone) await writeSettings(file, node.id, settings, stateDir, context);
   if (before === undefined) await folder.finish();
   const command = [
     "node",
@@ -303,7 +319,7 @@ async function run(context: Context): Promise<number> {
 }
 
 /** Converts a setting to options of `mycnet node`. */
-function asOption([path, value]: Result["settings"][number]): readonly string[] {
+function asOption([path, value]: JoinOutcome["settings"][number]): readonly string[] {
   if (path === "plugins.static.seeds") {
     return (value as readonly string[]).flatMap((it) => ["--seed", it]);
   }

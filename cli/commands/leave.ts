@@ -4,7 +4,7 @@ import type { NodeReport } from "../../core/contracts/node.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
-import { lookMs, upkeepPath } from "./drain.ts";
+import { maintenancePath, pollIntervalMs } from "./drain.ts";
 import { errorReason } from "../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop, in ms. */
@@ -46,7 +46,7 @@ export const leave: Command = defineCommand({
     const { out, runtime: { host }, signal, options: { force }, positionals: [id] } = context;
     if (id === undefined) throw new MycnetError("usage", "name the node: mycnet leave <node>");
     const client = await AdminClient.open(context);
-    const path = `${upkeepPath}/${encodeURIComponent(id)}`;
+    const path = `${maintenancePath}/${encodeURIComponent(id)}`;
     const { generation } = await client.get<NodeReport>(path).catch((cause) => {
       if (codeOf(cause) === "unknown_peer" || !goneCodes.includes(codeOf(cause) ?? "")) throw cause;
       throw new MycnetError(
@@ -61,7 +61,7 @@ export const leave: Command = defineCommand({
         },
       );
     });
-    const { self } = await client.post<{ readonly self: string }>(`${upkeepPath}/leave`, {
+    const { self } = await client.post<{ readonly self: string }>(`${maintenancePath}/leave`, {
       id,
       force,
     }).catch(explainRefusal);
@@ -83,7 +83,7 @@ export const leave: Command = defineCommand({
           remedy: "`mycnet logs` shows what it is waiting for.",
         });
       }
-      await host.sleep(lookMs, signal);
+      await host.sleep(pollIntervalMs, signal);
     }
     if (out.json) out.value({ id, left: true });
     else out.note(`"${id}" has left the cluster.`);

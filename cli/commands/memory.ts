@@ -5,7 +5,7 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output } from "../output.ts";
-import { shownBytes } from "./cp/progress.ts";
+import { formatBytes } from "./cp/progress.ts";
 
 const path = "/api/v1/memory";
 const operations = ["show", "failover", "remove"];
@@ -27,7 +27,7 @@ function showAll(out: Output, memories: readonly MemoryStatus[]): void {
       const figures = it && [`${it.checkpointsPerSecond}/s`, ms(it.lagMs), ms(it.pauseMs.p99)];
       const leader: Cell = it ? primary : ["red", `${primary} (missing)`];
       const roles = [`${epoch}`, leader, backupOf(memory)];
-      return [name, kind, shownBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
+      return [name, kind, formatBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
     }),
   );
 }
@@ -46,13 +46,13 @@ function showOne(out: Output, memory: MemoryStatus): void {
       [it.health === "healthy" ? "green" : "yellow", it.health],
       percent(it.share),
       ms(it.latencyMs),
-      `${shownBytes(Math.round(it.throughput))}/s`,
-      shownBytes(it.bytes),
+      `${formatBytes(Math.round(it.throughput))}/s`,
+      formatBytes(it.bytes),
       it.problem ?? "",
     ]),
   );
   out.line(
-    `Sent ${shownBytes(channel.pageBytes)} of pages as ${shownBytes(channel.wireBytes)} on the ` +
+    `Sent ${formatBytes(channel.pageBytes)} of pages as ${formatBytes(channel.wireBytes)} on the ` +
       "wire.",
   );
 }

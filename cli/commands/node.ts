@@ -112,7 +112,7 @@ function startTimeoutOf(text = "30s"): number {
 }
 
 /** Returns the options that override the configuration file. */
-function overOf(
+function overridesOf(
   { id, bind, admin, seed }: CommandContext<typeof options>["options"],
 ): Pick<StartOptions, "node" | "adminAddress" | "seeds"> {
   if (bind !== undefined) checked("--bind", bind, parseHostPort);
@@ -131,7 +131,7 @@ function overOf(
 /** A queue of stop requests, from signals and the end of standard input. */
 class StopRequests implements Disposable {
   readonly #waiting: ((reason: string) => void)[] = [];
-  readonly #came: string[] = [];
+  readonly #received: string[] = [];
   readonly #undo = new DisposableStack();
 
   constructor(io: CliIo, withStdin: boolean) {
@@ -144,7 +144,7 @@ class StopRequests implements Disposable {
 
   /** Resolves with the next request's reason. */
   next(): Promise<string> {
-    const came = this.#came.shift();
+    const came = this.#received.shift();
     if (came !== undefined) return Promise.resolve(came);
     const { promise, resolve } = Promise.withResolvers<string>();
     this.#waiting.push(resolve);
@@ -158,7 +158,7 @@ class StopRequests implements Disposable {
   #request(reason: string): void {
     const resolve = this.#waiting.shift();
     if (resolve !== undefined) resolve(reason);
-    else if (this.#came.length < 2) this.#came.push(reason); // Only two requests have a meaning.
+    else if (this.#received.length < 2) this.#received.push(reason); // Only two requests have a meaning.
   }
 
   #watch(stdin: ReadableStream<Uint8Array>): void {
@@ -273,7 +273,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "log-level") ?? "info";
   const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "log-format") ??
     "text";
-  const over = overOf(context.options);
+  const over = overridesOf(context.options);
   const startMs = startTimeoutOf(context.options["start-timeout"]);
   // Install the signal handlers before anything starts, so that no signal is missed.
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
@@ -373,8 +373,8 @@ export interface NodeToStart {
 }
 
 /** The default listen addresses. */
-const usualBind = "0.0.0.0:7000";
-const usualAdmin = "127.0.0.1:7080";
+const defaultBindAddress = "0.0.0.0:7000";
+const defaultAdminAddress = "127.0.0.1:7080";
 
 /** The address settings of an unvalidated `mycnet` key. */
 interface DeclaredAddresses {
@@ -392,7 +392,7 @@ function adminAddressOf(value: DeclaredAddresses | undefined): unknown {
 }
 
 /** Adds `by` to an address's port. Returns undefined for an invalid address or port 0. */
-function above(address: unknown, usual: string, by: number): string | undefined {
+function offsetPort(address: unknown, usual: string, by: number): string | undefined {
   if (address !== undefined && typeof address !== "string") return undefined;
   try {
     const { host, port } = parseHostPort(address ?? usual);
@@ -403,7 +403,7 @@ function above(address: unknown, usual: string, by: number): string | undefined 
 }
 
 /** Returns the address at which a local process reaches a bind address. */
-function dialled(bind: string): string {
+function localDialAddress(bind: string): string {
   const { host, port } = parseHostPort(bind);
   return isWildcard(host) ? `127.0.0.1:${port}` : bind;
 }
@@ -423,16 +423,17 @@ export function startOptions(
   const listens = ({ type }: NodeToStart) =>
     type !== "hyphae" || typeof declared?.node?.bindAddress === "string";
   const firstHere = before > 0 ? -1 : nodes.findIndex(listens);
-  const bindOf = (place: number) => above(declared?.node?.bindAddress, usualBind, place);
+  const bindOf = (place: number) =>
+    offsetPort(declared?.node?.bindAddress, defaultBindAddress, place);
   const first = before > 0 || firstHere >= 0 ? bindOf(before > 0 ? 0 : firstHere) : undefined;
   return nodes.map((node, at) => {
     const place = before + at;
     const bind = listens(node) ? bindOf(place) : undefined;
-    const admin = above(adminAddressOf(declared), usualAdmin, place);
+    const admin = offsetPort(adminAddressOf(declared), defaultAdminAddress, place);
     return [
       ...(place === 0 || bind === undefined ? [] : ["--bind", bind]),
       ...(place === 0 || admin === undefined ? [] : ["--admin", admin]),
-      ...(first === undefined || at === firstHere ? [] : ["--seed", dialled(first)]),
+      ...(first === undefined || at === firstHere ? [] : ["--seed", localDialAddress(first)]),
     ];
   });
 }

@@ -4,14 +4,14 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { exitCodes, type Output, printable } from "../output.ts";
-import { spanText } from "./status.ts";
+import { formatTimeSpan } from "./status.ts";
 
 const path = "/api/v1/network/outbox";
 const operations = ["list", "retry", "delete", "drop"] as const;
 /**
  * The number of dead letters retried in one request. Each may keep its handler busy for a while.
  */
-const together = 20;
+const retryBatchSize = 20;
 
 /** The response of the outbox route. */
 interface Outbox {
@@ -28,7 +28,7 @@ function show(
   out: Output,
 ): void {
   const age = (since: number | undefined) =>
-    since === undefined ? "" : spanText(Math.max(0, now - since));
+    since === undefined ? "" : formatTimeSpan(Math.max(0, now - since));
   if (waiting.length > 0) {
     out.table(
       ["TO", "PRIORITY", "MESSAGES", "OLDEST"],
@@ -53,7 +53,7 @@ function show(
 }
 
 /** Parses dead letter ids. `all` expands to the listed ones. */
-async function named(client: AdminClient, operation: string, texts: readonly string[]) {
+async function letterIds(client: AdminClient, operation: string, texts: readonly string[]) {
   if (texts.length === 1 && texts[0] === "all") {
     return (await client.get<Outbox>(path)).deadLetters.letters.map(({ id }) => id);
   }
@@ -65,8 +65,8 @@ async function named(client: AdminClient, operation: string, texts: readonly str
 
 async function retry(client: AdminClient, ids: readonly number[], out: Output): Promise<number> {
   const results: RetriedLetter[] = [];
-  for (let at = 0; at < ids.length; at += together) {
-    const body = { ids: ids.slice(at, at + together) };
+  for (let at = 0; at < ids.length; at += retryBatchSize) {
+    const body = { ids: ids.slice(at, at + retryBatchSize) };
     results.push(
       ...(await client.post<{ results: RetriedLetter[] }>(`${path}/retry`, body)).results,
     );
@@ -110,11 +110,11 @@ export const outbox: Command = defineCommand({
       return exitCodes.ok;
     }
     if (operation === "retry") {
-      return await retry(client, await named(client, operation, rest), out);
+      return await retry(client, await letterIds(client, operation, rest), out);
     }
     const body = operation === "drop"
       ? { node: rest[0] }
-      : { ids: await named(client, operation, rest) };
+      : { ids: await letterIds(client, operation, rest) };
     const result = await client.post<{ readonly count: number }>(`${path}/${operation}`, body);
     if (out.json) out.value(result);
     else out.note(`${result.count} message${result.count === 1 ? "" : "s"} deleted.`);

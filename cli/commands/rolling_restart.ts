@@ -13,7 +13,7 @@ import {
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { type Output, printable } from "../output.ts";
-import { upkeepPath } from "./drain.ts";
+import { maintenancePath } from "./drain.ts";
 import { askRelease } from "../releases.ts";
 import { currentRelease } from "../../plugins/shared/release.ts";
 import { isOutdated, type UpgradeStatus } from "../../plugins/shared/cluster_format.ts";
@@ -48,7 +48,7 @@ interface ReleaseChange {
 }
 
 /** Whether an older node waits for copies of shards, which a finalized cluster never gives it. */
-async function waitsInVain(
+async function awaitsUnobtainableCopies(
   client: AdminClient,
   { owes }: NodeReport,
   release: number | undefined,
@@ -71,20 +71,22 @@ async function adminChannel(
   const firstGenerations = new Map<string, number>();
   return {
     async nodes() {
-      const found = await client.get<Awaited<ReturnType<RestartChannel["nodes"]>>>(upkeepPath);
+      const found = await client.get<Awaited<ReturnType<RestartChannel["nodes"]>>>(maintenancePath);
       for (const { id, generation } of found.nodes) firstGenerations.set(id, generation);
       return found;
     },
     async report(id) {
-      const report = await client.get<NodeReport>(`${upkeepPath}/${encodeURIComponent(id)}`);
+      const report = await client.get<NodeReport>(`${maintenancePath}/${encodeURIComponent(id)}`);
       const isFirst = firstGenerations.get(id) === report.generation;
       // An older node would drop a new field from the reports that it relays.
       const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
         await askRelease(client, id);
-      return await waitsInVain(client, report, release) ? { ...report, owes: undefined } : report;
+      return await awaitsUnobtainableCopies(client, report, release)
+        ? { ...report, owes: undefined }
+        : report;
     },
-    restart: async (id, turn) => void await client.post(`${upkeepPath}/restart`, { id, turn }),
-    hold: async (turn, ms) => void await client.post(`${upkeepPath}/hold`, { turn, ms }),
+    restart: async (id, turn) => void await client.post(`${maintenancePath}/restart`, { id, turn }),
+    hold: async (turn, ms) => void await client.post(`${maintenancePath}/hold`, { turn, ms }),
     services: async () =>
       (await client.get<{ services: readonly ServiceListing[] }>("/api/v1/services")).services,
     async reconnect(node) {
@@ -101,7 +103,11 @@ function releaseText({ before, after }: ReleaseChange): string {
   return `release ${before ?? "?"} -> ${after ?? "?"}`;
 }
 
-function tell(out: Output, progress: RollingRestartProgress, release: ReleaseChange = {}): void {
+function printProgress(
+  out: Output,
+  progress: RollingRestartProgress,
+  release: ReleaseChange = {},
+): void {
   const { id, waitingFor, tookMs } = progress;
   if (waitingFor !== undefined) {
     if (out.json) out.value({ event: "waiting", id, waitingFor, tookMs });
@@ -122,7 +128,7 @@ async function run(context: Context): Promise<number> {
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
     signal,
-    onProgress: (progress) => tell(out, progress, releases.get(progress.id)),
+    onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
   await restart.prepare();
   const { restarted } = await restart.run();

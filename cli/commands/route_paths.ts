@@ -2,7 +2,7 @@
 import type { PathInfo, PeerInfo } from "../../core/contracts/peers.ts";
 import type { AdminClient } from "../admin_client.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
-import { shownBytes } from "./cp/progress.ts";
+import { formatBytes } from "./cp/progress.ts";
 
 const styles = { active: "green", standby: "dim", recovering: "yellow", failed: "red" } as const;
 
@@ -14,7 +14,7 @@ function row(it: PathInfo): readonly Cell[] {
     `${it.links}`,
     it.roundTripMs === undefined ? "-" : `${it.roundTripMs.toFixed(2)} ms`,
     `${(100 * it.loss).toFixed(1)}%`,
-    it.bandwidth === undefined ? "-" : `${shownBytes(Math.round(it.bandwidth))}/s`,
+    it.bandwidth === undefined ? "-" : `${formatBytes(Math.round(it.bandwidth))}/s`,
     printable(it.reason),
   ];
 }

@@ -99,7 +99,7 @@ async function exchange(client: AdminClient, out: Output): Promise<boolean> {
 }
 
 /** Reports the writes that a backup lacks, according to the seed file of its history. */
-export function tellLoss(
+export function printLostWrites(
   out: Output,
   { histories }: SporesView,
   backup: { history: string; revision: number },

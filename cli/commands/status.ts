@@ -43,7 +43,7 @@ export function healthStyle(status: HealthStatus): Style {
 }
 
 /** Formats a duration in its two largest units: `3h 12m`. */
-export function spanText(ms: number): string {
+export function formatTimeSpan(ms: number): string {
   const units: readonly (readonly [string, number])[] = [
     ["d", 86_400_000],
     ["h", 3_600_000],
@@ -104,7 +104,7 @@ export const status: Command = defineCommand({
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
       ["status", out.style(healthStyle(health.status), health.status)],
       ["ready", health.node.ready ? "yes" : "no"],
-      ["uptime", spanText(stats.uptimeMs)],
+      ["uptime", formatTimeSpan(stats.uptimeMs)],
       ["version", stats.version],
       ["release", releaseText(stats, upgrade)],
       ["addresses", stats.addresses.join(", ") || "none (outbound links only)"],

@@ -8,12 +8,12 @@ import { type Cell, Output, printable } from "../output.ts";
 const colours = { unhealthy: "red", degraded: "yellow", healthy: "green" } as const;
 const ranks = { unhealthy: 0, degraded: 1, healthy: 2 };
 /** Escape sequences that enter and leave the alternate screen, without cursor or line wrapping. */
-const enter = "\x1b[?1049h\x1b[?25l\x1b[?7l";
-const leave = "\x1b[?7h\x1b[?25h\x1b[?1049l";
+const enterScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+const leaveScreen = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 /** The number of screen lines that are not table rows. */
 const otherLines = 7;
 
-function figure(value: number | undefined): string {
+function formatNumber(value: number | undefined): string {
   return value?.toFixed(value >= 100 || value === 0 ? 0 : 1) ?? "-";
 }
 
@@ -34,9 +34,9 @@ function nodeRows(nodes: readonly ClusterNode[]): Cell[][] {
     it.id,
     it.type,
     it.state,
-    figure(it.own && it.own.cpu * 100),
-    figure(it.own && load(it)),
-    figure(it.own && sum(methodsOf(it), "errorRate")),
+    formatNumber(it.own && it.own.cpu * 100),
+    formatNumber(it.own && load(it)),
+    formatNumber(it.own && sum(methodsOf(it), "errorRate")),
     [colours[it.health], [it.health, ...it.failing.slice(0, 1).map((it) => it.reason)].join(": ")],
   ]);
 }
@@ -52,7 +52,7 @@ function methodRows(nodes: readonly ClusterNode[]): Cell[][] {
       return [
         name,
         `${all.length}`,
-        ...[sum(all, "callRate"), sum(all, "errorRate"), p99].map(figure),
+        ...[sum(all, "callRate"), sum(all, "errorRate"), p99].map(formatNumber),
       ];
     });
 }
@@ -114,7 +114,7 @@ export const top: Command = defineCommand({
       // Written to the empty line below the header, whose time shows how stale the screen is.
       lost: (notice) => stdout.write(`\x1b[2H${out.style("red", notice)}`),
     });
-    stdout.write(enter);
+    stdout.write(enterScreen);
     try {
       for await (const view of views) {
         let screen = ""; // Written at once, so that it does not flicker.
@@ -128,7 +128,7 @@ export const top: Command = defineCommand({
         if (stdout.broken) break;
       }
     } finally {
-      stdout.write(leave);
+      stdout.write(leaveScreen);
     }
     return exitCodes.ok;
   },

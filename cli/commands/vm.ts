@@ -6,13 +6,13 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
-import { ProgressLine, shownBytes } from "./cp/progress.ts";
+import { formatBytes, ProgressLine } from "./cp/progress.ts";
 
 const path = "/api/v1/vms";
 /** The polling interval, in ms. */
-const lookMs = 200;
+const pollIntervalMs = 200;
 /** The timeout for copying a disk, in ms. */
-const copyMs = 86_400_000;
+const copyTimeoutMs = 86_400_000;
 /** How long to wait for a silent primary before the status is shown without it, in ms. */
 const silenceMs = 10_000;
 /** How long `no_quorum` is tolerated once the command's work is done, in ms. */
@@ -101,7 +101,12 @@ const statusOf = ({ client, name }: Context) => client.get<VmStatus>(pathOf(name
 
 async function post({ client }: Context, to: string, body: object): Promise<void> {
   const headers = { "content-type": "application/json" };
-  await client.ask(to, { method: "POST", body: JSON.stringify(body), headers, limitMs: copyMs });
+  await client.ask(to, {
+    method: "POST",
+    body: JSON.stringify(body),
+    headers,
+    limitMs: copyTimeoutMs,
+  });
 }
 
 async function run(context: Context): Promise<number> {
@@ -153,7 +158,7 @@ async function watch(
   progress.note("preparing");
   let isDone = false;
   void Promise.allSettled([work]).then(() => isDone = true);
-  for (let heardAt = host.now();; await host.sleep(lookMs, signal)) {
+  for (let heardAt = host.now();; await host.sleep(pollIntervalMs, signal)) {
     const wasDone = isDone;
     if (wasDone) await work;
     const status = await statusOf(context).catch((error) => {
@@ -164,7 +169,7 @@ async function watch(
     if (!wasDone || status?.guest !== undefined) heardAt = host.now();
     if (status === undefined) continue;
     if (wasDone && (isSettled(status) || host.now() - heardAt > silenceMs)) return status;
-    progress.note(fillingOf(status) ?? "preparing");
+    progress.note(syncProgressOf(status) ?? "preparing");
   }
 }
 
@@ -182,7 +187,7 @@ async function stop(context: Context): Promise<number> {
 async function printConsole(context: Context): Promise<number> {
   const { client, io, out, name, options: { follow }, runtime: { host }, signal } = context;
   const decoder = new TextDecoder();
-  for (let next = 0; !io.stdout.broken; await host.sleep(lookMs, signal)) {
+  for (let next = 0; !io.stdout.broken; await host.sleep(pollIntervalMs, signal)) {
     const answer = await client.ask(`${pathOf(name)}/console?offset=${next}`).catch((error) => {
       // Other errors may come from a failover, and are transient.
       const isFinal = ["not_found", "node_unreachable", "unauthenticated"].includes(
@@ -221,7 +226,7 @@ function show(out: Output, status: VmStatus): number {
     const lines = [
       it && `Checkpoints: ${Math.round(it.checkpointsPerSecond)} a second, pauses ` +
         `${it.pauseMs.p50.toFixed(1)} ms (p99 ${it.pauseMs.p99.toFixed(1)}), ` +
-        `lag ${Math.round(it.lagMs)} ms, ${shownBytes(it.channel?.wireBytes ?? 0)} sent`,
+        `lag ${Math.round(it.lagMs)} ms, ${formatBytes(it.channel?.wireBytes ?? 0)} sent`,
       guest?.disk && `Disk: ${guest.disk}`,
       it?.problem && `It has no backup: ${it.problem}`,
       ...guest?.notes ?? [`${status.primary} does not respond, or no longer runs this VM.`],
@@ -237,12 +242,12 @@ function table(out: Output, vms: readonly VmStatus[]): void {
     [it.guest?.state === "running" ? "green" : "red", it.guest?.state ?? "unknown"],
     `${it.memoryBytes / 2 ** 20}M`,
     it.primary,
-    it.backup ?? ["yellow", fillingOf(it) ?? "none"],
+    it.backup ?? ["yellow", syncProgressOf(it) ?? "none"],
   ]);
   out.table(["NAME", "STATE", "MEMORY", "PRIMARY", "BACKUP"], rows);
 }
 
-function fillingOf({ backup, replication }: VmStatus): string | undefined {
+function syncProgressOf({ backup, replication }: VmStatus): string | undefined {
   const channel = replication?.channel;
   if (channel === undefined || channel.node === backup) return undefined;
   return `syncing ${channel.node}, ${Math.floor(100 * channel.filled)}%`;

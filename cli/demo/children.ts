@@ -7,14 +7,14 @@
  */
 
 /** How much of a child's standard error is kept, in characters. */
-const maxComplaint = 8192;
+const maxStderrLength = 8192;
 
 /** One running child. */
 export class Child {
   readonly #process: Deno.ChildProcess;
   readonly #input: WritableStreamDefaultWriter<Uint8Array>;
   readonly #reading: Promise<unknown>;
-  #complaint = "";
+  #stderr = "";
   #ended = false;
   /** Resolves with the exit status once the process is gone and its output read. */
   readonly ended: Promise<Deno.CommandStatus>;
@@ -32,7 +32,7 @@ export class Child {
       })(),
       (async () => {
         for await (const line of process.stderr.pipeThrough(new TextLineStream())) {
-          this.#complaint = (this.#complaint + line + "\n").slice(-maxComplaint);
+          this.#stderr = (this.#stderr + line + "\n").slice(-maxStderrLength);
         }
       })(),
     ]);
@@ -62,7 +62,7 @@ export class Child {
 
   /** The end of the child's standard error. */
   get complaint(): string {
-    return this.#complaint.trim();
+    return this.#stderr.trim();
   }
 
   get running(): boolean {

@@ -28,7 +28,7 @@ export interface DemoNode {
 }
 
 /** The environment of a demo. */
-export interface DemoSetting {
+export interface DemoEnvironment {
   readonly host: Host;
   /** The command line of a child, to which `--config <path>` and its role are added. */
   readonly program: readonly string[];
@@ -40,15 +40,15 @@ export interface DemoSetting {
 export interface Drill<State> {
   readonly title: string;
   /** Runs in the parent. Resolves with a summary, or rejects if a guarantee was violated. */
-  lead(setting: DemoSetting, say: (step: string) => void): Promise<string>;
+  lead(setting: DemoEnvironment, say: (step: string) => void): Promise<string>;
   /** Runs until `signal` aborts in each child whose role is the drill's name. */
   work(node: Node, host: Host, tell: (state: State) => void, signal: AbortSignal): Promise<void>;
 }
 
 /** How long a child has to exit before it is killed, in ms. */
-const endMs = 5000;
+const exitTimeoutMs = 5000;
 /** The timeout of each step of a demo, in ms. */
-const stepMs = 90_000;
+const stepTimeoutMs = 90_000;
 
 /** The child processes of a demo. `State` is the type of the reports that they send. */
 export class DemoCluster<State = never> implements AsyncDisposable {
@@ -58,8 +58,8 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   readonly stateDir: string;
   /** Called for each report of each child. */
   onReport: (id: string, report: Report) => void = () => {};
-  readonly #setting: DemoSetting;
-  readonly #cast: readonly DemoNode[];
+  readonly #environment: DemoEnvironment;
+  readonly #nodes: readonly DemoNode[];
   readonly #children = new Map<string, Child>();
   readonly #killed = new Set<Child>();
   /** The admin addresses of the nodes that are up. */
@@ -69,33 +69,33 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   /** Describes the first unexpected exit of a child. */
   #failure: string | undefined;
 
-  private constructor(setting: DemoSetting, cast: readonly DemoNode[], folder: string) {
-    this.#setting = setting;
-    this.#cast = cast;
+  private constructor(setting: DemoEnvironment, cast: readonly DemoNode[], folder: string) {
+    this.#environment = setting;
+    this.#nodes = cast;
     this.folder = folder;
     this.stateDir = join(folder, "state");
   }
 
   /** Removes the folders of dead demos, and creates keys and configurations. Starts no process. */
   static async create<State = never>(
-    setting: DemoSetting,
+    setting: DemoEnvironment,
     cast: readonly DemoNode[],
   ): Promise<DemoCluster<State>> {
     const root = temporaryRoot();
-    await clearDead(root);
+    await removeStaleFolders(root);
     setting.signal.throwIfAborted();
     await using unlessMade = new AsyncDisposableStack();
     const cluster = unlessMade.use(new DemoCluster<State>(setting, cast, makeFolder(root)));
     const { stateDir } = cluster;
     await initCluster({ stateDir, cluster: "demo", nodes: cast, host: setting.host });
-    cluster.#declare();
+    cluster.#writeConfigs();
     unlessMade.move();
     return cluster;
   }
 
-  #declare(): void {
-    const servers = this.#cast.filter((it) => it.type !== "hyphae");
-    const ports = freePorts(servers.length * 2, () => this.#setting.host.random());
+  #writeConfigs(): void {
+    const servers = this.#nodes.filter((it) => it.type !== "hyphae");
+    const ports = freePorts(servers.length * 2, () => this.#environment.host.random());
     const places = servers.map(({ id, networks = ["127.0.0.1"] }, i) => ({
       id,
       address: `${networks[0]}:${ports[2 * i]}`,
@@ -105,7 +105,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
       ]),
       gossip: `127.0.0.1:${ports[2 * i + 1]}`,
     }));
-    for (const { id, type, rack, plugins } of this.#cast) {
+    for (const { id, type, rack, plugins } of this.#nodes) {
       const own = places.find((it) => it.id === id);
       const others = places.filter((it) => it !== own);
       const bindAddress = own?.address ?? false;
@@ -139,7 +139,10 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   async start(ids: readonly string[], role: string): Promise<void> {
     for (const id of ids) {
       const args = ["--role", role, "--config", this.configPath(id)];
-      const child = Child.start([...this.#setting.program, ...args], (it) => this.#heard(id, it));
+      const child = Child.start(
+        [...this.#environment.program, ...args],
+        (it) => this.#handleReport(id, it),
+      );
       this.#children.set(id, child);
       this.#ready.delete(id);
       this.#states.delete(id);
@@ -164,9 +167,9 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   }
 
   /** Stops nodes gracefully, and kills those that take too long. */
-  async stop(ids: readonly string[], patienceMs = stepMs): Promise<void> {
+  async stop(ids: readonly string[], patienceMs = stepTimeoutMs): Promise<void> {
     const running = ids.filter((id) => this.#children.get(id)?.running);
-    using _limit = this.#setting.host.after(patienceMs, () => void this.kill(running));
+    using _limit = this.#environment.host.after(patienceMs, () => void this.kill(running));
     await Promise.all(running.map(async (id) => {
       const child = this.#children.get(id)!;
       await child.finish();
@@ -187,7 +190,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
 
   /** A client of the admin endpoint of a node that is up. */
   async admin(id: string): Promise<AdminClient> {
-    const { host, signal } = this.#setting;
+    const { host, signal } = this.#environment;
     const token = (await readSecret(adminTokenPath(this.stateDir, id)))?.trim();
     return new AdminClient({ address: this.#ready.get(id)!, token }, host, signal);
   }
@@ -197,15 +200,15 @@ export class DemoCluster<State = never> implements AsyncDisposable {
    * the step times out or the signal aborts.
    */
   async until(what: string, condition: () => boolean): Promise<void> {
-    const { host, signal } = this.#setting;
+    const { host, signal } = this.#environment;
     const over = this.#reports.until(() => this.#failure !== undefined || condition(), signal);
-    await atMost(host, stepMs, over, () => {
-      throw new Error(`timed out after ${stepMs / 1000} s waiting until ${what}`);
+    await atMost(host, stepTimeoutMs, over, () => {
+      throw new Error(`timed out after ${stepTimeoutMs / 1000} s waiting until ${what}`);
     });
     if (this.#failure !== undefined) throw new Error(this.#failure);
   }
 
-  #heard(id: string, report: Report): void {
+  #handleReport(id: string, report: Report): void {
     if (report.kind === "ready") this.#ready.set(id, report.admin);
     if (report.kind === "state") this.#states.set(id, report.state as State);
     if (report.kind === "fatal") this.#failure ??= `${id}: ${report.message}`;
@@ -215,8 +218,11 @@ export class DemoCluster<State = never> implements AsyncDisposable {
 
   /** Stops clients first, while servers can still answer their calls. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.stop(this.#cast.filter((it) => it.type === "hyphae").map((it) => it.id), endMs);
-    await this.stop([...this.#children.keys()], endMs);
+    await this.stop(
+      this.#nodes.filter((it) => it.type === "hyphae").map((it) => it.id),
+      exitTimeoutMs,
+    );
+    await this.stop([...this.#children.keys()], exitTimeoutMs);
     await Deno.remove(this.folder, { recursive: true });
   }
 }
@@ -244,7 +250,7 @@ function temporaryRoot(): string {
 }
 
 /** Removes what dead demos left under `root`. Returns the folders removed. */
-export async function clearDead(root: string): Promise<string[]> {
+export async function removeStaleFolders(root: string): Promise<string[]> {
   const removed: string[] = [];
   for await (const { name, isDirectory } of Deno.readDir(root)) {
     const match = /^mycnet-demo-(\d+)-/.exec(name);

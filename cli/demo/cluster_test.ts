@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { clearDead, isAlive, makeFolder } from "./cluster.ts";
+import { isAlive, makeFolder, removeStaleFolders } from "./cluster.ts";
 
 Deno.test("a dead demo's folder is cleared, a live one's and everybody else's are kept", async () => {
   const root = await Deno.makeTempDir();
@@ -12,7 +12,7 @@ Deno.test("a dead demo's folder is cleared, a live one's and everybody else's ar
     Deno.mkdirSync(`${dead}/nodes`, { recursive: true });
     Deno.mkdirSync(`${root}/mycnet-demonstration`);
     const live = makeFolder(root);
-    assert.deepEqual(await clearDead(root), [dead]);
+    assert.deepEqual(await removeStaleFolders(root), [dead]);
     assert.ok(Deno.statSync(live).isDirectory);
     assert.ok(Deno.statSync(`${root}/mycnet-demonstration`).isDirectory);
     assert.equal(Deno.statSync(live).mode! & 0o777, 0o700);

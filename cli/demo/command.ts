@@ -75,7 +75,7 @@ const options = {
 type Context = CommandContext<typeof options>;
 
 /** The demo's display: redrawn in place on a terminal, and otherwise one progress line a second. */
-class Stage implements Disposable {
+class Display implements Disposable {
   readonly #context: Context;
   readonly #live: boolean;
   #shownAt = -Infinity;
@@ -126,7 +126,7 @@ async function runParent(context: Context, demo: DemoRuntime): Promise<number> {
     kept = true;
     if (out.json) out.value({ event: "kept", ...where });
   };
-  const stage = new Stage(context);
+  const stage = new Display(context);
   let verdict;
   try {
     verdict = await runDemo({

@@ -11,12 +11,12 @@
 import { textOf } from "@mycnet/protocols/text";
 import { orAborted } from "../../core/kit/within.ts";
 import { dashboardAddress } from "../commands/dashboard.ts";
-import { DemoCluster, type DemoNode, type DemoSetting } from "./cluster.ts";
-import { Story, type Verdict } from "./story.ts";
+import { DemoCluster, type DemoEnvironment, type DemoNode } from "./cluster.ts";
+import { TimelineRecorder, type Verdict } from "./timeline.ts";
 import type { ViewState } from "./view.ts";
 
 /** A scenario: the nodes of the cluster, and those that are killed. */
-export interface Play {
+export interface DemoScenario {
   readonly title: string;
   readonly cast: readonly DemoNode[];
   /** Servers, by id. */
@@ -26,7 +26,7 @@ export interface Play {
 }
 
 /** One server dies. */
-export const oneServer: Play = {
+export const oneServer: DemoScenario = {
   title: "mycnet demo: five processes, mutual TLS, one kill -9",
   cast: [
     { id: "oak", type: "sclerotia" },
@@ -40,7 +40,7 @@ export const oneServer: Play = {
 };
 
 /** Half of the servers die at once, as they do when a rack loses its power. */
-export const wholeRack: Play = {
+export const wholeRack: DemoScenario = {
   title: "mycnet demo --rack: six servers in two racks, and one rack loses power",
   cast: [
     { id: "oak", type: "sclerotia", rack: "north" },
@@ -60,8 +60,8 @@ const numbers = ["no", "one", "two", "three", "four", "five", "six", "seven"];
 const calmMs = 3000;
 
 /** How the demo is run. */
-export interface DemoOptions extends DemoSetting {
-  readonly play: Play;
+export interface DemoOptions extends DemoEnvironment {
+  readonly play: DemoScenario;
   /** Called at most ten times a second with the state to display. Must not throw. */
   readonly show: (state: ViewState) => void;
   /**
@@ -71,7 +71,7 @@ export interface DemoOptions extends DemoSetting {
 }
 
 /** Kills and restarts the victims in a loop, until a step fails or the signal aborts. */
-async function encores(
+async function killRepeatedly(
   cluster: DemoCluster,
   { host, signal, play: { victims, called } }: DemoOptions,
   say: (status: string) => void,
@@ -90,7 +90,7 @@ async function encores(
 export async function runDemo(options: DemoOptions): Promise<Verdict> {
   const { host, signal, show, keep, play: { title, cast, victims, called } } = options;
   await using cluster = await DemoCluster.create(options, cast);
-  const story = new Story("client");
+  const story = new TimelineRecorder("client");
   cluster.onReport = (id, report) => story.report(id, report);
   let status = "";
   let dashboard: string | undefined;
@@ -136,7 +136,7 @@ export async function runDemo(options: DemoOptions): Promise<Verdict> {
       const { address } = admin;
       say(`kept running at ${address}; keys and tokens in ${cluster.folder}; Ctrl-C ends it`);
       keep({ admin: address, dashboard: dashboard!, folder: cluster.folder });
-      await encores(cluster, options, say).catch(async (error) => {
+      await killRepeatedly(cluster, options, say).catch(async (error) => {
         // A viewer may have removed a victim from the cluster, and wants to see the effect.
         if (!signal.aborted) say(`no more kills: ${textOf(error)}; Ctrl-C ends it`);
         await orAborted(new Promise(() => {}), signal).catch(() => {});

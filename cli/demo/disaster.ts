@@ -14,7 +14,7 @@ import { clusterPaths, nodePaths } from "../../plugins/shared/state_files.ts";
 import { defineService } from "../../core/kit/define_service.ts";
 import type { NetworkEntry } from "../../plugins/spores/kinds.ts";
 import { ofKind } from "../../plugins/spores/registry.ts";
-import { DemoCluster, type DemoSetting, type Drill } from "./cluster.ts";
+import { DemoCluster, type DemoEnvironment, type Drill } from "./cluster.ts";
 
 /** The state that a node reports. */
 interface State {
@@ -28,7 +28,7 @@ interface State {
 }
 
 /** The context of the steps. */
-interface Site extends DemoSetting {
+interface StepContext extends DemoEnvironment {
   readonly cluster: DemoCluster<State>;
   readonly say: (step: string) => void;
 }
@@ -59,7 +59,7 @@ const drill: Drill<State> = {
       type: "rhizomorph",
     }]);
     const site = { ...setting, cluster, say };
-    await liveAndDie(site);
+    await runUntilDisaster(site);
     return await recover(site);
   },
 
@@ -95,13 +95,13 @@ const drill: Drill<State> = {
 };
 export default drill;
 
-async function liveAndDie(site: Site): Promise<void> {
+async function runUntilDisaster(site: StepContext): Promise<void> {
   const { cluster, say } = site;
   const { authorityKey, founder } = clusterPaths(cluster.stateDir);
   await Deno.rename(authorityKey, join(cluster.folder, "ca.key"));
   say("three full nodes and the rhizomorph fern find each other by a seed file alone");
   await start(site, [...lostNodes, "fern"]);
-  await untilWhole(site, lostNodes);
+  await untilConverged(site, lostNodes);
   await run(site, "oak", 'call shop/order ["tea"] --timeout 60s');
   say("tea is ordered");
   await show(site, "oak", "coordination backup backup");
@@ -123,7 +123,7 @@ async function liveAndDie(site: Site): Promise<void> {
   say("fern runs again, at another address");
 }
 
-async function recover(site: Site): Promise<string> {
+async function recover(site: StepContext): Promise<string> {
   const { cluster, say } = site;
   const { authorityKey } = clusterPaths(cluster.stateDir);
   const init = `init --nodes ${newNodes}`;
@@ -139,7 +139,7 @@ async function recover(site: Site): Promise<string> {
   );
   const said = await show(site, "yew", "coordination restore backup --yes");
   await start(site, newNodes.slice(1));
-  await untilWhole(site, newNodes);
+  await untilConverged(site, newNodes);
   await cluster.until("yew has the flag", () => yew()!.isFlagOnDisk);
   say("yew, fir and box form a Raft group, and fern has found them");
   for (const id of lostNodes) {
@@ -158,7 +158,7 @@ async function recover(site: Site): Promise<string> {
 }
 
 /** Starts nodes that know where the seed file is, and nothing else. */
-async function start({ cluster }: Site, ids: readonly string[]): Promise<void> {
+async function start({ cluster }: StepContext, ids: readonly string[]): Promise<void> {
   const anywhere = { bindAddress: "127.0.0.1:0" };
   const plugins = {
     admin: anywhere,
@@ -174,7 +174,7 @@ async function start({ cluster }: Site, ids: readonly string[]): Promise<void> {
 }
 
 /** Waits until the full nodes form a Raft group, and every tier lists them and fern. */
-function untilWhole({ cluster }: Site, full: readonly string[]): Promise<void> {
+function untilConverged({ cluster }: StepContext, full: readonly string[]): Promise<void> {
   const all = [...full, "fern"];
   return cluster.until(
     `${all.join(", ")} are one cluster`,
@@ -186,7 +186,11 @@ function untilWhole({ cluster }: Site, full: readonly string[]): Promise<void> {
 }
 
 /** Runs a mycnet command with a node's configuration. @returns its output. */
-async function run({ cluster, program, signal }: Site, id: string, line: string): Promise<string> {
+async function run(
+  { cluster, program, signal }: StepContext,
+  id: string,
+  line: string,
+): Promise<string> {
   signal.throwIfAborted();
   const [file, ...args] = [
     ...program.slice(0, -1),
@@ -206,7 +210,7 @@ async function run({ cluster, program, signal }: Site, id: string, line: string)
 }
 
 /** Like `run`, and prints the command and its output. */
-async function show(site: Site, id: string, line: string): Promise<string> {
+async function show(site: StepContext, id: string, line: string): Promise<string> {
   const text = await run(site, id, line);
   const shown = text.replaceAll(site.cluster.folder, ".").replace(/^(?=.)/gm, " ".repeat(12));
   site.say(`$ mycnet ${line}\n${shown}`);

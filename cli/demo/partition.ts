@@ -75,8 +75,8 @@ const drill: Drill<State> = {
     await cluster.until("the holder has released the lock", () => !holderOf(few));
     say(`minority  ${holder} releases the lock: its lease may have expired`);
     await cluster.until("the majority has the lock", () => !!holderOf(most));
-    const heir = holderOf(most)!;
-    say(`majority  ${heir} holds the lock with epoch ${of(heir).holds.at(-1)!.epoch}`);
+    const successor = holderOf(most)!;
+    say(`majority  ${successor} holds the lock with epoch ${of(successor).holds.at(-1)!.epoch}`);
     await cluster.until("the majority works", () => byMost().counted > 0 && byMost().runs > 1);
     say(`majority  meanwhile ${byMost().counted} increments, ${byMost().runs} runs of the job`);
     say(`minority  meanwhile ${byFew().counted} increments, ${byFew().runs} runs of the job`);

@@ -7,8 +7,8 @@
  */
 import { MycnetError } from "../../core/kernel/errors.ts";
 
-const lowest = 20_000;
-const beyond = 32_768;
+const firstPort = 20_000;
+const firstEphemeralPort = 32_768;
 const maxTries = 1000;
 
 /**
@@ -20,13 +20,16 @@ export function freePorts(count: number, random: () => number): number[] {
   const listeners: Deno.Listener[] = [];
   try {
     for (let tries = 0; listeners.length < count; tries++) {
-      const port = lowest + Math.floor(random() * (beyond - lowest));
+      const port = firstPort + Math.floor(random() * (firstEphemeralPort - firstPort));
       try {
         listeners.push(Deno.listen({ hostname: "127.0.0.1", port }));
       } catch (error) {
         if (!(error instanceof Deno.errors.AddrInUse)) throw error;
         if (tries < maxTries) continue;
-        throw new MycnetError("address_in_use", `no free port from ${lowest} to ${beyond - 1}`);
+        throw new MycnetError(
+          "address_in_use",
+          `no free port from ${firstPort} to ${firstEphemeralPort - 1}`,
+        );
       }
     }
     return listeners.map((it) => (it.addr as Deno.NetAddr).port);

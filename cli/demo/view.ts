@@ -1,7 +1,7 @@
 /** Renders the demo's state as lines of text, without any I/O. */
 import type { Style } from "../output.ts";
 import type { LoadReport } from "./children.ts";
-import type { TimelineEntry, Verdict } from "./story.ts";
+import type { TimelineEntry, Verdict } from "./timeline.ts";
 
 /** What the view shows. */
 export interface ViewState {

@@ -11,7 +11,7 @@ import { defineService } from "../../core/kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";
 
 /** Sends a report to the parent. Must not throw. */
-export type Tell = (report: Report) => void;
+export type SendReport = (report: Report) => void;
 
 /** The number of calls that the client keeps in flight. */
 const inFlight = 32;
@@ -19,9 +19,9 @@ const inFlight = 32;
 const reportMs = 250;
 
 /** Tells the parent what happens to links and peers until the node ends. */
-function tellEvents(
+function reportEvents(
   node: Node,
-  tell: Tell,
+  tell: SendReport,
   heard: (type: string, about: string) => void,
 ): Promise<void> {
   const events = node.events({ capacity: 4096 });
@@ -36,14 +36,18 @@ function tellEvents(
 }
 
 /** Serves until `signal` aborts. */
-export async function serveQuotes(node: Node, tell: Tell, signal: AbortSignal): Promise<void> {
+export async function serveQuotes(
+  node: Node,
+  tell: SendReport,
+  signal: AbortSignal,
+): Promise<void> {
   await using _serving = node.serve(quotes, {
     quote: ({ symbol, quantity }) => ({
       node: node.id,
       total: Math.round(priceOf(symbol) * quantity * 100) / 100,
     }),
   });
-  const events = tellEvents(node, tell, () => {});
+  const events = reportEvents(node, tell, () => {});
   tell({ kind: "ready", node: node.id, admin: node.adminAddress });
   await untilAborted(signal);
   await node.stop("the demo is over");
@@ -54,7 +58,7 @@ export async function serveQuotes(node: Node, tell: Tell, signal: AbortSignal): 
 export async function callQuotes(
   node: Node,
   host: Host,
-  tell: Tell,
+  tell: SendReport,
   signal: AbortSignal,
 ): Promise<void> {
   const client = node.client(quotes);
@@ -65,7 +69,7 @@ export async function callQuotes(
   let made = 0, answered = 0, retried = 0, failed = 0;
   let firstFailure: string | undefined;
 
-  const events = tellEvents(node, tell, (type, about) => {
+  const events = reportEvents(node, tell, (type, about) => {
     if (type === "call_retried") retried++;
     if (type === "node_failed") lost.set(about, { rerouted: false });
   });

@@ -18,12 +18,12 @@ import { authorityHash, parsePem } from "../../plugins/shared/certificates/crede
 import type { CliRuntime } from "../runtime.ts";
 
 /** The timeout for a response, in ms. The peer may be signing for many joiners at once. */
-const answerMs = 30_000;
+const responseTimeoutMs = 30_000;
 /** The connect timeout, in ms. */
-const dialMs = 5000;
+const dialTimeoutMs = 5000;
 
 /** The identity that a joiner asks for. */
-export interface Wish {
+export interface RequestedIdentity {
   readonly id: string;
   /** Whether to refuse any other id. */
   readonly exact: boolean;
@@ -43,7 +43,7 @@ export interface JoinSession extends Disposable {
 }
 
 /** The dependencies of a join request. */
-export interface Asker {
+export interface JoinDependencies {
   readonly runtime: Pick<CliRuntime, "host" | "dialToJoin">;
   readonly signal: AbortSignal;
 }
@@ -53,7 +53,11 @@ export interface Asker {
  * @throws with the code of the refusal, `identity_invalid` if the peer is not of the token's
  * cluster, or the error of the last address (`unreachable`, `timeout`, `link_lost`).
  */
-export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Promise<JoinSession> {
+export async function askToJoin(
+  token: JoinToken,
+  wish: RequestedIdentity,
+  asker: JoinDependencies,
+): Promise<JoinSession> {
   let failure: unknown;
   for (const address of token.addresses) {
     try {
@@ -61,14 +65,14 @@ export async function askToJoin(token: JoinToken, wish: Wish, asker: Asker): Pro
     } catch (error) {
       asker.signal.throwIfAborted();
       failure = error;
-      if (!mayPass(error)) throw error;
+      if (!isTransient(error)) throw error;
     }
   }
   throw failure;
 }
 
 /** Whether an error may not recur at another address or on a retry. */
-export function mayPass(error: unknown): boolean {
+export function isTransient(error: unknown): boolean {
   const codes: readonly unknown[] = [
     "unreachable",
     "timeout",
@@ -82,11 +86,11 @@ export function mayPass(error: unknown): boolean {
 async function askAt(
   address: string,
   token: JoinToken,
-  wish: Wish,
-  { runtime: { host, dialToJoin }, signal }: Asker,
+  wish: RequestedIdentity,
+  { runtime: { host, dialToJoin }, signal }: JoinDependencies,
 ): Promise<JoinSession> {
-  const options = { host, address, signal, timeoutMs: dialMs };
-  const limits = { host, address, signal, timeoutMs: answerMs };
+  const options = { host, address, signal, timeoutMs: dialTimeoutMs };
+  const limits = { host, address, signal, timeoutMs: responseTimeoutMs };
   const stranger = new JoinConversation(await dialToJoin(options), limits);
   let root: X509Certificate;
   try {

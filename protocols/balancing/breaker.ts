@@ -71,9 +71,9 @@ export class Breaker {
   readonly #spread: number;
   #state: "closed" | "open" | "half_open" = "closed";
   /** Consecutive failures while closed; consecutive successes while half-open. */
-  #inRow = 0;
+  #consecutive = 0;
   #untilMs = 0;
-  #trying = false;
+  #trialInFlight = false;
 
   /**
    * Creates a closed breaker.
@@ -92,7 +92,7 @@ export class Breaker {
   /** True if it has had enough failures to open, but too many others are open already. */
   get isOverLimit(): boolean {
     const { failureThreshold, maxOpenShare } = this.#group.config;
-    return this.#state === "closed" && this.#inRow >= failureThreshold && maxOpenShare > 0;
+    return this.#state === "closed" && this.#consecutive >= failureThreshold && maxOpenShare > 0;
   }
 
   /** Whether the breaker admits a call now. */
@@ -100,26 +100,26 @@ export class Breaker {
     if (this.#state === "closed") return true;
     if (this.#state === "open" && nowMs >= this.#untilMs) {
       this.#state = "half_open";
-      this.#inRow = 0;
-      this.#trying = false;
+      this.#consecutive = 0;
+      this.#trialInFlight = false;
     }
     // If servers have left, more breakers may be open than the limit allows.
     if (this.#group.open > this.#group.mostOpen) return true;
-    return this.#state === "half_open" && !this.#trying;
+    return this.#state === "half_open" && !this.#trialInFlight;
   }
 
   /** Records a call. Returns true if no other call is admitted until this one completes. */
   asked(): boolean {
-    this.#trying = this.#state === "half_open";
-    return this.#trying;
+    this.#trialInFlight = this.#state === "half_open";
+    return this.#trialInFlight;
   }
 
   /** Records a success. Returns true if other calls may be admitted now. */
   answered(): boolean {
-    if (this.#state === "closed") this.#inRow = 0;
+    if (this.#state === "closed") this.#consecutive = 0;
     if (this.#state !== "half_open") return false;
-    this.#trying = false;
-    if (++this.#inRow >= this.#group.config.successThreshold) this.close();
+    this.#trialInFlight = false;
+    if (++this.#consecutive >= this.#group.config.successThreshold) this.close();
     return true;
   }
 
@@ -128,7 +128,7 @@ export class Breaker {
     if (this.#state === "open") return false;
     const { failureThreshold, timeoutMs } = this.#group.config;
     if (this.#state === "closed") {
-      if (++this.#inRow < failureThreshold || this.#group.open >= this.#group.mostOpen) {
+      if (++this.#consecutive < failureThreshold || this.#group.open >= this.#group.mostOpen) {
         return false;
       }
       this.#group.open++;
@@ -143,8 +143,8 @@ export class Breaker {
    * admitted now.
    */
   unanswered(): boolean {
-    const tried = this.#trying;
-    this.#trying = false;
+    const tried = this.#trialInFlight;
+    this.#trialInFlight = false;
     return tried;
   }
 
@@ -152,7 +152,7 @@ export class Breaker {
   close(): void {
     if (this.#state !== "closed") this.#group.open--;
     this.#state = "closed";
-    this.#inRow = 0;
-    this.#trying = false;
+    this.#consecutive = 0;
+    this.#trialInFlight = false;
   }
 }

@@ -71,10 +71,10 @@ const roundTripStepMs = 5;
 /**
  * Bounds the rejection sampling by weight, which would be slow if nearly all servers were light.
  */
-const mostDraws = 8;
+const maxDraws = 8;
 
 /** A server that costs 1. */
-const unit: Choosable = {
+const unitCostServer: Choosable = {
   inFlight: 0,
   latencyMs: 1,
   load: 0,
@@ -86,7 +86,7 @@ const unit: Choosable = {
 /** Returns the cost of one more request. Costs are only meaningful relative to each other. */
 export function costOf(server: Choosable, exponents: Exponents): number {
   if (isUnknown(server, exponents)) return server.inFlight * unknownCost;
-  return costBeside(server, unit, exponents, true);
+  return costRatio(server, unitCostServer, exponents, true);
 }
 
 function isUnknown(server: Choosable, exponents: Exponents): boolean {
@@ -94,7 +94,7 @@ function isUnknown(server: Choosable, exponents: Exponents): boolean {
 }
 
 /** Returns cost(a) / cost(b), which needs half as many exponentiations as computing both costs. */
-function costBeside(a: Choosable, b: Choosable, exponents: Exponents, byLatency: boolean): number {
+function costRatio(a: Choosable, b: Choosable, exponents: Exponents, byLatency: boolean): number {
   const { connections, latency, load, distance, roundTrip = 0, bandwidth } = exponents;
   const queueA = 1 + a.inFlight / weightOf(a, exponents);
   let times = power(queueA / (1 + b.inFlight / weightOf(b, exponents)), connections);
@@ -133,11 +133,14 @@ export function cheaperOfTwo(
   if (isUnknown(one, exponents) || isUnknown(two, exponents)) {
     return costOf(two, exponents) < costOf(one, exponents) ? other : index;
   }
-  return costBeside(two, one, exponents, !alike(one, two)) < 1 ? other : index;
+  return costRatio(two, one, exponents, !similarLatency(one, two)) < 1 ? other : index;
 }
 
 /** True if the difference between two latencies is noise. */
-function alike({ latencyMs: oneMs }: Choosable, { latencyMs: otherMs }: Choosable): boolean {
+function similarLatency(
+  { latencyMs: oneMs }: Choosable,
+  { latencyMs: otherMs }: Choosable,
+): boolean {
   return Math.abs(oneMs - otherMs) < 0.5 * Math.min(oneMs, otherMs) + 0.25;
 }
 
@@ -150,7 +153,7 @@ function draw(
 ): number {
   const count = except < 0 ? servers.length : servers.length - 1;
   let index = 0;
-  for (let draws = 0; draws < mostDraws; draws++) {
+  for (let draws = 0; draws < maxDraws; draws++) {
     index = Math.floor(random() * count);
     if (except >= 0 && index >= except) index++;
     const weight = weightOf(servers[index], exponents);

@@ -21,11 +21,11 @@
 /** The minimum weight of a sample above the average. */
 const peakWeight = 0.3;
 /** The number of responses before the latency is known. */
-const firstAnswers = 3;
+const warmupSamples = 3;
 /** The minimum sample. The clock does not advance within one turn of the event loop. */
-const leastMs = 0.01;
+const minSampleMs = 0.01;
 /** The minimum latency recorded for a failure. */
-const leastFailureMs = 1;
+const minFailureMs = 1;
 
 /** A peak-sensitive exponentially weighted moving average of one server's latency. */
 export class PeakEwma {
@@ -44,12 +44,12 @@ export class PeakEwma {
 
   /** Returns the average at `nowMs`; 0 if unknown. */
   at(nowMs: number): number {
-    return this.#answers < firstAnswers ? 0 : this.#valueMs * this.#kept(nowMs);
+    return this.#answers < warmupSamples ? 0 : this.#valueMs * this.#kept(nowMs);
   }
 
   /** Records a response that took `ms`. Returns the new average. */
   answered(ms: number, nowMs: number): number {
-    if (this.#answers < firstAnswers) {
+    if (this.#answers < warmupSamples) {
       const fastest = this.#answers++ === 0 ? ms : Math.min(ms, this.#valueMs);
       this.#note(fastest, nowMs);
       return this.at(nowMs);
@@ -65,8 +65,8 @@ export class PeakEwma {
    */
   failed(ms: number, patienceMs: number, nowMs: number): number {
     const doubled = Math.min(2 * this.at(nowMs), patienceMs);
-    this.#answers = firstAnswers;
-    return this.#note(Math.max(doubled, ms, leastFailureMs), nowMs);
+    this.#answers = warmupSamples;
+    return this.#note(Math.max(doubled, ms, minFailureMs), nowMs);
   }
 
   /** Resets the average. */
@@ -82,7 +82,7 @@ export class PeakEwma {
   }
 
   #note(valueMs: number, nowMs: number): number {
-    this.#valueMs = Math.max(valueMs, leastMs);
+    this.#valueMs = Math.max(valueMs, minSampleMs);
     this.#atMs = nowMs;
     return this.#valueMs;
   }

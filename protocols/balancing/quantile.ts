@@ -7,27 +7,27 @@
  */
 
 /** The estimated quantile. */
-const share = 0.95;
+const quantile = 0.95;
 /** The maximum relative change per sample. */
 const step = 0.1;
 /** The number of samples before there is an estimate. */
-const leastSeen = 20;
+const minSamples = 20;
 
 /** A streaming estimate of a high latency quantile, in constant memory. */
 export class UsualTime {
   #ms = 0;
-  #seen = 0;
+  #samples = 0;
 
   /** The estimate in ms; undefined until there are enough samples. */
   get ms(): number | undefined {
-    return this.#seen < leastSeen ? undefined : this.#ms;
+    return this.#samples < minSamples ? undefined : this.#ms;
   }
 
   /** Records a response that took at least `ms`. */
   record(ms: number): void {
-    if (this.#seen < leastSeen) {
-      this.#seen++;
+    if (this.#samples < minSamples) {
+      this.#samples++;
       this.#ms = Math.max(this.#ms, ms);
-    } else this.#ms *= ms > this.#ms ? 1 + step * share : 1 - step * (1 - share);
+    } else this.#ms *= ms > this.#ms ? 1 + step * quantile : 1 - step * (1 - quantile);
   }
 }

@@ -15,7 +15,7 @@ export interface Rate {
 }
 
 /** The minimum number of tracked callers that triggers a sweep of idle ones. */
-const leastSweep = 1000;
+const minSweepSize = 1000;
 
 /** A per-caller rate limiter that uses the generic cell rate algorithm (GCRA). */
 export class RateLimiter {
@@ -25,7 +25,7 @@ export class RateLimiter {
   readonly #aheadMs: number;
   /** The theoretical arrival time of each caller. */
   readonly #spread = new Map<string, number>();
-  #sweepAt = leastSweep;
+  #sweepAt = minSweepSize;
 
   /** Creates a limiter. */
   constructor(rate: Rate) {
@@ -50,6 +50,6 @@ export class RateLimiter {
     for (const [caller, untilMs] of this.#spread) {
       if (untilMs <= nowMs) this.#spread.delete(caller);
     }
-    this.#sweepAt = Math.max(leastSweep, 2 * this.#spread.size);
+    this.#sweepAt = Math.max(minSweepSize, 2 * this.#spread.size);
   }
 }

@@ -64,9 +64,9 @@ export interface Keeper {
 
 /** As many as in Redis Cluster: enough for a thousand servers, in 32 KiB. */
 const slots = 2 ** 14;
-const nobody = 0xffff;
+const noOwner = 0xffff;
 /** The number of full servers to try before falling back to the key's first owner. */
-const mostTried = 16;
+const maxTried = 16;
 
 /**
  * Consistent hashing with bounded loads (Mirrokni, Thorup and Zadimoghaddam, 2016).
@@ -84,7 +84,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
   readonly #bound: number;
   readonly #leastBound: number;
   readonly #share: (server: T) => number;
-  readonly #owners = new Uint16Array(slots).fill(nobody);
+  readonly #owners = new Uint16Array(slots).fill(noOwner);
   #servers: readonly Keeper[] = [];
   #hashes = new Uint32Array(0);
   #shares = new Float64Array(0);
@@ -118,7 +118,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
     const first = this.#owner(hash % slots);
     let owner = first;
     for (let tried = 1; owner === busy || this.#full(servers[owner]); tried++) {
-      if (tried === mostTried) return first;
+      if (tried === maxTried) return first;
       hash = mix(hash + tried);
       owner = this.#owner(hash % slots);
     }
@@ -131,7 +131,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
 
   #owner(slot: number): number {
     const known = this.#owners[slot];
-    if (known !== nobody) return known;
+    if (known !== noOwner) return known;
     let best = 0;
     let highest = -1;
     for (let index = 0; index < this.#hashes.length; index++) {
@@ -165,6 +165,6 @@ export class AffinityTable<T extends Keeper = Keeper> {
     if (servers.length === before.length && servers.every(stays)) return;
     this.#shares = Float64Array.from(servers, this.#share);
     this.#hashes = Uint32Array.from(servers, ({ id }) => hashText(id));
-    this.#owners.fill(nobody);
+    this.#owners.fill(noOwner);
   }
 }

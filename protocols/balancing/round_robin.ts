@@ -17,7 +17,7 @@ export interface TurnTaker {
 /** The maximum rounds to search for one selection, in case all shares are small. */
 const idleRounds = 16;
 /** The golden ratio's fractional part. It staggers servers with equal shares across rounds. */
-const golden = 0.618033988749895;
+const goldenFraction = 0.618033988749895;
 
 /** Weighted round robin that keeps its position when servers join or leave. */
 export class RoundRobin<T extends TurnTaker> {
@@ -41,7 +41,7 @@ export class RoundRobin<T extends TurnTaker> {
   next(servers: readonly T[]): number {
     let index = servers[this.#index]?.id === this.#last
       ? this.#index
-      : upTo(servers, this.#last) - 1;
+      : countUpTo(servers, this.#last) - 1;
     const most = idleRounds * servers.length;
     for (let passed = 0; passed < most; passed++) {
       index++;
@@ -58,13 +58,13 @@ export class RoundRobin<T extends TurnTaker> {
 
   #takes(share: number, index: number): boolean {
     if (share >= 1) return true;
-    const before = this.#round * share + (index * golden) % 1;
+    const before = this.#round * share + (index * goldenFraction) % 1;
     return Math.floor(before + share) > Math.floor(before);
   }
 }
 
 /** Returns the number of servers whose id is at most `id`, by binary search. */
-function upTo(servers: readonly TurnTaker[], id: string): number {
+function countUpTo(servers: readonly TurnTaker[], id: string): number {
   let low = 0;
   let high = servers.length;
   while (low < high) {

@@ -17,14 +17,14 @@ import { priorities, type Priority, Turns } from "../frame/mod.ts";
 /** The time that a caller may use per round, in ms. */
 const quantumMs = 1;
 /** Caps a caller's deficit, so that one long item does not starve its later ones. */
-const mostOwedMs = 100;
+const maxDeficitMs = 100;
 
 /** A handle to work that is or was queued. */
 export class WorkItem<T> {
   /** The queued work. */
   readonly work: T;
   /** @internal */
-  readonly line: Line<T>;
+  readonly line: CallerQueue<T>;
   /** @internal */
   waits = true;
   /** @internal */
@@ -33,7 +33,7 @@ export class WorkItem<T> {
   after: WorkItem<T> | undefined;
 
   /** @internal */
-  constructor(work: T, line: Line<T>) {
+  constructor(work: T, line: CallerQueue<T>) {
     this.work = work;
     this.line = line;
     this.before = line.newest;
@@ -41,7 +41,7 @@ export class WorkItem<T> {
 }
 
 /** The items of one caller at one priority, as a linked list from oldest to newest. */
-interface Line<T> {
+interface CallerQueue<T> {
   readonly lane: number;
   readonly caller: string;
   oldest: WorkItem<T> | undefined;
@@ -57,7 +57,7 @@ interface Line<T> {
  */
 export class WorkQueue<T> {
   /** The queues by priority and caller. The first caller of each map is served next. */
-  readonly #lanes: readonly Map<string, Line<T>>[] = priorities.map(() => new Map());
+  readonly #lanes: readonly Map<string, CallerQueue<T>>[] = priorities.map(() => new Map());
   readonly #turns: Turns = new Turns(quantumMs);
   readonly #waits = (lane: number): boolean => this.#lanes[lane]!.size > 0;
   #size = 0;
@@ -96,7 +96,7 @@ export class WorkQueue<T> {
   /** Records the time, in ms, that a dequeued item took to finish or to become asynchronous. */
   took(item: WorkItem<T>, ms: number): void {
     const { line } = item;
-    line.leftMs = Math.max(-mostOwedMs, line.leftMs - ms);
+    line.leftMs = Math.max(-maxDeficitMs, line.leftMs - ms);
     if (this.#size === 0) this.#turns.reset();
     else this.#turns.took(line.lane, ms);
   }
@@ -134,7 +134,7 @@ export class WorkQueue<T> {
   }
 
   /** Returns the queue of the caller to serve next. */
-  #turnOf(lines: Map<string, Line<T>>): Line<T> {
+  #turnOf(lines: Map<string, CallerQueue<T>>): CallerQueue<T> {
     for (const [caller, line] of lines) {
       if (line.leftMs > 0 || lines.size === 1) return line;
       line.leftMs += quantumMs;

@@ -45,19 +45,19 @@ export const codecLimits = {
 } as const;
 
 // An encoder reuses its buffer unless it has grown beyond this size.
-const keptBytes = 256 * 1024;
+const maxRetainedBytes = 256 * 1024;
 
 let extensionDepth = 0;
 const codec = extensions({
-  encode: (value) => deeper(() => encoder.encode(marked(value, codecLimits.depth))),
-  decode: (bytes) => deeper(() => decodeInner(bytes)),
+  encode: (value) => withDepthLimit(() => encoder.encode(marked(value, codecLimits.depth))),
+  decode: (bytes) => withDepthLimit(() => decodeInner(bytes)),
 });
 let encoder = newEncoder();
 const decoder = new Decoder({ extensionCodec: codec });
 const plainEncoder = new PlainEncoder(
   (value) => encoder.encodeSharedRef(marked(value, codecLimits.depth)),
   codecLimits.depth,
-  keptBytes,
+  maxRetainedBytes,
 );
 const plainDecoder = new PlainDecoder(decodeInner, codecLimits.depth);
 
@@ -101,7 +101,7 @@ export function defined<T>(record: T): T {
 function encodeRest(value: unknown, name: string): Uint8Array<ArrayBuffer> {
   try {
     const bytes = encoder.encodeSharedRef(marked(value, codecLimits.depth));
-    if (bytes.length > keptBytes) encoder = newEncoder();
+    if (bytes.length > maxRetainedBytes) encoder = newEncoder();
     return bytes;
   } catch (error) {
     throw new CodecError(findUnencodable(value, name, 0) ?? `${name}: ${messageOf(error)}`);
@@ -173,7 +173,7 @@ function newEncoder(): Encoder {
 }
 
 /** Runs a nested encode or decode, limiting the recursion of extensions. */
-function deeper<T>(run: () => T): T {
+function withDepthLimit<T>(run: () => T): T {
   if (extensionDepth >= codecLimits.extensionDepth) throw new CodecError(tooManyExtensions);
   extensionDepth++;
   try {
@@ -216,7 +216,7 @@ function findUnencodable(value: unknown, path: string, depth: number): string | 
   if (value instanceof Map) {
     return first(
       [...value].flatMap(([key, item]) =>
-        [[`.key(${shown(key)})`, key], [`.get(${shown(key)})`, item]] as const
+        [[`.key(${formatKey(key)})`, key], [`.get(${formatKey(key)})`, item]] as const
       ),
     );
   }
@@ -235,7 +235,7 @@ function keyStep(key: string): string {
   return /^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key.slice(0, 40))}]`;
 }
 
-function shown(key: unknown): string {
+function formatKey(key: unknown): string {
   return typeof key === "string" ? JSON.stringify(key.slice(0, 40)) : typeof key;
 }
 

@@ -12,9 +12,9 @@ export type EncodeRest = (value: unknown) => Uint8Array;
 /** Nested too deeply; the codec finds out where. */
 const tooDeep = new Error("nested too deeply");
 
-const firstBytes = 4096;
+const initialBytes = 4096;
 /** Longer strings are faster in the library, which uses the platform's encoder. */
-const longestWritten = 96;
+const maxInlineEncodeLength = 96;
 const { charCodeAt } = String.prototype;
 
 /**
@@ -28,7 +28,7 @@ export class PlainEncoder {
   readonly #rest: EncodeRest;
   readonly #maxDepth: number;
   readonly #keptBytes: number;
-  #buffer = new ArrayBuffer(firstBytes);
+  #buffer = new ArrayBuffer(initialBytes);
   #bytes = new Uint8Array(this.#buffer);
   #view = new DataView(this.#buffer);
   #at = 0;
@@ -56,7 +56,7 @@ export class PlainEncoder {
       this.#value(value, 0);
       const bytes = new Uint8Array(this.#buffer, 0, this.#at);
       if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
-      this.#renew(firstBytes); // Handing over a large buffer is cheaper than copying it.
+      this.#renew(initialBytes); // Handing over a large buffer is cheaper than copying it.
       return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
     } finally {
       this.#entered = false;
@@ -111,7 +111,7 @@ export class PlainEncoder {
     let count = 0;
     for (const key in value) {
       count++;
-      if (key === "__proto__") throw unreadable;
+      if (key === "__proto__") throw needsSlowPath;
       this.#text(key);
       this.#value(value[key], depth + 1);
     }
@@ -154,7 +154,7 @@ export class PlainEncoder {
     // of `length` and `charCodeAt` per character, unless it knows the value's type and the
     // function.
     const { length } = `${text}`;
-    if (length > longestWritten) return this.#other(text);
+    if (length > maxInlineEncodeLength) return this.#other(text);
     this.#reserve(2 + length);
     const bytes = this.#bytes;
     let at = this.#at;
@@ -274,14 +274,14 @@ function everyObjectHasKeys(): boolean {
 const scratch = new DataView(new ArrayBuffer(8));
 const scratchBytes = new Uint8Array(scratch.buffer);
 /** Longer strings are faster in the library, which uses the platform's decoder. */
-const longestRead = 200;
+const maxInlineDecodeLength = 200;
 /** The size of the key cache, a power of two. */
 const slots = 512;
 /** The maximum length of a fixstr, in bytes. */
-const longestKey = 31;
+const maxKeyBytes = 31;
 
 /** Signals that the slow path is needed. It is shared, since capturing a stack is expensive. */
-const unreadable = new Error("not plain, or not well-formed");
+const needsSlowPath = new Error("not plain, or not well-formed");
 
 /** Decodes one value that is not plain. Throws if it is malformed. */
 export type DecodeRest = (bytes: Uint8Array) => unknown;
@@ -300,7 +300,7 @@ export class PlainDecoder {
   readonly #maxDepth: number;
   /** Cached keys. Their bytes are stored too, since bytes compare faster than characters. */
   readonly #keys: string[] = new Array(slots).fill("");
-  readonly #keyBytes = new Uint8Array(slots * longestKey);
+  readonly #keyBytes = new Uint8Array(slots * maxKeyBytes);
   #bytes: Uint8Array = scratchBytes;
   #views = false;
   #at = 0;
@@ -322,12 +322,12 @@ export class PlainDecoder {
     this.#at = 0;
     this.#end = bytes.length;
     const value = this.#value(0);
-    if (this.#at !== this.#end) throw unreadable;
+    if (this.#at !== this.#end) throw needsSlowPath;
     return value;
   }
 
   #value(depth: number): unknown {
-    if (this.#at >= this.#end) throw unreadable;
+    if (this.#at >= this.#end) throw needsSlowPath;
     const head = this.#bytes[this.#at++]!;
     if (head < 0x80) return head;
     if (head < 0x90) return this.#map(head & 0x0f, depth);
@@ -386,7 +386,7 @@ export class PlainDecoder {
         return this.#other(0, 1 << (head - 0xd4), 1);
       case 0xd9: {
         const length = this.#uint(1);
-        return length > longestRead ? this.#other(1, length, 0) : this.#text(length);
+        return length > maxInlineDecodeLength ? this.#other(1, length, 0) : this.#text(length);
       }
       case 0xda:
         return this.#other(2, this.#uint(2), 0);
@@ -401,7 +401,7 @@ export class PlainDecoder {
       case 0xdf:
         return this.#map(this.#uint(4), depth);
       default:
-        throw unreadable;
+        throw needsSlowPath;
     }
   }
 
@@ -426,27 +426,27 @@ export class PlainDecoder {
 
   /** Throws if a container announces more values than there are bytes, or is nested too deeply. */
   #mayHold(count: number, values: number, depth: number): void {
-    if (values > this.#end - this.#at || count > 0 && depth >= this.#maxDepth) throw unreadable;
+    if (values > this.#end - this.#at || count > 0 && depth >= this.#maxDepth) throw needsSlowPath;
   }
 
   /** Reads a key, which must be a fixstr other than `__proto__`. */
   #key(): string {
     const bytes = this.#bytes;
     const head = bytes[this.#at++]!;
-    if (!(head >= 0xa0 && head < 0xc0)) throw unreadable;
+    if (!(head >= 0xa0 && head < 0xc0)) throw needsSlowPath;
     const length = head & 0x1f;
     const start = this.#skip(length);
     const slot = slotOf(bytes, start, length);
     const known = this.#keys[slot]!;
     const knownBytes = this.#keyBytes;
-    const at = slot * longestKey;
+    const at = slot * maxKeyBytes;
     if (known.length === length) {
       let i = 0;
       while (i < length && knownBytes[at + i] === bytes[start + i]) i++;
       if (i === length) return known;
     }
     const key = textOf(bytes, start, length);
-    if (key === "__proto__") throw unreadable;
+    if (key === "__proto__") throw needsSlowPath;
     // Only ASCII keys are cached, since the lookup compares a string's length with a byte count.
     if (key.length === length) {
       this.#keys[slot] = key;
@@ -497,7 +497,7 @@ export class PlainDecoder {
   /** Skips `length` bytes and returns their offset. Throws if the input is too short. */
   #skip(length: number): number {
     const start = this.#at;
-    if (length > this.#end - start) throw unreadable;
+    if (length > this.#end - start) throw needsSlowPath;
     this.#at = start + length;
     return start;
   }

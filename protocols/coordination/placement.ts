@@ -102,7 +102,7 @@ export function nextMembers(
   const isSame = next.length === members.length &&
     next.every(({ id, votes }) => members.some((it) => it.id === id && it.votes === votes));
   if (!isSame) return next;
-  return rebalanced(members) ?? (isConfigured ? reduced(members, wanted) : undefined);
+  return rebalanced(members) ?? (isConfigured ? withFewerVoters(members, wanted) : undefined);
 }
 
 /**
@@ -147,7 +147,10 @@ function canSpread(members: readonly VoterPlace[], count: number): boolean {
 }
 
 /** Takes votes from a healthy group, if only a smaller one survives the loss of any datacenter. */
-function reduced(members: readonly PlacedMember[], count: number): PlacedMember[] | undefined {
+function withFewerVoters(
+  members: readonly PlacedMember[],
+  count: number,
+): PlacedMember[] | undefined {
   const voters = members.filter((it) => it.votes);
   if (count >= voters.length || !voters.every((it) => it.isCaughtUp)) return undefined;
   if (canSpread(voters, voters.length) || !canSpread(voters, count)) return undefined;

@@ -104,7 +104,7 @@ export interface CoordinationSnapshot extends CoordinationOrigin {
 const overheadBytes = 200;
 
 /** A byte quota in which each holder may use at most as much as remains free. */
-class Room {
+class ByteQuota {
   readonly #held = new Map<string, number>();
   #free: number;
 
@@ -136,11 +136,11 @@ export class CoordinationState {
   readonly #sorted = new Map<string, SortedKeys>();
   readonly #sessions = new Map<number, OpenSession>();
   /** The quota of persistent entries, by table. */
-  readonly #staying = new Room(coordinationLimits.stateBytes);
+  readonly #persistentQuota = new ByteQuota(coordinationLimits.stateBytes);
   /**
    * The quota of bound entries, by owner. It is separate, so that full stores cannot block locks.
    */
-  readonly #bound = new Room(coordinationLimits.boundBytes);
+  readonly #bound = new ByteQuota(coordinationLimits.boundBytes);
   /** How many sessions each owner has. */
   readonly #owners = new Map<string, number>();
 
@@ -322,13 +322,13 @@ export class CoordinationState {
       else staying += entrySize(write);
     }
     const fits = this.#bound.fits(owner, bound) &&
-      writes.every(({ table }) => this.#staying.fits(table, staying));
+      writes.every(({ table }) => this.#persistentQuota.fits(table, staying));
     return fits ? undefined : "full";
   }
 
   #count({ table, session }: TableEntry, bytes: number): void {
     this.#bytes += bytes;
-    if (session === 0) this.#staying.take(table, bytes);
+    if (session === 0) this.#persistentQuota.take(table, bytes);
     else this.#bound.take(this.#sessions.get(session)!.owner, bytes);
   }
 

@@ -195,7 +195,7 @@ export interface DeprecatedSenderMembers {
 }
 
 /** The maximum number of senders examined for one eviction. */
-const mostLookedAt = 64;
+const maxEvictionScan = 64;
 
 /** The volatile channels of all senders. */
 export class Senders {
@@ -258,7 +258,7 @@ export class Senders {
         this.#byId.delete(id);
         return;
       }
-      if (++looked === mostLookedAt) return;
+      if (++looked === maxEvictionScan) return;
     }
   }
 }

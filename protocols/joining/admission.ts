@@ -38,7 +38,7 @@ export type Admission =
   | { readonly ok: true; readonly id: string }
   | { readonly ok: false; readonly message: string; readonly remedy: string };
 
-const another = "Create a new token with `mycnet invite` on a full node of the cluster.";
+const newTokenRemedy = "Create a new token with `mycnet invite` on a full node of the cluster.";
 
 /**
  * Decides whether to admit a node whose secret and proof of possession are already verified.
@@ -50,7 +50,11 @@ export function admit(
   bearer: Bearer,
   nowMs: number,
 ): Admission {
-  const no = (message: string, remedy = another): Admission => ({ ok: false, message, remedy });
+  const no = (message: string, remedy = newTokenRemedy): Admission => ({
+    ok: false,
+    message,
+    remedy,
+  });
   const { type, node, uses, expiresAt, revoked } = invitation;
   if (revoked) return no("the token was revoked");
   if (nowMs >= expiresAt) {
@@ -71,7 +75,7 @@ export function admit(
       uses === 1
         ? "the token has already been used by another machine"
         : `the token has already been used by ${uses} machines, which is its limit`,
-      `${another} If that use was unexpected, revoke the token. \`mycnet invite --list\` ` +
+      `${newTokenRemedy} If that use was unexpected, revoke the token. \`mycnet invite --list\` ` +
         "shows who used it.",
     );
   }
@@ -91,7 +95,7 @@ export const maxGuesses = 10;
 /** The window in which wrong secrets are counted, in ms. */
 export const guessesMs = 60_000;
 /** The maximum number of tracked addresses. */
-const maxGuessers = 10_000;
+const maxTrackedAddresses = 10_000;
 
 /**
  * Rate-limits wrong secrets by address. After {@linkcode maxGuesses}, an address is blocked until
@@ -115,7 +119,7 @@ export class Guesses {
     const count = (this.#byAddress.get(address)?.count ?? 0) + 1;
     this.#byAddress.delete(address);
     this.#byAddress.set(address, { count, atMs: nowMs });
-    if (this.#byAddress.size > maxGuessers) {
+    if (this.#byAddress.size > maxTrackedAddresses) {
       this.#byAddress.delete(this.#byAddress.keys().next().value!);
     }
   }

@@ -20,7 +20,7 @@ import {
 
 const { headBytes, payloadBytes } = pageLimits;
 /** The maximum number of full-size buffers pooled for reuse. */
-const keptBuffers = 256;
+const maxPooledBuffers = 256;
 
 /** The memory cost of buffering a chunk: its buffer plus object overhead. */
 const costOf = ({ length }: ChunkHead) => 512 + (length > payloadBytes / 2 ? payloadBytes : length);
@@ -110,7 +110,7 @@ export class PageReceiver {
       throw new RangeError("the chunks of a checkpoint contradict each other");
     }
     const attachment = count === 0 ? undefined : attachmentOf(chunks);
-    const kept = Math.min(keptBuffers, this.#memory.length / payloadBytes);
+    const kept = Math.min(maxPooledBuffers, this.#memory.length / payloadBytes);
     for (const { head, payload } of chunks) {
       this.#held.delete(this.#next++);
       this.#heldBytes -= costOf(head);

@@ -42,15 +42,15 @@ export function withBackup<R extends MemoryRoles>(
 }
 
 /**
- * Returns the roles after the backup `heir` is promoted.
+ * Returns the roles after the backup `successor` is promoted.
  * @param swap true to make the old primary the backup.
  */
 export function takenOver<R extends MemoryRoles>(
   record: R,
-  heir: string,
+  successor: string,
   swap = false,
 ): R | undefined {
   const { epoch, primary, backup } = record;
-  if (backup?.id !== heir) return undefined;
+  if (backup?.id !== successor) return undefined;
   return { ...record, epoch: epoch + 1, primary: backup, backup: swap ? primary : undefined };
 }

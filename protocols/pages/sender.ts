@@ -22,13 +22,13 @@ import {
 
 const { chunkPages, headBytes, payloadBytes } = pageLimits;
 /** The maximum number of pooled full-size buffers. Allocating one costs more than filling it. */
-const keptBuffers = 256;
+const maxPooledBuffers = 256;
 /** The maximum pages that one step of the initial sync scans. */
 const stepPages = 256;
 /** Pages of the cache that are allocated at once. */
 const blockPages = 64;
 /** The maximum chunks sent uncompressed after one that did not compress. */
-const longestRest = 64;
+const maxCompressionBackoff = 64;
 
 /** An outgoing chunk, kept until it is acknowledged. */
 export interface OutgoingChunk extends ChunkHead {
@@ -57,8 +57,8 @@ export class PageSender {
   #barrier = 0;
   #lagBytes = 0;
   #filledPages = 0;
-  #rest = 0;
-  #resting = 0;
+  #compressionBackoff = 0;
+  #uncompressedLeft = 0;
 
   /**
    * Creates a sender.
@@ -154,7 +154,7 @@ export class PageSender {
    */
   acknowledge(chunk: OutgoingChunk, isFree: boolean): void {
     chunk.acknowledged = true;
-    if (isFree && chunk.length > payloadBytes / 2 && this.#buffers.length < keptBuffers) {
+    if (isFree && chunk.length > payloadBytes / 2 && this.#buffers.length < maxPooledBuffers) {
       this.#buffers.push(new Uint8Array(chunk.buffer.buffer));
     }
     for (let oldest; (oldest = this.#chunks.get(this.#applied))?.acknowledged;) {
@@ -194,10 +194,14 @@ export class PageSender {
    * deltas.
    */
   #shrink(payload: Uint8Array, hasDeltas: boolean): number {
-    if (payload.length < pageBytes || !hasDeltas && this.#resting-- > 0) return payload.length;
+    if (payload.length < pageBytes || !hasDeltas && this.#uncompressedLeft-- > 0) {
+      return payload.length;
+    }
     const smaller = this.#compression.compress(payload);
     const pays = smaller.length < payload.length * 0.9;
-    this.#resting = this.#rest = pays ? 0 : Math.min(longestRest, 2 * this.#rest + 1);
+    this.#uncompressedLeft = this.#compressionBackoff = pays
+      ? 0
+      : Math.min(maxCompressionBackoff, 2 * this.#compressionBackoff + 1);
     if (!pays) return payload.length;
     payload.set(smaller);
     return smaller.length;

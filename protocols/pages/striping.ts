@@ -62,7 +62,7 @@ const historyMs = 300_000;
 /** The assumed rate of an unmeasured path, in bytes per ms: 20 Mbit/s. */
 const assumedRate = 2500;
 /** The minimum bytes in flight for a bandwidth sample. */
-const leastBusyBytes = 16 * 1024;
+const minSampleBytes = 16 * 1024;
 /** A path that was not measured for this long gets a parcel, however slow it was. */
 const staleMs = 10_000;
 /** Extra window beyond the round trips, to cover the time until the sender refills it. */
@@ -77,15 +77,15 @@ interface Entry<P> {
 }
 
 /** A message in flight: a parcel, or a check if there is no entry. */
-interface Flight<P> {
+interface InFlightMessage<P> {
   readonly entry: Entry<P> | undefined;
   readonly bytes: number;
   readonly wasIdle: boolean;
   readonly sentMs: number;
 }
 
-class Way<P> {
-  readonly flights: Flight<P>[] = [];
+class StripedPath<P> {
+  readonly flights: InFlightMessage<P>[] = [];
   flightBytes = 0;
   arrivedBytes = 0;
   /** In bytes per ms. */
@@ -135,7 +135,7 @@ class Way<P> {
     this.flightBytes += bytes;
   }
 
-  receive(count: number, nowMs: number): Flight<P>[] {
+  receive(count: number, nowMs: number): InFlightMessage<P>[] {
     const flights = this.flights.splice(0, count);
     const bytes = flights.reduce((sum, it) => sum + it.bytes, 0);
     const tookMs = nowMs - this.owingMs;
@@ -144,7 +144,7 @@ class Way<P> {
       const isLower = this.latencyMs === 0 || tookMs < this.latencyMs;
       this.latencyMs += (tookMs - this.latencyMs) * (isLower ? 1 : 1 / 16);
     }
-    const wasBusy = this.flightBytes >= leastBusyBytes;
+    const wasBusy = this.flightBytes >= minSampleBytes;
     this.flightBytes -= bytes;
     if (wasBusy) this.#measure(bytes, tookMs, nowMs);
     this.arrivedBytes += bytes;
@@ -158,7 +158,7 @@ class Way<P> {
     const sample = this.#sample;
     sample.bytes += bytes;
     sample.ms += tookMs;
-    const goesOn = this.flightBytes >= leastBusyBytes && sample.ms < 10 + this.latencyMs;
+    const goesOn = this.flightBytes >= minSampleBytes && sample.ms < 10 + this.latencyMs;
     if (goesOn || sample.bytes === 0) return;
     // Not a mean of rates: a receipt just after a late one would measure almost infinite bandwidth.
     const kept = nowMs - this.measuredMs > staleMs ? 0 : 0.75;
@@ -177,7 +177,7 @@ class Way<P> {
  */
 export class Striping<W, P extends Parcel = Parcel> {
   readonly #config: StripingConfig;
-  readonly #ways = new Map<W, Way<P>>();
+  readonly #paths = new Map<W, StripedPath<P>>();
   /** The queue as two stacks. The last entry of `#front` is sent next. */
   #front: Entry<P>[] = [];
   #back: Entry<P>[] = [];
@@ -198,7 +198,7 @@ export class Striping<W, P extends Parcel = Parcel> {
   /** The estimated total bandwidth of the paths, in bytes per second. */
   get bandwidth(): number {
     let sum = 0;
-    for (const way of this.#ways.values()) sum += way.weight(this.#config);
+    for (const way of this.#paths.values()) sum += way.weight(this.#config);
     return sum * 1000;
   }
 
@@ -209,7 +209,7 @@ export class Striping<W, P extends Parcel = Parcel> {
 
   /** Returns the statistics of a path that was added. */
   figures(key: W): WayFigures {
-    const way = this.#ways.get(key)!;
+    const way = this.#paths.get(key)!;
     return {
       health: way.health(this.#config),
       latencyMs: way.latencyMs,
@@ -224,19 +224,19 @@ export class Striping<W, P extends Parcel = Parcel> {
    * its traffic.
    */
   add(key: W, nowMs: number, twin: W = key): void {
-    const way = new Way<P>();
-    way.latencyMs = this.#ways.get(twin)?.latencyMs ?? 0;
+    const way = new StripedPath<P>();
+    way.latencyMs = this.#paths.get(twin)?.latencyMs ?? 0;
     way.send(undefined, 0, nowMs);
-    if (this.#ways.size === 0) this.#checkedMs = nowMs;
-    way.turn = Math.max(0, ...[...this.#ways.values()].map((it) => it.turn));
-    this.#ways.set(key, way);
+    if (this.#paths.size === 0) this.#checkedMs = nowMs;
+    way.turn = Math.max(0, ...[...this.#paths.values()].map((it) => it.turn));
+    this.#paths.set(key, way);
   }
 
   /** Removes a path. Its parcels in flight move to the other paths. */
   remove(key: W): void {
-    const way = this.#ways.get(key);
+    const way = this.#paths.get(key);
     if (way !== undefined) this.#rescue(way);
-    this.#ways.delete(key);
+    this.#paths.delete(key);
   }
 
   /** Queues a parcel. */
@@ -247,7 +247,7 @@ export class Striping<W, P extends Parcel = Parcel> {
 
   /** Cancels matching parcels. They are not sent again and get no callback. */
   withdraw(matches: (parcel: P) => boolean): void {
-    const sent = [...this.#ways.values()].flatMap((way) => way.flights.map((it) => it.entry));
+    const sent = [...this.#paths.values()].flatMap((way) => way.flights.map((it) => it.entry));
     for (const entry of [...this.#front, ...this.#back, ...sent]) {
       if (entry !== undefined && matches(entry.parcel)) entry.isDone = true;
     }
@@ -266,7 +266,7 @@ export class Striping<W, P extends Parcel = Parcel> {
       this.#queuedBytes -= parcel.size;
       entry.isQueued = false;
       if (key === undefined) continue;
-      const way = this.#ways.get(key)!;
+      const way = this.#paths.get(key)!;
       entry.sends++;
       way.turn += parcel.size / way.weight(this.#config);
       way.send(entry, parcel.pack().length, nowMs);
@@ -279,7 +279,7 @@ export class Striping<W, P extends Parcel = Parcel> {
    * @throws {RangeError} if they were not sent.
    */
   handleReceipt(key: W, count: number, nowMs: number): void {
-    const way = this.#ways.get(key);
+    const way = this.#paths.get(key);
     if (way === undefined) return;
     if (!Number.isInteger(count) || count < 1 || count > way.flights.length) {
       throw new RangeError(
@@ -298,12 +298,12 @@ export class Striping<W, P extends Parcel = Parcel> {
    * @returns the paths to send a check on now.
    */
   check(nowMs: number): W[] {
-    const isHeard = [...this.#ways.values()].some((it) => it.hasAnswered);
+    const isHeard = [...this.#paths.values()].some((it) => it.hasAnswered);
     this.#silentChecks = isHeard ? 0 : this.#silentChecks + 1;
     const fading = Math.exp(Math.min(0, this.#checkedMs - nowMs) / historyMs);
     this.#checkedMs = nowMs;
     const due: W[] = [];
-    for (const [key, way] of this.#ways) {
+    for (const [key, way] of this.#paths) {
       const [oldest] = way.flights;
       const expectedMs = way.latencyMs + 2 * (oldest?.bytes ?? 0) / way.rate;
       const isMissed = isHeard && !way.hasAnswered && oldest !== undefined &&
@@ -321,16 +321,16 @@ export class Striping<W, P extends Parcel = Parcel> {
     return due;
   }
 
-  #isOutrun(way: Way<P>, nowMs: number): boolean {
+  #isOutrun(way: StripedPath<P>, nowMs: number): boolean {
     const oldest = way.flights.find(({ entry }) => entry?.isDone === false);
     if (oldest === undefined) return false;
     const lateMs = nowMs - oldest.sentMs - this.#config.maxLatencyMs;
-    return this.#ways.values().some((it) =>
+    return this.#paths.values().some((it) =>
       it.flightBytes === 0 && it.misses === 0 && it.latencyMs + way.flightBytes / it.rate < lateMs
     );
   }
 
-  #rescue(way: Way<P>): void {
+  #rescue(way: StripedPath<P>): void {
     for (const { entry } of way.flights.toReversed()) {
       if (entry === undefined || entry.isDone || entry.isQueued) continue;
       entry.isQueued = true;
@@ -345,13 +345,13 @@ export class Striping<W, P extends Parcel = Parcel> {
     let chosen: W | undefined;
     let least = Infinity;
     let soonestMs = Infinity;
-    for (const [key, way] of this.#ways) {
+    for (const [key, way] of this.#paths) {
       if (way.misses > 0) continue;
       const finishMs = way.latencyMs + (way.flightBytes + length) / way.weight(config);
       soonestMs = Math.min(soonestMs, finishMs);
       if (!way.hasRoom(config)) continue;
       const isStale = way.flightBytes === 0 && nowMs - way.measuredMs > staleMs;
-      if (isStale && sends === 0 && length >= leastBusyBytes) return key;
+      if (isStale && sends === 0 && length >= minSampleBytes) return key;
       const cost = config.strategy === "adaptive_bandwidth"
         ? finishMs
         : config.strategy === "weighted"

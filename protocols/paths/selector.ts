@@ -46,7 +46,7 @@ export class PathSelector {
   /** The path for calls. It stays preferred while it has failed, and gets its links back. */
   #preferred: PathMonitor | undefined;
   #widest: PathMonitor | undefined;
-  #why = "";
+  #reason = "";
   #optimizeAtMs: number;
   #changedAtMs = -Infinity;
   /** The number of intervals that the optimiser waits after a change. */
@@ -69,7 +69,7 @@ export class PathSelector {
   prefer(key: string): void {
     if (this.#preferred !== undefined) return;
     this.#preferred = this.#paths.get(key);
-    this.#why = "no other path is clearly better";
+    this.#reason = "no other path is clearly better";
   }
 
   /** True for the path that calls should take. */
@@ -127,7 +127,7 @@ export class PathSelector {
         path.usable && path.misses === 0 && (on(path) + 1) / links.length <= path.allowance(nowMs);
       let to = this.#target(link, from, on);
       if (to === undefined || !ready(to) || link.detached && to === from) {
-        to = forced ? this.#refuge(from, on, nowMs) : undefined;
+        to = forced ? this.#fallbackPath(from, on, nowMs) : undefined;
       }
       // A few echoes also acknowledge the bytes that were sent before buffering began.
       if (to === undefined || !forced && (to === from || to.echoes < 12)) continue;
@@ -182,7 +182,7 @@ export class PathSelector {
   }
 
   /** Returns the best fallback for a link that must move but cannot use its target path. */
-  #refuge(
+  #fallbackPath(
     from: PathMonitor,
     on: (path: PathMonitor) => number,
     nowMs: number,
@@ -211,7 +211,7 @@ export class PathSelector {
     if (next === undefined || next.costMs > 2 * current.costMs) return;
     this.#lossy.add(current);
     this.#preferred = next;
-    this.#why = "the previous path was losing packets, and then failed";
+    this.#reason = "the previous path was losing packets, and then failed";
     this.#changedAtMs = nowMs;
   }
 
@@ -245,14 +245,14 @@ export class PathSelector {
     const next = direct !== undefined && !clearlyBetter(best, direct) ? direct : best;
     const riskier = this.#lossy.has(next) && !this.#lossy.has(current);
     if (clearlyBetter(next, current) && !(riskier && 2 * next.costMs > current.costMs)) {
-      this.#why = `a call is expected to take ${ms(next.costMs)} here, and ${
+      this.#reason = `a call is expected to take ${ms(next.costMs)} here, and ${
         ms(current.costMs)
       } on the previous path`;
     } else if (
       current.relayed && !next.relayed && next.costMs <= current.costMs + 1 &&
       next.loss <= current.loss + lossy.below
     ) {
-      this.#why = "the direct path is as good as the relay again";
+      this.#reason = "the direct path is as good as the relay again";
     } else return changed;
     this.#preferred = next;
     return true;
@@ -282,7 +282,7 @@ export class PathSelector {
     if ((strategy === "round_robin" || strategy === "load") && this.#rotation().includes(path)) {
       return `the ${strategy} strategy uses every healthy direct path`;
     }
-    if (path === this.#preferred) return this.#why;
+    if (path === this.#preferred) return this.#reason;
     return strategy === "operation" && path === this.#widest
       ? "it carries bulk transfers, because of its bandwidth"
       : "it carries the links of the preferred path until that recovers";

@@ -114,7 +114,7 @@ export class Leadership {
   /** When the group last stopped being idle. */
   #wokenMs = -Infinity;
   /** When every member was last sent a heartbeat. */
-  #beatMs = -Infinity;
+  #lastHeartbeatMs = -Infinity;
 
   /** Starts a term. The log has no entry of that term yet. */
   constructor({ id, term, log, config, lastTicket, post }: LeadershipOptions, nowMs: number) {
@@ -152,7 +152,7 @@ export class Leadership {
   /** When the next heartbeat is due. */
   get nextBeatMs(): number {
     const { heartbeatMs, idleHeartbeatMs } = this.#config;
-    return this.#beatMs + (this.#isIdle ? idleHeartbeatMs! : heartbeatMs);
+    return this.#lastHeartbeatMs + (this.#isIdle ? idleHeartbeatMs! : heartbeatMs);
   }
 
   /** Records work, which ends or postpones idleness. */
@@ -377,7 +377,7 @@ export class Leadership {
     }
     this.#reviewIdleness(nowMs);
     if (this.#isIdle && nowMs < this.nextBeatMs) return; // A ReadIndex round was the heartbeat.
-    this.#beatMs = nowMs;
+    this.#lastHeartbeatMs = nowMs;
     for (const it of this.#followers.values()) it.due = true;
   }
 
@@ -395,7 +395,7 @@ export class Leadership {
       this.#append(it, [], true);
     }
     this.#isIdle = followers.every((it) => it.acceptsIdle);
-    if (this.#isIdle) this.#beatMs = -Infinity; // The members learn it from this heartbeat.
+    if (this.#isIdle) this.#lastHeartbeatMs = -Infinity; // The members learn it from this heartbeat.
   }
 
   /** Removes and returns the pending requests for snapshot chunks. */
@@ -413,7 +413,7 @@ export class Leadership {
     const read = this.#reads.at(-1);
     if (read !== undefined && read.ticket > this.#round) {
       this.#round = read.ticket;
-      if (this.#isIdle) this.#beatMs = nowMs;
+      if (this.#isIdle) this.#lastHeartbeatMs = nowMs;
       // The commit index covers earlier terms only once this term's first entry is committed.
       read.index = Math.max(this.#log.commitIndex, this.#firstIndex);
     }

@@ -111,7 +111,7 @@ export class RaftMachine {
   /** The leader's latest message was an idle heartbeat. */
   #isLeaderIdle = false;
   /** The number of terms entered since this member last knew a leader. */
-  #unledTerms = 0;
+  #leaderlessTerms = 0;
   /** Defined while this member is the leader. */
   #leadership: Leadership | undefined;
   /** The members that have voted for this candidate. */
@@ -347,9 +347,9 @@ export class RaftMachine {
     const leadership = this.#leadership;
     if (leadership === undefined) return "not_leader";
     if (leadership.isTransferring) return "transferring";
-    const heir = leadership.successor(this.#nowMs, to);
-    if (heir === undefined) return "behind";
-    leadership.transfer(heir, this.#nowMs);
+    const successor = leadership.successor(this.#nowMs, to);
+    if (successor === undefined) return "behind";
+    leadership.transfer(successor, this.#nowMs);
     this.#active();
     return undefined;
   }
@@ -473,7 +473,7 @@ export class RaftMachine {
   /** Enters a new term and resets all state about the previous leader. */
   #enterTerm(term: number, vote = 0): void {
     this.#ballot(term, vote);
-    this.#unledTerms++;
+    this.#leaderlessTerms++;
     this.#arriving = { index: 0, offset: 0 };
     this.#sharedIndex = this.#toldIndex = 0;
     this.#follow(0);
@@ -499,14 +499,14 @@ export class RaftMachine {
     this.#leader = leader;
     this.#isLeaderIdle = isIdle;
     if (leader === 0) return;
-    this.#unledTerms = 0;
+    this.#leaderlessTerms = 0;
     this.#leaderHeardMs = this.#nowMs;
     this.#timerMs = this.#nowMs + this.#silenceMs + this.#random() * this.#config.electionMs;
   }
 
   /** Returns a randomized election timeout. It backs off, in case disks or the network are slow. */
   #electionMs(): number {
-    const doublings = Math.min(maxDoublings, Math.max(0, this.#unledTerms - 1));
+    const doublings = Math.min(maxDoublings, Math.max(0, this.#leaderlessTerms - 1));
     return this.#config.electionMs * 2 ** doublings * (1 + this.#random());
   }
 
@@ -562,7 +562,7 @@ export class RaftMachine {
   #lead(): void {
     this.#role = "leader";
     this.#leader = this.id;
-    this.#unledTerms = 0;
+    this.#leaderlessTerms = 0;
     this.#timerMs = this.#nowMs + this.#config.heartbeatMs;
     this.#leadership = new Leadership({
       id: this.id,
@@ -606,8 +606,8 @@ export class RaftMachine {
       leadership.updateFollowers(this.#nowMs);
     }
     if (membership.members.some(({ id, votes }) => votes && id === this.id)) return;
-    const heir = leadership.successor(this.#nowMs);
-    if (heir !== undefined) leadership.askToLead(heir);
+    const successor = leadership.successor(this.#nowMs);
+    if (successor !== undefined) leadership.askToLead(successor);
     this.#follow(0);
   }
 

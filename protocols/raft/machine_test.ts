@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { RaftConfig } from "./config.ts";
 import { RaftMachine } from "./machine.ts";
 import type { AppendRequest, RaftMessage, SnapshotRequest } from "./messages.ts";
-import { Driven, members } from "./testing.ts";
+import { members, TestMember } from "./testing.ts";
 import type { ReadOutcome } from "./types.ts";
 
 const bytes = (length: number) => new Uint8Array(length).fill(7);
@@ -15,7 +15,7 @@ class Group {
   readonly reads: ReadOutcome[] = [];
   /** Whose disk ends no write. */
   readonly stuck = new Set<number>();
-  readonly all: readonly Driven[];
+  readonly all: readonly TestMember[];
 
   constructor(
     voters: readonly number[],
@@ -27,7 +27,9 @@ class Group {
       send: (message: RaftMessage) => void this.sent.push(message),
       read: (outcome: ReadOutcome) => void this.reads.push(outcome),
     };
-    this.all = first.members.map(({ id }) => new Driven(id, () => 0.5, config, watcher, first, 0));
+    this.all = first.members.map(({ id }) =>
+      new TestMember(id, () => 0.5, config, watcher, first, 0)
+    );
     this.timeOut(1);
     this.talk();
     assert.equal(this.get(1).role, "leader");
@@ -65,7 +67,7 @@ class Group {
 }
 
 Deno.test("a member that is alone leads as soon as its vote is on disk", () => {
-  const alone = new Driven(5, () => 0.5, {}, { send: () => assert.fail() }, {
+  const alone = new TestMember(5, () => 0.5, {}, { send: () => assert.fail() }, {
     members: members([5]),
   }, 40);
   assert.equal(alone.machine!.nextTimerMs, 40);
@@ -77,7 +79,7 @@ Deno.test("a member that is alone leads as soon as its vote is on disk", () => {
 });
 
 Deno.test("a member that belongs to no group yet waits without a timer", () => {
-  const it = new Driven(5, () => 0.5, {}, { send: () => assert.fail() }, { members: [] }, 0);
+  const it = new TestMember(5, () => 0.5, {}, { send: () => assert.fail() }, { members: [] }, 0);
   it.machine!.handleTimer(10_000);
   it.drain();
   assert.equal(it.machine!.nextTimerMs, Infinity);

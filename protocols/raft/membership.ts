@@ -37,7 +37,7 @@ export const membershipLimits = {
 } as const;
 
 /** The empty membership of a member that has not yet heard from its group. */
-export const nobody: RaftMembership = { members: [] };
+export const emptyMembership: RaftMembership = { members: [] };
 
 /** Returns all members that get the log, old and new, without duplicates. */
 export function everyMember({ members, previous }: RaftMembership): readonly RaftMember[] {

@@ -158,7 +158,7 @@ const types: readonly RaftMessage["type"][] = [
 const firstIdleType = 7;
 const kinds: readonly RaftEntryKind[] = ["command", "membership", "empty"];
 /** The maximum size of a message without its entries or snapshot chunk. */
-const usualBytes = 64;
+const maxFixedBytes = 64;
 const entryHeaderBytes = 13;
 const maxMembershipBytes = 1 << 16;
 
@@ -169,7 +169,7 @@ export function isIdleMessage(message: RaftMessage): boolean {
 
 /** Encodes a message. */
 export function encodeRaftMessage(message: RaftMessage): Uint8Array<ArrayBuffer> {
-  const writer = new ByteWriter(usualBytes + bodyBytes(message))
+  const writer = new ByteWriter(maxFixedBytes + bodyBytes(message))
     .byte(version).byte(types.indexOf(message.type, isIdleMessage(message) ? firstIdleType : 0) + 1)
     .number(message.from).number(message.to).number(message.term);
   switch (message.type) {

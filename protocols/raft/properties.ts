@@ -12,7 +12,7 @@
  * Not exported by the package.
  */
 import type { RaftEntry } from "./entry.ts";
-import type { Driven, State } from "./testing.ts";
+import type { State, TestMember } from "./testing.ts";
 import type { RaftWrite, ReadOutcome } from "./types.ts";
 
 /** A member's log, reconstructed from its writes. */
@@ -23,7 +23,7 @@ interface Log {
 }
 
 /** Checks the safety properties of one group. */
-export class Properties {
+export class SafetyChecker {
   readonly #leaders = new Map<number, number>();
   /** By index and term. */
   readonly #entries = new Map<string, { readonly entry: RaftEntry; readonly termBefore: number }>();
@@ -49,7 +49,7 @@ export class Properties {
   }
 
   /** Records that a member started from its disk. */
-  started({ id, disk, machine }: Driven): void {
+  started({ id, disk, machine }: TestMember): void {
     const { index: start, term: startTerm } = disk.snapshot;
     // Entries that the snapshot replaced may remain after a crash.
     const isStale = machine!.last.index === start;
@@ -59,7 +59,7 @@ export class Properties {
   }
 
   /** Records a member's write. */
-  wrote({ id, machine }: Driven, { snapshot, entries }: RaftWrite): void {
+  wrote({ id, machine }: TestMember, { snapshot, entries }: RaftWrite): void {
     const log = this.#logs.get(id)!;
     if (snapshot !== undefined) {
       Object.assign(log, { start: snapshot.index, startTerm: snapshot.term, entries: [] });
@@ -84,7 +84,7 @@ export class Properties {
   }
 
   /** Records that a member applied an entry or restored a snapshot. */
-  applied({ machine }: Driven, state: State, entry?: RaftEntry): void {
+  applied({ machine }: TestMember, state: State, entry?: RaftEntry): void {
     const known = this.#committed[state.index];
     const term = entry?.term ?? known?.term ?? 0;
     if (known === undefined) {
@@ -98,12 +98,12 @@ export class Properties {
   }
 
   /** Records a read request. */
-  asked({ id }: Driven, ticket: number): void {
+  asked({ id }: TestMember, ticket: number): void {
     this.#reads.set(`${id}:${ticket}`, this.committed);
   }
 
   /** Records a read's outcome. */
-  read({ id, state }: Driven, { ticket, granted }: ReadOutcome): void {
+  read({ id, state }: TestMember, { ticket, granted }: ReadOutcome): void {
     const key = `${id}:${ticket}`;
     const least = this.#reads.get(key);
     this.#reads.delete(key);
@@ -115,7 +115,7 @@ export class Properties {
   }
 
   /** Records that a member is the leader. Returns true the first time in a term. */
-  leads({ id, machine }: Driven): boolean {
+  leads({ id, machine }: TestMember): boolean {
     const { term } = machine!;
     const known = this.#leaders.get(term);
     if (known === id) return false;

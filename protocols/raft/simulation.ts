@@ -12,8 +12,8 @@ import type { RaftConfig } from "./config.ts";
 import type { RaftMachine } from "./machine.ts";
 import { agreed, type RaftMember } from "./membership.ts";
 import { decodeRaftMessage, encodeRaftMessage, type RaftMessage } from "./messages.ts";
-import { Properties } from "./properties.ts";
-import { Driven, members, seeded, type Watcher } from "./testing.ts";
+import { SafetyChecker } from "./properties.ts";
+import { members, seeded, TestMember, type Watcher } from "./testing.ts";
 import type { RaftEntry } from "./entry.ts";
 import type { RaftWrite } from "./types.ts";
 
@@ -55,7 +55,7 @@ export class Simulation {
     changes: 0,
     transfers: 0,
   };
-  readonly running = new Map<number, Driven>();
+  readonly running = new Map<number, TestMember>();
   readonly #random: () => number;
   readonly #fault: Fault | undefined;
   /** Sorted so that the next event is last. */
@@ -71,7 +71,7 @@ export class Simulation {
   readonly #paused = new Map<number, (() => void)[]>();
   readonly #timers = new Map<number, number>();
   readonly #syncing = new Set<number>();
-  readonly #properties = new Properties();
+  readonly #properties = new SafetyChecker();
   readonly #config: Partial<RaftConfig>;
   readonly #hasBadDisk: boolean;
   /** Functions that restore recent earlier states of the bad disk. */
@@ -123,7 +123,7 @@ export class Simulation {
   }
 
   /** Crashes a member. Each other member sees a broken connection with probability `told`. */
-  crash(it: Driven, told: number): void {
+  crash(it: TestMember, told: number): void {
     this.counts.crashes++;
     it.crash();
     if (this.#hasBadDisk && it.id === 1) this.#damage();
@@ -137,7 +137,7 @@ export class Simulation {
   }
 
   /** The leader with the highest term. */
-  get leader(): Driven | undefined {
+  get leader(): TestMember | undefined {
     const leaders = [...this.running.values()].filter((it) => it.machine?.role === "leader");
     return leaders.sort((a, b) => b.machine!.term - a.machine!.term)[0];
   }
@@ -149,7 +149,14 @@ export class Simulation {
       applied: (state, entry) => this.#properties.applied(it, state, entry),
       read: (outcome) => this.#properties.read(it, outcome),
     };
-    const it = new Driven(id, this.#random, this.#config, watcher, { members: first }, this.nowMs);
+    const it = new TestMember(
+      id,
+      this.#random,
+      this.#config,
+      watcher,
+      { members: first },
+      this.nowMs,
+    );
     this.running.set(id, it);
     this.#properties.started(it);
     this.#settle(it);
@@ -182,7 +189,7 @@ export class Simulation {
   }
 
   /** Calls a member's machine and executes its output. The call is deferred while it is paused. */
-  #call(id: number, run: (it: Driven) => void): void {
+  #call(id: number, run: (it: TestMember) => void): void {
     const waiting = this.#paused.get(id);
     if (waiting !== undefined) {
       waiting.push(() => this.#call(id, run));
@@ -194,7 +201,7 @@ export class Simulation {
     this.#settle(it);
   }
 
-  #settle(it: Driven): void {
+  #settle(it: TestMember): void {
     it.drain();
     const { id, machine } = it;
     if (machine!.role === "leader" && this.#properties.leads(it)) {
@@ -285,18 +292,18 @@ export class Simulation {
     this.#pick(this.#copies.slice(-this.#pick([1, 3, 10, 200])!))?.();
   }
 
-  #crashSoon(it: Driven): void {
+  #crashSoon(it: TestMember): void {
     this.#at(this.#random() * this.#pick([2, 10, 60])!, () => this.#calm || this.#crash(it));
   }
 
-  #crash(it: Driven): void {
+  #crash(it: TestMember): void {
     if (it.machine === undefined || this.#paused.has(it.id)) return;
     this.crash(it, 0.7);
     const downMs = this.#chance(0.3) ? 5 : 100;
     this.#at(this.#random() * downMs, () => it.machine === undefined && this.#start(it));
   }
 
-  #start(it: Driven): void {
+  #start(it: TestMember): void {
     if (!this.running.has(it.id)) return;
     if (this.#hasBadDisk && it.id === 1) this.#restarts++;
     it.start(this.nowMs);
@@ -374,7 +381,7 @@ export class Simulation {
     for (const it of this.running.values()) if (isAll || it.id === 1) this.#crash(it);
   }
 
-  #wrote(it: Driven, write: RaftWrite): void {
+  #wrote(it: TestMember, write: RaftWrite): void {
     if (this.#hasBadDisk && it.id === 1) {
       this.#copies = [...this.#copies.slice(-199), it.disk.copy()];
     }

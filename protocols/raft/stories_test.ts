@@ -24,7 +24,7 @@ import assert from "node:assert/strict";
 import type { RaftEntry } from "./entry.ts";
 import { decodeMembership, type RaftMember } from "./membership.ts";
 import type { RaftMessage } from "./messages.ts";
-import { Driven, members } from "./testing.ts";
+import { members, TestMember } from "./testing.ts";
 
 const idsOf = (text: string) => text.trim().split(/[ ,]+/).map(Number);
 
@@ -34,7 +34,7 @@ function parseMembers(text: string): RaftMember[] {
 }
 
 class Story {
-  readonly #all = new Map<number, Driven>();
+  readonly #all = new Map<number, TestMember>();
   readonly #stalled = new Set<number>();
   #onTheWay: RaftMessage[] = [];
   #outcome: string[] = [];
@@ -108,7 +108,7 @@ class Story {
     assert.deepEqual(missing, [], `after "${line}":\n${actual.join("\n")}\n`);
   }
 
-  #get(id: string): Driven {
+  #get(id: string): TestMember {
     return this.#all.get(Number(id)) ?? assert.fail(`there is no ${id}`);
   }
 
@@ -120,7 +120,7 @@ class Story {
     };
     this.#all.set(
       id,
-      new Driven(id, () => 0.5, { maxLogBytes: 1 }, watcher, { members: first }, this.#nowMs),
+      new TestMember(id, () => 0.5, { maxLogBytes: 1 }, watcher, { members: first }, this.#nowMs),
     );
   }
 
@@ -152,7 +152,7 @@ class Story {
     return [...this.#all.values()].map((it) => this.#describe(it));
   }
 
-  #describe({ id, machine, disk }: Driven): string {
+  #describe({ id, machine, disk }: TestMember): string {
     const { snapshot, entries } = disk;
     const words = entries.map((entry) => `${entry.term}${this.#sayEntry(entry)}`);
     if (snapshot.index > 0) words.unshift(`[${snapshot.index}]`);

@@ -136,7 +136,7 @@ export interface Watcher {
 }
 
 /** A test member: a machine, its disk and its state. */
-export class Driven {
+export class TestMember {
   readonly disk: Disk;
   /** Undefined while it is down. */
   machine: RaftMachine | undefined;

@@ -12,7 +12,7 @@ import type { ShardMember } from "./placement.ts";
 /** The unacknowledged bytes that may be on their way to one follower. */
 const windowBytes = 2 * 1024 * 1024;
 /** A learner is counted once it lacks at most this many committed bytes. */
-const closeBytes = 256 * 1024;
+const caughtUpBytes = 256 * 1024;
 /** Ticks without progress after which unacknowledged entries are sent again. */
 const resendTicks = 4;
 
@@ -207,7 +207,7 @@ export class ShardLeader {
     if (this.#joining.some(({ copy }) => copy === ack.copy)) {
       return before < needed && it.matched >= needed;
     }
-    if (it.matched < log.base || log.bytesBetween(it.matched, commit) > closeBytes) return false;
+    if (it.matched < log.base || log.bytesBetween(it.matched, commit) > caughtUpBytes) return false;
     this.#joining.push({ node, copy: ack.copy, proposed: false });
     return it.matched >= needed;
   }

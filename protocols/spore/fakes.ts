@@ -107,7 +107,7 @@ export const hopMs = 10;
 export const beatMs = 10_000;
 
 /** A simulated cluster in which every message takes one hop. */
-export class Colony {
+export class SimulatedCluster {
   readonly members: Member[];
   now = start;
   /** The total bytes sent, including each frame's 12-byte header. */

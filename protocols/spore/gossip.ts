@@ -11,10 +11,10 @@
  * spores that outrank its own, in pages.
  *
  * Queues hold only keys, without duplicates, so a slow link gets the latest state. The work that a
- * peer can cause per round is limited (allowance.ts).
+ * peer can cause per round is limited (round_budget.ts).
  */
 import { decode, encode } from "../codec/mod.ts";
-import { Allowance, tally } from "./allowance.ts";
+import { RoundBudget, tally } from "./round_budget.ts";
 import { outranks, type Spore, sporeBytes, sporeLimits, type SporeRank } from "./record.ts";
 import { firstLeafRange, type HeldSpore, type SporeTable, type SporeTime } from "./table.ts";
 import type { SporeRefusal } from "./validation.ts";
@@ -79,18 +79,18 @@ const maxMessageBytes = 512 * 1024;
  */
 const maxQueued = 20_000;
 /** The maximum updates of one key that are forwarded per round. */
-const newsPerBeat = 100;
+const maxForwardsPerRound = 100;
 /**
  * A peer's work budget per round, in scans of the table. Sending a spore costs `sendCost` lookups.
  */
 const looksPerBeat = 64;
 const sendCost = 16;
 /** The maximum round trips of a session: twice what the deepest range needs. */
-const maxTurns = 20;
+const maxRoundTrips = 20;
 /** Hubs announce at different times, so a later one is asked only if the earlier ones are slow. */
 const maxHubsAsked = 7;
 const maxOutcome = 1000;
-const everything = 1;
+const rootRange = 1;
 
 type Stamp = readonly [key: string, clock: number, sequence: number, trust: number, hash: string];
 type Fields = Record<string, unknown>;
@@ -106,11 +106,20 @@ interface Session {
  * A link's queues, in order of priority. `owned` holds the spores of nodes about themselves.
  * Service discovery depends on them, so they do not wait behind megabytes of values.
  */
-const sorts = ["describe", "differ", "want", "unheard", "ages", "owned", "spores", "have"] as const;
-type Sort = typeof sorts[number];
+const messageKinds = [
+  "describe",
+  "differ",
+  "want",
+  "unheard",
+  "ages",
+  "owned",
+  "spores",
+  "have",
+] as const;
+type MessageKind = typeof messageKinds[number];
 
 interface LinkState {
-  readonly queues: { [S in Sort]?: Set<string | number> | undefined };
+  readonly queues: { [S in MessageKind]?: Set<string | number> | undefined };
   /** Counters sent after all queues are empty. A newer value replaces an unsent one. */
   tail: { mark?: number; turn?: number; over?: number } | undefined;
   owesSum: boolean;
@@ -131,12 +140,12 @@ export class SporeGossip<L extends SporeLink> {
   readonly #held: ReadonlyMap<string, HeldSpore>;
   readonly #links = new Map<L, LinkState>();
   /** How often each key was forwarded, and each hash requested, in this round. */
-  readonly #passed = new Map<string, number>();
+  readonly #forwarded = new Map<string, number>();
   readonly #wanted = new Map<string, number>();
-  #allowance = new Allowance();
+  #budget = new RoundBudget();
   #unheard: readonly string[] = [];
   /** The last single-spore message, cached because an update goes to many links. */
-  #news: { spore: Spore; ageS: number; bytes: Uint8Array } | undefined;
+  #lastUpdate: { spore: Spore; ageS: number; bytes: Uint8Array } | undefined;
 
   /** Creates an idle instance. */
   constructor(setup: SporeGossipSetup<L>) {
@@ -153,7 +162,7 @@ export class SporeGossip<L extends SporeLink> {
   /** Handles a new link. Both ends start an anti-entropy session to catch up. */
   handleLinkUp(link: L, now: SporeTime): void {
     this.#table.heard(link.peer.id, 0, now);
-    this.#queue(link, "describe", everything);
+    this.#queue(link, "describe", rootRange);
     this.#begin(link);
   }
 
@@ -164,12 +173,12 @@ export class SporeGossip<L extends SporeLink> {
 
   /** Runs a gossip round: drops expired spores and reconciles with the less faulty of two links. */
   handleBeat(now: SporeTime): void {
-    this.#allowance = new Allowance();
+    this.#budget = new RoundBudget();
     for (const [link, state] of this.#links) {
       state.putOff?.forEach((key) => this.ask(link, key));
       state.putOff = undefined;
     }
-    this.#passed.clear();
+    this.#forwarded.clear();
     this.#wanted.clear();
     this.#unheard = this.#table.sweep(now, this.#setup.isThere);
     const links = this.#setup.links();
@@ -228,7 +237,7 @@ export class SporeGossip<L extends SporeLink> {
       state.owesSum = false;
       return encode({ sum: this.#table.sum });
     }
-    for (const sort of sorts) {
+    for (const sort of messageKinds) {
       const queue = queues[sort];
       if (queue === undefined) continue;
       const bytes = sort === "owned" || sort === "spores"
@@ -241,7 +250,7 @@ export class SporeGossip<L extends SporeLink> {
     return tail && encode(tail);
   }
 
-  #message(sort: Sort, queue: Set<string | number>, now: SporeTime): Fields {
+  #message(sort: MessageKind, queue: Set<string | number>, now: SporeTime): Fields {
     const items = take(queue, sort === "describe" ? 1 : pageItems);
     const names = items as string[];
     switch (sort) {
@@ -289,10 +298,10 @@ export class SporeGossip<L extends SporeLink> {
     const encoded = () => encode({ spores: page.map((it) => [...it.spore.signed, it.ageS]) });
     if (page.length !== 1) return encoded();
     const [{ spore, ageS }] = page;
-    if (this.#news?.spore !== spore || this.#news.ageS !== ageS) {
-      this.#news = { spore, ageS, bytes: encoded() };
+    if (this.#lastUpdate?.spore !== spore || this.#lastUpdate.ageS !== ageS) {
+      this.#lastUpdate = { spore, ageS, bytes: encoded() };
     }
-    return this.#news.bytes;
+    return this.#lastUpdate.bytes;
   }
 
   /**
@@ -318,8 +327,8 @@ export class SporeGossip<L extends SporeLink> {
     }
     if (sum !== undefined) this.#askAges(link);
     if (sum !== undefined && sum !== this.#table.sum) {
-      this.#describe(link, everything);
-      this.#queue(link, "differ", everything);
+      this.#describe(link, rootRange);
+      this.#queue(link, "differ", rootRange);
     }
     for (const it of itemsOf(differ)) this.#describe(link, rangeIn(it));
     if (range !== undefined) this.#compare(link, rangeIn(range), message);
@@ -331,7 +340,7 @@ export class SporeGossip<L extends SporeLink> {
   }
 
   #merge(link: L, item: unknown, now: SporeTime): void {
-    const allowance = this.#allowance;
+    const allowance = this.#budget;
     let checked: Spore | undefined;
     const isWanted = (spore: Spore) => {
       if (allowance.mustWait(spore)) (this.#state(link).putOff ??= new Set()).add(spore.key);
@@ -354,7 +363,7 @@ export class SporeGossip<L extends SporeLink> {
     this.#wanted.delete(hash);
     const keys = this.#state(link).session?.outcome.merged;
     if (keys !== undefined && keys.length < maxOutcome) keys.push(key);
-    if (tally(this.#passed, key) > newsPerBeat) return;
+    if (tally(this.#forwarded, key) > maxForwardsPerRound) return;
     const others = this.#setup.links().filter((it) => it !== link && it.peer.id !== origin);
     let whole = this.#setup.fanout();
     others.forEach((other, at) => {
@@ -428,7 +437,7 @@ export class SporeGossip<L extends SporeLink> {
 
   #mayLook(link: L, looks: number): boolean {
     const most = looksPerBeat * Math.max(1000, this.#held.size);
-    return this.#allowance.looked(link.peer.id, looks) <= most;
+    return this.#budget.looked(link.peer.id, looks) <= most;
   }
 
   #begin(link: L): void {
@@ -441,7 +450,7 @@ export class SporeGossip<L extends SporeLink> {
   #turnOver(link: L, state: LinkState): void {
     const { session } = state;
     if (session === undefined) return;
-    if (session.isBusy && ++session.turns < maxTurns) {
+    if (session.isBusy && ++session.turns < maxRoundTrips) {
       session.isBusy = false;
       return this.#append(link, { turn: ++state.turn });
     }
@@ -449,7 +458,7 @@ export class SporeGossip<L extends SporeLink> {
     this.#setup.exchanged(link, session.outcome);
   }
 
-  #queue(link: L, sort: Sort, item: string | number): void {
+  #queue(link: L, sort: MessageKind, item: string | number): void {
     if (sort === "spores" && this.#table.isOwned(item as string)) sort = "owned";
     const queue = this.#state(link).queues[sort] ??= new Set();
     if (queue.size < maxQueued + this.#held.size) queue.add(item);

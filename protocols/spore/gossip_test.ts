@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { decode, encode } from "../codec/mod.ts";
-import { beatMs, Colony, hopMs, type Member, sporeOf, start } from "./fakes.ts";
+import { beatMs, hopMs, type Member, SimulatedCluster, sporeOf, start } from "./fakes.ts";
 
 /** Park and Miller's generator. */
 const seeded = (seed: number) => () => (seed = seed * 48_271 % 0x7fffffff) / 0x7fffffff;
@@ -12,7 +12,7 @@ function fill({ table }: Member, from: number, to: number): void {
 
 /** Two that are linked, and all that they say. */
 function pair() {
-  const colony = new Colony(2, seeded(1));
+  const colony = new SimulatedCluster(2, seeded(1));
   const [a, b] = colony.members;
   const said: { size: number; spores?: unknown[] }[] = [];
   colony.fate = (_, it) => (said.push({ size: it.length, ...decode(it) as object }), 1);
@@ -48,7 +48,7 @@ Deno.test("two that begin a session at the same moment both end it", () => {
 });
 
 Deno.test("news reaches a thousand nodes in a few hops, without any comparison", () => {
-  const colony = new Colony(1000, seeded(7));
+  const colony = new SimulatedCluster(1000, seeded(7));
   colony.mesh(3);
   colony.fate = (_, it) => "sum" in (decode(it) as object) ? 0 : 1;
   colony.publish(colony.members[0]);
@@ -58,7 +58,7 @@ Deno.test("news reaches a thousand nodes in a few hops, without any comparison",
 Deno.test("all end with the last write, whatever is lost, repeated or overtaken", () => {
   for (let seed = 1; seed <= 20; seed++) {
     const random = seeded(seed);
-    const colony = new Colony(8, random);
+    const colony = new SimulatedCluster(8, random);
     colony.mesh(1);
     const delayed: (() => void)[] = [];
     colony.fate = ({ peer, back }, message) => {
@@ -82,7 +82,7 @@ Deno.test("all end with the last write, whatever is lost, repeated or overtaken"
 });
 
 Deno.test("a bound spore lives everywhere while one link to its origin does, and ends everywhere", () => {
-  const colony = new Colony(100, seeded(3));
+  const colony = new SimulatedCluster(100, seeded(3));
   const owner = colony.members.pop()!;
   colony.mesh(2);
   colony.link(owner, colony.members[0]);
@@ -95,7 +95,7 @@ Deno.test("a bound spore lives everywhere while one link to its origin does, and
 });
 
 Deno.test("a forgery counts against its sender, who is then asked less; a wrong clock against nobody", () => {
-  const colony = new Colony(3, seeded(5));
+  const colony = new SimulatedCluster(3, seeded(5));
   const [judge, forger, named] = colony.members;
   const [bad, good] = [forger, named].map((it) => colony.link(judge, it));
   const forged = sporeOf({ origin: named.id }, { origin: forger.id });

@@ -96,7 +96,7 @@ export interface SporeTableSetup extends SporeRules {
 export const firstLeafRange = 0x1000_0000;
 
 /** How long expiry ignores a forward jump of the wall clock, in ms. */
-const doubtMs = 86_400_000;
+const clockJumpGraceMs = 86_400_000;
 
 /**
  * A node's local spore store. For each key and tier it keeps the highest-ranked valid spore seen.
@@ -121,7 +121,7 @@ export class SporeTable {
   #revision = 0;
   #sum = 0;
   /** The time of the last sweep that trusted the wall clock. */
-  #believed: SporeTime | undefined;
+  #lastTrustedTime: SporeTime | undefined;
 
   /** Creates an empty table. */
   constructor(setup: SporeTableSetup) {
@@ -321,11 +321,11 @@ export class SporeTable {
    * spores irreversibly.
    */
   #steadyMs(now: SporeTime): number {
-    const last = this.#believed ?? now;
+    const last = this.#lastTrustedTime ?? now;
     const passedMs = now.monotonicMs - last.monotonicMs;
     const hasLeapt = now.wallMs - last.wallMs - passedMs > this.#setup.config().maxSkewMs;
-    if (hasLeapt && passedMs < doubtMs) return last.wallMs + passedMs;
-    return (this.#believed = now).wallMs;
+    if (hasLeapt && passedMs < clockJumpGraceMs) return last.wallMs + passedMs;
+    return (this.#lastTrustedTime = now).wallMs;
   }
 
   #isOwn({ tier, kind, subject }: Spore): boolean {

@@ -8,7 +8,7 @@
 import type { ScratchBuffers } from "./cards.ts";
 import type { Context } from "./context.ts";
 import type { PingResponder, Prober } from "./probing.ts";
-import type { StateUpdater } from "./rumours.ts";
+import type { StateUpdater } from "./state_updates.ts";
 import { checkCrc, crcOverhead, decompress, eachOfCompound, open } from "./wire/envelope.ts";
 import { type AckFields, messageType } from "./wire/messages.ts";
 import { WireError } from "./wire/msgpack.ts";

@@ -5,9 +5,9 @@
  *
  * - State: table.ts (the member list and the precedence of states), cards.ts (member records) and
  *   suspicions.ts.
- * - Decisions: rumours.ts (state changes) and probing.ts (failure detection, and answering pings).
+ * - Decisions: state_updates.ts and probing.ts (failure detection, and answering pings).
  * - Dissemination: transmit_queue.ts and gossip.ts.
- * - Wire: dispatcher.ts, conversations.ts and wire/.
+ * - Wire: dispatcher.ts, stream_exchanges.ts and wire/.
  *
  * The driver passes in datagrams, drives streams, and arms one timer for `nextTimerMs`, which it
  * reads after each call. No input makes a method throw. If the machine is called much later than it
@@ -26,9 +26,9 @@ import {
 } from "./context.ts";
 import { Gossip, PacketSender } from "./gossip.ts";
 import { Dispatcher } from "./dispatcher.ts";
-import { Broadcasts, Refuter, StateUpdater } from "./rumours.ts";
+import { Broadcasts, Refuter, StateUpdater } from "./state_updates.ts";
 import { PingResponder, Prober } from "./probing.ts";
-import { StreamExchanges } from "./conversations.ts";
+import { StreamExchanges } from "./stream_exchanges.ts";
 import { stateOf, type SwimMember } from "./table.ts";
 import { maxMetaBytes, messageType } from "./wire/messages.ts";
 

@@ -22,7 +22,7 @@ import { RateLimiter } from "../balancing/rates.ts";
 import { formatAddress } from "./address.ts";
 import type { Context } from "./context.ts";
 import type { PacketSender } from "./gossip.ts";
-import type { Refuter, StateUpdater } from "./rumours.ts";
+import type { Refuter, StateUpdater } from "./state_updates.ts";
 import { stateOf } from "./table.ts";
 import {
   type AckFields,

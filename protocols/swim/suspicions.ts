@@ -9,7 +9,7 @@
  * Suspicions are stored densely in two typed arrays, because a hundred in each of ten thousand
  * views make a million.
  */
-import { RowIndex } from "./place_index.ts";
+import { RowIndex } from "./row_index.ts";
 import { suspicionMs } from "./config.ts";
 
 /**

@@ -13,7 +13,7 @@
  * joins during a round has a random position in it.
  */
 import type { Card, CardStore, EchoSlots } from "./cards.ts";
-import { RowIndex } from "./place_index.ts";
+import { RowIndex } from "./row_index.ts";
 import type { Versions } from "./wire/messages.ts";
 
 /** A member's state in the local view. `dead` means it failed; `left` means it left gracefully. */

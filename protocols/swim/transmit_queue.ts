@@ -10,7 +10,7 @@
  * first. So ten thousand views with a hundred broadcasts each do not burden the garbage collector.
  */
 
-import { RowIndex } from "./place_index.ts";
+import { RowIndex } from "./row_index.ts";
 
 /**
  * The columns of a row: the key if it is a number, the next older and next newer row in its bucket,

@@ -18,7 +18,7 @@ export interface Progress {
 }
 
 /** The dependencies and settings of a copy. */
-export interface CopySetup {
+export interface CopyContext {
   readonly client: AdminClient;
   readonly host: Host;
   readonly progress: Progress;
@@ -43,7 +43,7 @@ export interface CopyResult {
 }
 
 /** Counts of skipped entries, by reason. */
-export interface Omissions {
+export interface SkipCounts {
   /** Symbolic links, which are not followed. */
   readonly links: number;
   /** Entries that are neither files nor folders. */
@@ -70,7 +70,7 @@ export interface CopiedTree {
   readonly resumed: number;
   /** Files whose destination was identical. */
   readonly unchanged: number;
-  readonly skipped: Omissions;
+  readonly skipped: SkipCounts;
   /** The number of files and folders that could not be copied. A folder counts once. */
   readonly failed: number;
   /** The first few failures. */
@@ -85,7 +85,7 @@ export interface CopiedTree {
  */
 
 /** The codes of transient errors. */
-const passing = new Set([
+const transientCodes = new Set([
   "closed",
   "deadline_exceeded",
   "link_lost",
@@ -100,8 +100,8 @@ const passing = new Set([
 const backoff = { initial: 100, cap: 5000, least: 0.5 };
 
 /** Whether an error is transient. */
-export function passes(error: unknown): boolean {
-  return passing.has(codeOf(error) ?? "");
+export function isTransient(error: unknown): boolean {
+  return transientCodes.has(codeOf(error) ?? "");
 }
 
 /**
@@ -110,7 +110,7 @@ export function passes(error: unknown): boolean {
  * @throws a permanent error, or the last error when the retries are used up.
  */
 export async function retrying<T>(
-  { host, signal, retries, progress }: Omit<CopySetup, "client">,
+  { host, signal, retries, progress }: Omit<CopyContext, "client">,
   attempt: () => Promise<T>,
 ): Promise<{ readonly value: T; readonly attempts: number }> {
   let idle = 0;
@@ -120,8 +120,8 @@ export async function retrying<T>(
       return { value: await attempt(), attempts };
     } catch (caught) {
       if (signal.aborted) throw signal.reason;
-      const error = broken(caught);
-      if (!passes(error)) throw error;
+      const error = asLinkError(caught);
+      if (!isTransient(error)) throw error;
       idle = progress.bytes > before ? 1 : idle + 1;
       if (idle > retries) throw error;
       progress.note(`interrupted (${error.message}); retrying`);
@@ -131,14 +131,14 @@ export async function retrying<T>(
 }
 
 /** Retries a small request until it is answered. @throws as {@linkcode retrying}. */
-export async function patiently<T>(copying: CopySetup, ask: () => Promise<T>): Promise<T> {
+export async function retryRequest<T>(copying: CopyContext, ask: () => Promise<T>): Promise<T> {
   // The progress of other files must not reset this request's retry count.
   const progress = { bytes: 0, total: 0, note: (text: string) => copying.progress.note(text) };
   return (await retrying({ ...copying, progress }, ask)).value;
 }
 
 /** Maps the errors that `fetch` throws for a truncated body to `link_lost`. */
-function broken(error: unknown): Error {
+function asLinkError(error: unknown): Error {
   if (codeOf(error) !== undefined && error instanceof Error) return error;
   const isNetwork = error instanceof TypeError || error instanceof Deno.errors.Http ||
     error instanceof Deno.errors.ConnectionReset || error instanceof Deno.errors.BrokenPipe;
@@ -157,7 +157,7 @@ function broken(error: unknown): Error {
  */
 
 /** The size of one disk read, in bytes. */
-const pieceBytes = 256 * 1024;
+const chunkBytes = 256 * 1024;
 
 /** A hash that tracks its offset in the file. */
 export class RunningHash {
@@ -181,9 +181,9 @@ export class RunningHash {
   async catchUp(file: Deno.FsFile, to: number): Promise<void> {
     if (this.#at < to) {
       await file.seek(this.#at, Deno.SeekMode.Start);
-      const buffer = new Uint8Array(pieceBytes);
+      const buffer = new Uint8Array(chunkBytes);
       while (this.#at < to) {
-        const count = await file.read(buffer.subarray(0, Math.min(pieceBytes, to - this.#at)));
+        const count = await file.read(buffer.subarray(0, Math.min(chunkBytes, to - this.#at)));
         if (count === null) break;
         this.update(this.#at, buffer.subarray(0, count));
       }
@@ -200,12 +200,12 @@ export class RunningHash {
 /** Partial files of downloads. */
 
 /** The suffix of a partial file's name. */
-export const partSuffix = ".mycnet-part";
+export const partialSuffix = ".mycnet-part";
 
 /**
  * Returns the path of the partial file: next to the destination, and stable for the same `origin`.
  */
-export function partOf(place: string, ...origin: readonly string[]): string {
+export function partialPath(place: string, ...origin: readonly string[]): string {
   const name = createHash("sha256").update(JSON.stringify(origin)).digest("hex").slice(0, 16);
-  return join(dirname(place), `.${basename(place)}.${name}${partSuffix}`);
+  return join(dirname(place), `.${basename(place)}.${name}${partialSuffix}`);
 }

@@ -12,16 +12,16 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { unlessMissing } from "../../../plugins/shared/state_files.ts";
 import {
   type CopiedTree,
+  type CopyContext,
   type CopyResult,
-  type CopySetup,
-  partOf,
-  patiently,
+  partialPath,
   retrying,
+  retryRequest,
   RunningHash,
 } from "./copying.ts";
-import { type RemotePlace, routeOf } from "./places.ts";
-import { below, copyTree, type Entry, type Page, type TreeProgress } from "./tree.ts";
-import { folderNamed, openLocal, wholeFileMs } from "./upload.ts";
+import { type RemotePath, routeOf } from "./paths.ts";
+import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
+import { isFolderError, openLocal, wholeFileTimeoutMs } from "./upload.ts";
 
 /** The metadata of a remote file or folder. */
 export interface Stat {
@@ -33,30 +33,30 @@ export interface Stat {
 
 /** Downloads a file to a path, or into a folder. */
 export async function download(
-  copying: CopySetup,
-  from: RemotePlace,
+  copying: CopyContext,
+  from: RemotePath,
   to: string,
 ): Promise<CopyResult> {
-  return await downloadTo(copying, from, await placeOf(from, to));
+  return await downloadTo(copying, from, await destinationOf(from, to));
 }
 
 /** Downloads a file to an exact path, replacing any file there. */
 export async function downloadTo(
-  copying: CopySetup,
-  from: RemotePlace,
+  copying: CopyContext,
+  from: RemotePath,
   place: string,
 ): Promise<CopyResult> {
   const { client, progress } = copying;
   let resumedAt: number | undefined;
   const { value, attempts } = await retrying(copying, async () => {
     const stat = await client.get<Stat>(routeOf(from, { op: "stat" }));
-    if (stat.kind === "folder") throw folderNamed(`${from.node}:${from.path}`);
+    if (stat.kind === "folder") throw isFolderError(`${from.node}:${from.path}`);
     progress.total = stat.size;
     if (copying.skipEqual) {
       const sha256 = await equalDigest(copying, from, stat, place);
       if (sha256 !== undefined) return { bytes: stat.size, sha256, isUnchanged: true as const };
     }
-    const at = partOf(place, from.node, from.path, stat.version);
+    const at = partialPath(place, from.node, from.path, stat.version);
     using part = await openPart(at);
     const offset = Math.min((await part.stat()).size, stat.size);
     // Bytes beyond the expected size would stay in the file without being hashed.
@@ -84,18 +84,18 @@ export async function downloadTo(
 
 /** Fetches the SHA-256 of the remote file. */
 async function digestOf(
-  { client }: CopySetup,
-  from: RemotePlace,
+  { client }: CopyContext,
+  from: RemotePath,
   { version }: Stat,
 ): Promise<string> {
   const route = routeOf(from, { op: "digest", version });
-  return (await client.get<{ sha256: string }>(route, wholeFileMs)).sha256;
+  return (await client.get<{ sha256: string }>(route, wholeFileTimeoutMs)).sha256;
 }
 
 /** Returns the SHA-256 of the local file if it equals that of the remote file. */
 async function equalDigest(
-  copying: CopySetup,
-  from: RemotePlace,
+  copying: CopyContext,
+  from: RemotePath,
   stat: Stat,
   place: string,
 ): Promise<string | undefined> {
@@ -110,8 +110,8 @@ async function equalDigest(
 
 /** Downloads the remaining bytes into the partial file. */
 async function receive(
-  { client, progress, signal }: CopySetup,
-  from: RemotePlace,
+  { client, progress, signal }: CopyContext,
+  from: RemotePath,
   { size, version }: Stat,
   part: Deno.FsFile,
   hash: RunningHash,
@@ -137,11 +137,11 @@ async function receive(
 }
 
 /** Returns the destination path. If `to` is a folder, the source's name is appended. */
-async function placeOf(from: RemotePlace, to: string): Promise<string> {
+async function destinationOf(from: RemotePath, to: string): Promise<string> {
   try {
     if ((await Deno.stat(to)).isDirectory) return join(to, basename(from.path));
   } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw unusable(to, error);
+    if (!(error instanceof Deno.errors.NotFound)) throw unwritableError(to, error);
   }
   return to;
 }
@@ -150,12 +150,12 @@ async function openPart(at: string): Promise<Deno.FsFile> {
   try {
     return await Deno.open(at, { read: true, write: true, create: true, mode: 0o600 });
   } catch (error) {
-    throw unusable(at, error);
+    throw unwritableError(at, error);
   }
 }
 
 /** The error for a path that cannot be written. */
-export function unusable(path: string, error: unknown): MycnetError {
+export function unwritableError(path: string, error: unknown): MycnetError {
   const why = textOf(error);
   return new MycnetError("usage", `${path} cannot be written: ${why}`);
 }
@@ -178,8 +178,8 @@ interface RemotePage extends Page {
 }
 
 /** Fetches the metadata of a remote path, with retries. */
-export function statOf(copying: CopySetup, from: RemotePlace): Promise<Stat> {
-  return patiently(copying, () => copying.client.get<Stat>(routeOf(from, { op: "stat" })));
+export function statOf(copying: CopyContext, from: RemotePath): Promise<Stat> {
+  return retryRequest(copying, () => copying.client.get<Stat>(routeOf(from, { op: "stat" })));
 }
 
 /**
@@ -188,16 +188,19 @@ export function statOf(copying: CopySetup, from: RemotePlace): Promise<Stat> {
  * @param mode the folder's permission bits.
  */
 export async function downloadTree(
-  copying: CopySetup & { readonly progress: TreeProgress },
-  from: RemotePlace,
+  copying: CopyContext & { readonly progress: TreeProgress },
+  from: RemotePath,
   to: string,
   keep: string | undefined,
   mode: number,
 ): Promise<CopiedTree> {
   // The marker that the destination was created by this copy.
-  const note = keep === undefined ? undefined : partOf(to, "folder", from.node, from.path);
+  const note = keep === undefined ? undefined : partialPath(to, "folder", from.node, from.path);
   const root = await rootOf(to, keep, note, mode);
-  const place = (path: string): RemotePlace => ({ node: from.node, path: below(from.path, path) });
+  const place = (path: string): RemotePath => ({
+    node: from.node,
+    path: joinRelative(from.path, path),
+  });
   const copied = await copyTree(copying, {
     pages: (folder) => remotePages(copying, place(folder)),
     make: (folder, mode) => makeFolder(join(root, folder), mode),
@@ -227,7 +230,7 @@ async function rootOf(
     if (there.isDirectory && keep === undefined) return to;
     if (there.isDirectory && await Deno.lstat(note!).catch(unlessMissing) !== undefined) return to;
   } catch (error) {
-    throw unusable(to, error);
+    throw unwritableError(to, error);
   }
   const root = keep === undefined ? to : join(to, keep);
   await makeFolder(root, mode);
@@ -241,7 +244,7 @@ async function makeFolder(at: string, mode: number): Promise<void> {
   } catch (error) {
     const there = await Deno.lstat(at).catch(() => undefined);
     if (there?.isDirectory) return;
-    if (there === undefined) throw unusable(at, error);
+    if (there === undefined) throw unwritableError(at, error);
     throw new MycnetError(
       "usage",
       there.isSymlink
@@ -253,26 +256,29 @@ async function makeFolder(at: string, mode: number): Promise<void> {
 
 /** Lists a remote folder, in order of name. */
 export async function* remotePages(
-  copying: CopySetup,
-  from: RemotePlace,
+  copying: CopyContext,
+  from: RemotePath,
 ): AsyncGenerator<Page> {
   let after: string | undefined;
   do {
     const route = routeOf(from, { op: "list", after });
     // The node reads the whole folder, which can take long.
-    const page = await patiently(copying, () => copying.client.get<RemotePage>(route, wholeFileMs));
+    const page = await retryRequest(
+      copying,
+      () => copying.client.get<RemotePage>(route, wholeFileTimeoutMs),
+    );
     if (page.next !== undefined && after !== undefined && page.next <= after) {
       throw new MycnetError("corrupted", `the listing of ${from.path} repeats itself`);
     }
-    const entries = page.entries.filter(fits);
-    const unfit = page.entries.filter((it) => !fits(it)).map(({ name }) => name);
+    const entries = page.entries.filter(isValidName);
+    const unfit = page.entries.filter((it) => !isValidName(it)).map(({ name }) => name);
     yield { ...page, entries, unfit: [...page.unfit, ...unfit] };
     after = page.next;
   } while (after !== undefined);
 }
 
 /** Whether a name is one valid path segment on this system. The node may run on another system. */
-function fits({ name }: Entry): boolean {
+function isValidName({ name }: Entry): boolean {
   const unfit = Deno.build.os === "windows" ? /[\p{Cc}\\/:*?"<>|]|[. ]$/u : /[\0/]/;
   return name !== "" && name !== "." && name !== ".." && !unfit.test(name);
 }

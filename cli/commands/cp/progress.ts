@@ -1,7 +1,7 @@
 /** The progress line and summary of a copy. Progress is shown only on a terminal. */
 import { codeOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { exitCodes, exitOf, type Output, printable } from "../../output.ts";
+import { exitCodeOf, exitCodes, type Output, printable } from "../../output.ts";
 import type { CliIo } from "../../io.ts";
 import type { CopiedTree, Progress } from "./copying.ts";
 
@@ -10,7 +10,7 @@ const tickMs = 250;
 const weight = 0.2;
 
 /** Formats a size with a decimal unit. */
-export function shownBytes(bytes: number): string {
+export function formatBytes(bytes: number): string {
   const units = ["B", "kB", "MB", "GB", "TB"];
   let at = 0;
   let value = bytes;
@@ -24,7 +24,7 @@ export function shownBytes(bytes: number): string {
 }
 
 /** Formats a duration: `45s`, `3m05s`, `2h10m`. */
-export function shownTime(seconds: number): string {
+export function formatTime(seconds: number): string {
   const whole = Math.ceil(seconds);
   if (whole < 60) return `${whole}s`;
   const two = (value: number) => `${value}`.padStart(2, "0");
@@ -70,22 +70,22 @@ export class ProgressLine implements Progress, Disposable {
     if (this.#note !== "") return this.#note;
     const { bytes, total } = this;
     const rate = this.#rate;
-    const parts = [shownBytes(bytes)];
+    const parts = [formatBytes(bytes)];
     if (this.files !== undefined) {
       // The total grows during the walk, so the remaining time is unknown.
       parts.unshift(`${this.files} files`);
-      parts[1] += ` of ${shownBytes(total ?? 0)} found`;
-      if (rate !== undefined) parts.push(`${shownBytes(rate)}/s`);
+      parts[1] += ` of ${formatBytes(total ?? 0)} found`;
+      if (rate !== undefined) parts.push(`${formatBytes(rate)}/s`);
       return parts.join("  ");
     }
     if (total !== undefined) {
       const percent = total === 0 ? 100 : Math.floor(bytes / total * 100);
       parts.unshift(`${percent}%`.padStart(4));
-      parts[1] += ` of ${shownBytes(total)}`;
+      parts[1] += ` of ${formatBytes(total)}`;
     }
-    if (rate !== undefined) parts.push(`${shownBytes(rate)}/s`);
+    if (rate !== undefined) parts.push(`${formatBytes(rate)}/s`);
     if (rate !== undefined && rate > 0 && total !== undefined) {
-      parts.push(`${shownTime((total - bytes) / rate)} left`);
+      parts.push(`${formatTime((total - bytes) / rate)} left`);
     }
     return parts.join("  ");
   }
@@ -119,10 +119,10 @@ export class ProgressLine implements Progress, Disposable {
 }
 
 /** Formats the size, duration and rate of a copy. */
-export function shownCopy(bytes: number, resumed: number, seconds: number): string {
-  const rate = seconds > 0 ? ` (${shownBytes((bytes - resumed) / seconds)}/s)` : "";
-  const there = resumed > 0 ? `, of which ${shownBytes(resumed)} were resumed` : "";
-  return `${shownBytes(bytes)} in ${shownTime(seconds)}${rate}${there}`;
+export function formatCopy(bytes: number, resumed: number, seconds: number): string {
+  const rate = seconds > 0 ? ` (${formatBytes((bytes - resumed) / seconds)}/s)` : "";
+  const there = resumed > 0 ? `, of which ${formatBytes(resumed)} were resumed` : "";
+  return `${formatBytes(bytes)} in ${formatTime(seconds)}${rate}${there}`;
 }
 
 /**
@@ -137,7 +137,7 @@ export function reportTree(
 ): number {
   const { ended, failed, failures } = copied;
   const code = ended !== undefined
-    ? exitOf(codeOf(ended) ?? "internal")
+    ? exitCodeOf(codeOf(ended) ?? "internal")
     : failed > 0
     ? exitCodes.failed
     : exitCodes.ok;
@@ -149,14 +149,14 @@ export function reportTree(
     return code;
   }
   const parts = [
-    `${counted(copied.files, "file")}, ` +
-    shownCopy(copied.bytes, copied.resumed, seconds),
+    `${pluralize(copied.files, "file")}, ` +
+    formatCopy(copied.bytes, copied.resumed, seconds),
   ];
-  if (copied.unchanged > 0) parts.push(`${counted(copied.unchanged, "file")} unchanged`);
+  if (copied.unchanged > 0) parts.push(`${pluralize(copied.unchanged, "file")} unchanged`);
   out.line(printable(`${from} to ${to}: `) + parts.join("; "));
   const { links, special } = copied.skipped;
   const skipped = [
-    ...(links > 0 ? [counted(links, "symbolic link")] : []),
+    ...(links > 0 ? [pluralize(links, "symbolic link")] : []),
     ...(special > 0 ? [`${special} special (neither file nor folder)`] : []),
   ];
   if (skipped.length > 0) out.line(`skipped: ${skipped.join(", ")}`);
@@ -169,6 +169,6 @@ export function reportTree(
   return ended === undefined ? code : out.fail(ended);
 }
 
-function counted(count: number, what: string): string {
+function pluralize(count: number, what: string): string {
   return `${count} ${what}${count === 1 ? "" : "s"}`;
 }

@@ -10,15 +10,15 @@ import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import {
   type CopiedTree,
+  type CopyContext,
   type CopyResult,
-  type CopySetup,
   type Failure,
-  passes,
+  isTransient,
   type Progress,
 } from "./copying.ts";
 
 /** The number of files copied concurrently. */
-const maxAtOnce = 4;
+const maxConcurrentFiles = 4;
 /** The number of failures that are reported individually. */
 const maxFailures = 10;
 /** The longest path that a node takes, in UTF-16 units. */
@@ -49,7 +49,7 @@ export interface Tree {
   /** Creates a destination folder unless it exists. */
   make(folder: string, mode: number): Promise<void>;
   /** Copies a file. */
-  copy(copying: CopySetup, file: string): Promise<CopyResult>;
+  copy(copying: CopyContext, file: string): Promise<CopyResult>;
   /** Sends the node one small request, without retries. */
   probe(): Promise<unknown>;
 }
@@ -72,7 +72,7 @@ interface Level {
  * Copies a folder's contents to an existing destination. @throws only if the command is cancelled.
  */
 export async function copyTree(
-  copying: CopySetup & { readonly progress: TreeProgress },
+  copying: CopyContext & { readonly progress: TreeProgress },
   tree: Tree,
 ): Promise<CopiedTree> {
   const walk = new Walk(copying, tree);
@@ -82,12 +82,12 @@ export async function copyTree(
 }
 
 /** Joins two paths, either of which may be empty. */
-export function below(folder: string, path: string): string {
+export function joinRelative(folder: string, path: string): string {
   return folder === "" || path === "" ? folder + path : `${folder}/${path}`;
 }
 
 /** The error for a name that cannot be copied. */
-function unfitName(name: string): MycnetError {
+function invalidNameError(name: string): MycnetError {
   // File names are bytes. Invalid UTF-8 is decoded as U+FFFD, and such a name cannot be opened.
   const why = name.includes("\ufffd")
     ? "its name is not UTF-8"
@@ -96,14 +96,14 @@ function unfitName(name: string): MycnetError {
 }
 
 class Walk {
-  readonly #copying: CopySetup;
+  readonly #copying: CopyContext;
   readonly #progress: TreeProgress;
   readonly #tree: Tree;
   /** Cancels the copies in flight when the node is lost. */
   readonly #stop = new AbortController();
   readonly #running = new Set<Promise<void>>();
   /** Resolved when a running copy ends. */
-  #room: PromiseWithResolvers<void> | undefined;
+  #slotFreed: PromiseWithResolvers<void> | undefined;
   readonly #failures: Failure[] = [];
   readonly #skipped = { links: 0, special: 0 };
   #files = 0;
@@ -114,7 +114,7 @@ class Walk {
   #failed = 0;
   #ended: Error | undefined;
 
-  constructor(copying: CopySetup & { readonly progress: TreeProgress }, tree: Tree) {
+  constructor(copying: CopyContext & { readonly progress: TreeProgress }, tree: Tree) {
     const signal = AbortSignal.any([copying.signal, this.#stop.signal]);
     this.#copying = { ...copying, signal, skipEqual: true };
     this.#progress = copying.progress;
@@ -133,8 +133,8 @@ class Walk {
           levels.pop();
           continue;
         }
-        const path = below(level.path, entry.name);
-        if (entry.kind === "file") await this.#begin(path, entry.size);
+        const path = joinRelative(level.path, entry.name);
+        if (entry.kind === "file") await this.#startCopy(path, entry.size);
         else if (await this.#make(path, entry.mode)) levels.push(this.#level(path));
       }
     } finally {
@@ -184,7 +184,9 @@ class Walk {
     for (const { kind, size } of entries) {
       if (kind === "file") this.#progress.total! += size;
     }
-    for (const name of unfit) await this.#fail(below(level.path, name), unfitName(name));
+    for (const name of unfit) {
+      await this.#fail(joinRelative(level.path, name), invalidNameError(name));
+    }
   }
 
   async #make(path: string, mode: number): Promise<boolean> {
@@ -201,22 +203,22 @@ class Walk {
   }
 
   /** Starts copying a file as soon as the concurrency limit allows. */
-  async #begin(path: string, size: number): Promise<void> {
-    while (this.#running.size >= maxAtOnce) {
+  async #startCopy(path: string, size: number): Promise<void> {
+    while (this.#running.size >= maxConcurrentFiles) {
       // Not `Promise.race`: every race would leak a reaction on the promise of a slow file.
-      this.#room = Promise.withResolvers();
-      await this.#room.promise;
+      this.#slotFreed = Promise.withResolvers();
+      await this.#slotFreed.promise;
     }
     const copy = this.#copy(path, size).finally(() => {
       this.#running.delete(copy);
-      this.#room?.resolve();
+      this.#slotFreed?.resolve();
     });
     this.#running.add(copy);
   }
 
   async #copy(path: string, size: number): Promise<void> {
     if (this.#copying.signal.aborted) return;
-    const progress = new Share(this.#progress);
+    const progress = new FileProgress(this.#progress);
     try {
       const copied = await this.#tree.copy({ ...this.#copying, progress }, path);
       if (copied.isUnchanged) this.#unchanged++;
@@ -237,7 +239,7 @@ class Walk {
   }
 
   async #fail(path: string, error: unknown): Promise<void> {
-    if (!this.#copying.signal.aborted && passes(error) && !await this.#answers()) {
+    if (!this.#copying.signal.aborted && isTransient(error) && !await this.#nodeResponds()) {
       this.#ended ??= error as Error;
       this.#stop.abort(error);
     }
@@ -249,18 +251,18 @@ class Walk {
     this.#failures.push({ path, code: codeOf(error) ?? "internal", message });
   }
 
-  async #answers(): Promise<boolean> {
+  async #nodeResponds(): Promise<boolean> {
     try {
       await this.#tree.probe();
       return true;
     } catch (error) {
-      return !passes(error);
+      return !isTransient(error);
     }
   }
 }
 
 /** The progress of one file, which is added to that of the tree. */
-class Share implements Progress {
+class FileProgress implements Progress {
   total: number | undefined;
   readonly #all: Progress;
   #bytes = 0;

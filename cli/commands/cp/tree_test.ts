@@ -5,7 +5,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { inFolder } from "../../fakes.ts";
-import type { CopiedTree, CopySetup } from "./copying.ts";
+import type { CopiedTree, CopyContext } from "./copying.ts";
 import { remotePages } from "./download.ts";
 import { copyTree, type Page, type Tree, type TreeProgress } from "./tree.ts";
 import { localPages } from "./upload.ts";
@@ -15,7 +15,7 @@ type FakeProgress = TreeProgress & { readonly notes: string[] };
 /** What a copy works with, for a client that is never asked. */
 function copyingWith(
   signal: AbortSignal = new AbortController().signal,
-): CopySetup & { readonly progress: FakeProgress } {
+): CopyContext & { readonly progress: FakeProgress } {
   const host = createHost();
   const notes: string[] = [];
   const note = (text: string) => void notes.push(text);
@@ -69,7 +69,7 @@ class FakeTree implements Tree {
     return Promise.resolve();
   }
 
-  async copy({ progress, signal }: CopySetup, file: string) {
+  async copy({ progress, signal }: CopyContext, file: string) {
     this.mostAtOnce = Math.max(this.mostAtOnce, ++this.atOnce);
     try {
       progress.bytes = 1;

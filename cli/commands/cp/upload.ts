@@ -18,32 +18,32 @@ import { look } from "../../../plugins/shared/state_files.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import {
   type CopiedTree,
+  type CopyContext,
   type CopyResult,
-  type CopySetup,
-  partSuffix,
-  patiently,
+  partialSuffix,
   retrying,
+  retryRequest,
   RunningHash,
 } from "./copying.ts";
-import { type RemotePlace, routeOf } from "./places.ts";
-import { below, copyTree, type Entry, type Page, type TreeProgress } from "./tree.ts";
+import { type RemotePath, routeOf } from "./paths.ts";
+import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
 
 /** The timeout for the receiver to verify and sync a whole file, in ms. */
-export const wholeFileMs: number = 10 * 60_000;
+export const wholeFileTimeoutMs: number = 10 * 60_000;
 /** Bytes in one request. */
-const pieceBytes = 4 * 1024 * 1024;
+const chunkBytes = 4 * 1024 * 1024;
 /** The timeout for one chunk, in ms. The nodes detect a stalled transfer themselves. */
-const pieceMs = 10 * 60_000;
+const chunkTimeoutMs = 10 * 60_000;
 
 /** A chunk that can be a request body. */
-type Piece = Uint8Array<ArrayBuffer>;
+type Chunk = Uint8Array<ArrayBuffer>;
 
 /** The data to upload, read chunk by chunk. */
 interface Source {
   /** Hashes the whole source. Present only if it can be read more than once. */
   readAll?(): Promise<void>;
   /** Returns the chunk at `offset`, which is valid until the next call and empty at the end. */
-  piece(offset: number): Promise<Piece>;
+  piece(offset: number): Promise<Chunk>;
   /** The size in bytes, if known. */
   readonly total: number | undefined;
   /** The hash of the bytes read so far. */
@@ -52,14 +52,14 @@ interface Source {
 
 /** Copies a file. */
 export async function uploadFile(
-  copying: CopySetup,
+  copying: CopyContext,
   from: string,
-  to: RemotePlace,
+  to: RemotePath,
 ): Promise<CopyResult> {
   using file = await openLocal(from);
   const before = await file.stat();
   const hash = new RunningHash();
-  const buffer = new Uint8Array(Math.min(pieceBytes, Math.max(1, before.size)));
+  const buffer = new Uint8Array(Math.min(chunkBytes, Math.max(1, before.size)));
   const source: Source = {
     total: before.size,
     hash,
@@ -72,7 +72,7 @@ export async function uploadFile(
     },
   };
   copying.progress.total = before.size;
-  const sent = await send(copying, source, nameOf(from, before, to), to, async () => {
+  const sent = await send(copying, source, fileTransferId(from, before, to), to, async () => {
     const now = await file.stat();
     if (now.size === before.size && now.mtime?.getTime() === before.mtime?.getTime()) {
       return (before.mode ?? 0o644) & 0o777;
@@ -86,15 +86,15 @@ export async function uploadFile(
 
 /** Copies a stream that can be read once. */
 export async function uploadStream(
-  copying: CopySetup,
+  copying: CopyContext,
   from: ReadableStream<Uint8Array>,
-  to: RemotePlace,
+  to: RemotePath,
 ): Promise<CopyResult> {
   const reader = from.getReader();
   const hash = new RunningHash();
-  const buffer = new Uint8Array(pieceBytes);
+  const buffer = new Uint8Array(chunkBytes);
   let rest: Uint8Array = new Uint8Array();
-  let piece: Piece = buffer.subarray(0, 0);
+  let piece: Chunk = buffer.subarray(0, 0);
   let start = 0;
   const read = async (into: Uint8Array): Promise<number | null> => {
     while (rest.length === 0) {
@@ -133,20 +133,21 @@ export async function uploadStream(
 
 /** Sends the missing bytes, with retries, and commits the file. */
 async function send(
-  copying: CopySetup,
+  copying: CopyContext,
   source: Source,
   transfer: string,
-  to: RemotePlace,
+  to: RemotePath,
   finished: () => Promise<number | undefined>,
 ): Promise<CopyResult> {
   const { client, progress, signal } = copying;
   const { piece, total, hash } = source;
   let resumedAt: number | undefined;
   let hasSent = false;
-  const commit = (whole: object) => client.post(routeOf(to, { transfer }), whole, wholeFileMs);
+  const commit = (whole: object) =>
+    client.post(routeOf(to, { transfer }), whole, wholeFileTimeoutMs);
   const { value, attempts } = await retrying(copying, async () => {
     const response = await client.ask(routeOf(to, { op: "have", transfer, total }), {
-      limitMs: wholeFileMs,
+      limitMs: wholeFileTimeoutMs,
     });
     let { bytes: offset, inPlace } = await response.json() as { bytes: number; inPlace?: number };
     resumedAt ??= offset;
@@ -181,15 +182,15 @@ async function send(
 
 async function put(
   client: AdminClient,
-  to: RemotePlace,
+  to: RemotePath,
   query: { readonly transfer: string; readonly offset: number; readonly end: number },
-  body: Piece,
+  body: Chunk,
 ): Promise<void> {
   const response = await client.ask(routeOf(to, query), {
     method: "PUT",
     body,
     headers: { "content-type": "application/octet-stream" },
-    limitMs: pieceMs,
+    limitMs: chunkTimeoutMs,
   });
   await response.body?.cancel();
 }
@@ -203,9 +204,9 @@ function unlessDifferent(error: unknown): false {
 
 /** Reads until the buffer is full or the input ends. */
 async function fill(
-  buffer: Piece,
+  buffer: Chunk,
   read: (rest: Uint8Array) => Promise<number | null>,
-): Promise<Piece> {
+): Promise<Chunk> {
   let filled = 0;
   while (filled < buffer.length) {
     const count = await read(buffer.subarray(filled));
@@ -216,7 +217,7 @@ async function fill(
 }
 
 /** The error for a folder given without `--recursive`. */
-export function folderNamed(place: string): MycnetError {
+export function isFolderError(place: string): MycnetError {
   return new MycnetError("usage", `${place} is a folder`, {
     remedy: "To copy a folder, use mycnet cp -r (--recursive).",
   });
@@ -228,7 +229,7 @@ export async function openLocal(path: string): Promise<Deno.FsFile> {
     // Stat first: opening a FIFO blocks until it has a writer.
     const { isFile, isDirectory } = await Deno.stat(path);
     if (isFile) return await Deno.open(path);
-    if (isDirectory) throw folderNamed(path);
+    if (isDirectory) throw isFolderError(path);
   } catch (error) {
     if (codeOf(error) === "usage") throw error;
     throw new MycnetError("usage", `${path} cannot be read: ${textOf(error)}`);
@@ -239,7 +240,7 @@ export async function openLocal(path: string): Promise<Deno.FsFile> {
 }
 
 /** Returns a transfer id that is stable for the same file and destination. */
-function nameOf(from: string, { size, mtime, ino }: Deno.FileInfo, to: RemotePlace): string {
+function fileTransferId(from: string, { size, mtime, ino }: Deno.FileInfo, to: RemotePath): string {
   const parts = [from, size, mtime?.getTime(), ino, to.node, to.path];
   return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
 }
@@ -254,44 +255,47 @@ function nameOf(from: string, { size, mtime, ino }: Deno.FileInfo, to: RemotePla
  */
 
 /** The number of entries in a page of a local listing. */
-const pageNames = 512;
+const pageSize = 512;
 
 /**
  * Uploads a folder.
  * @param keep its name inside an existing destination; undefined copies only its contents.
  */
 export async function uploadTree(
-  copying: CopySetup & { readonly progress: TreeProgress },
+  copying: CopyContext & { readonly progress: TreeProgress },
   from: string,
-  to: RemotePlace,
+  to: RemotePath,
   keep: string | undefined,
 ): Promise<CopiedTree> {
   const { client } = copying;
   const { ino, mode } = await Deno.stat(from);
-  const make = async ({ node, path }: RemotePlace, mode: number | null, transfer?: string) => {
+  const make = async ({ node, path }: RemotePath, mode: number | null, transfer?: string) => {
     const bits = mode === null ? {} : { mode: mode & 0o777 };
     const route = routeOf({ node, path }, { op: "make", transfer });
     return (await client.post<{ made: boolean }>(route, bits)).made;
   };
-  const transfer = keep === undefined ? undefined : transferOf(from, ino, to);
+  const transfer = keep === undefined ? undefined : folderTransferId(from, ino, to);
   let root = to;
   if (to.path !== "") {
-    const made = await patiently(copying, () => make(to, mode, transfer));
+    const made = await retryRequest(copying, () => make(to, mode, transfer));
     if (keep !== undefined && !made) {
-      root = { node: to.node, path: below(to.path, keep) };
-      await patiently(copying, () => make(root, mode));
+      root = { node: to.node, path: joinRelative(to.path, keep) };
+      await retryRequest(copying, () => make(root, mode));
     }
   }
-  const place = (path: string): RemotePlace => ({ node: to.node, path: below(root.path, path) });
+  const place = (path: string): RemotePath => ({
+    node: to.node,
+    path: joinRelative(root.path, path),
+  });
   const copied = await copyTree(copying, {
     pages: (folder) => localPages(join(from, folder)),
-    make: async (folder, mode) => void await patiently(copying, () => make(place(folder), mode)),
+    make: async (folder, mode) => void await retryRequest(copying, () => make(place(folder), mode)),
     copy: (copying, file) => uploadFile(copying, join(from, file), place(file)),
     // Any response will do, including the error for the shared folder's empty path.
     probe: () => make(root, null),
   });
   if (transfer !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {
-    await patiently(copying, () => client.post(routeOf(to, { op: "finish", transfer }), {}));
+    await retryRequest(copying, () => client.post(routeOf(to, { op: "finish", transfer }), {}));
   }
   return copied;
 }
@@ -302,9 +306,9 @@ export async function* localPages(dir: string): AsyncGenerator<Page> {
   try {
     for await (const { name } of Deno.readDir(dir)) {
       // Skip the partial files of interrupted copies.
-      if (name.toLowerCase().endsWith(partSuffix)) continue;
+      if (name.toLowerCase().endsWith(partialSuffix)) continue;
       names.push(name);
-      if (names.length < pageNames) continue;
+      if (names.length < pageSize) continue;
       yield await pageOf(dir, names);
       names = [];
     }
@@ -335,7 +339,7 @@ async function pageOf(dir: string, names: readonly string[]): Promise<Page> {
 }
 
 /** Returns a transfer id that is stable for the same folder and destination. */
-function transferOf(from: string, ino: number | null, { node, path }: RemotePlace): string {
+function folderTransferId(from: string, ino: number | null, { node, path }: RemotePath): string {
   const parts = ["folder", from, ino, node, path];
   return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
 }

@@ -1,7 +1,7 @@
 /** Two nodes of this process with real sockets and keys, for tests of files: `ada` asks, `bob` has a folder. */
 import { createNode, type Node } from "@mycnet/runtime";
 import { codeOf } from "@mycnet/runtime";
-import { cli, FakeIo, type Ran } from "../../../cli/fakes.ts";
+import { cli, type CliResult, FakeIo } from "../../../cli/fakes.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 
 /** What `bob` declares of its folder. */
@@ -165,7 +165,7 @@ export class FileNodes implements AsyncDisposable {
   }
 
   /** `mycnet cp`, asking `ada`. */
-  async cp(args: readonly string[], io: FakeIo = new FakeIo()): Promise<Ran> {
+  async cp(args: readonly string[], io: FakeIo = new FakeIo()): Promise<CliResult> {
     io.cwd = this.desk;
     const { stateDir } = this.#cluster;
     return await cli(

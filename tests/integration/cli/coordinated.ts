@@ -1,5 +1,5 @@
 /** Test clusters on either coordination engine, with a command line that asks their first node. */
-import { cli, FakeIo, type Ran } from "../../../cli/fakes.ts";
+import { cli, type CliResult, FakeIo } from "../../../cli/fakes.ts";
 import type { Node } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { etcdMissing, EtcdServer } from "../../harness/etcd.ts";
@@ -19,7 +19,7 @@ export interface Lab {
   /** A terminal whose commands ask the first node. */
   terminal(token?: string): FakeIo;
   /** Runs a command. */
-  mycnet(...args: string[]): Promise<Ran>;
+  mycnet(...args: string[]): Promise<CliResult>;
 }
 
 /** Defines one test for each engine. */

@@ -1,7 +1,7 @@
 // The demo as its user runs it, to its end.
 // Test weight: 2
 import assert from "node:assert/strict";
-import type { Verdict } from "../../../cli/demo/story.ts";
+import type { Verdict } from "../../../cli/demo/timeline.ts";
 import { startMycnet, tempFolder } from "../../harness/processes.ts";
 import { assertNothingLeft } from "./demo_fixture.ts";
 

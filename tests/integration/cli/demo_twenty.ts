@@ -4,7 +4,7 @@
  * part of the tests, for its length.
  */
 import { startMycnet, tempFolder } from "../../harness/processes.ts";
-import type { Verdict } from "../../../cli/demo/story.ts";
+import type { Verdict } from "../../../cli/demo/timeline.ts";
 
 const runs = Number(Deno.args[0] ?? 20);
 

@@ -2,7 +2,7 @@
 // Test weight: 0.25
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
-import { cli, type FakeIo, FakeIo as Terminal, type Ran } from "../../../cli/fakes.ts";
+import { cli, type CliResult, type FakeIo, FakeIo as Terminal } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { tempFolder } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -12,7 +12,7 @@ const key = (byte: number) => new Uint8Array(16).fill(byte).toBase64();
 const token = "0123456789abcdef-test";
 
 async function withPair(
-  test: (a: Node, b: Node, run: (...args: string[]) => Promise<Ran>) => Promise<void>,
+  test: (a: Node, b: Node, run: (...args: string[]) => Promise<CliResult>) => Promise<void>,
 ): Promise<void> {
   await using folder = await tempFolder();
   const common = { stateDir: folder.path, key: key(1) };

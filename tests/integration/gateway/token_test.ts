@@ -1,6 +1,6 @@
 // Tokens that every gateway accepts, and that git does not pick up.
 import assert from "node:assert/strict";
-import { cli, FakeIo, type Ran } from "../../../cli/fakes.ts";
+import { cli, type CliResult, FakeIo } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
@@ -14,7 +14,7 @@ async function project(plugins: object = { "public-gateway": { services: ["shop"
   const io = new FakeIo();
   io.cwd = folder.path;
   return Object.assign(folder, {
-    run: (line: string): Promise<Ran> => cli(["gateway-token", ...line.split(" ")], io),
+    run: (line: string): Promise<CliResult> => cli(["gateway-token", ...line.split(" ")], io),
     plugins: () => JSON.parse(Deno.readTextFileSync(path)).mycnet.plugins,
   });
 }

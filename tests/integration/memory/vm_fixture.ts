@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { homedir } from "node:os";
-import { cli, FakeIo, type Ran } from "../../../cli/fakes.ts";
+import { cli, type CliResult, FakeIo } from "../../../cli/fakes.ts";
 import type { VmStatus } from "../../../core/contracts/vm.ts";
 import {
   ask,
@@ -152,7 +152,7 @@ export class Lab implements AsyncDisposable {
   }
 
   /** `mycnet vm`. */
-  vm(...args: string[]): Promise<Ran> {
+  vm(...args: string[]): Promise<CliResult> {
     const [{ admin, token }] = this.nodes.values();
     return cli(["vm", ...args, "--admin", admin, `--token=${token}`], new FakeIo());
   }

@@ -1,7 +1,7 @@
 /** What `mycnet spores` and a restore tell. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { tellLoss } from "../../../cli/commands/spores.ts";
+import { printLostWrites } from "../../../cli/commands/spores.ts";
 import type { Output } from "../../../cli/output.ts";
 import { explain, overview, type SporesView } from "../../../plugins/spores/routes.ts";
 import { spores } from "../../../plugin.ts";
@@ -32,7 +32,7 @@ Deno.test("a restore claims no loss of nothing where the seed is no later than t
     let text = "";
     const out = { note: (it: string) => void (text = it) } as Output;
     const histories = [{ id: "h", at: 0, file: { revision } }];
-    tellLoss(out, { histories } as unknown as SporesView, { history: "h", revision: 7 });
+    printLostWrites(out, { histories } as unknown as SporesView, { history: "h", revision: 7 });
     return text;
   };
   assert.match(told(9), /^Lost: 2 writes/);

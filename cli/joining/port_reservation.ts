@@ -11,12 +11,12 @@ import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, listenAt, parseHostPort } from "../../core/kit/address.ts";
 
 /** The default ports for links, gossip and the admin endpoint. */
-const usual = { links: 7000, gossip: 7946, admin: 7080 };
+const defaultPorts = { links: 7000, gossip: 7946, admin: 7080 };
 /** How many consecutive ports are tried, for machines with several nodes. */
-const maxBeside = 50;
+const maxPortOffset = 50;
 
 /** A port that is held for the node until disposed of. */
-export interface Place extends Disposable {
+export interface PortReservation extends Disposable {
   /** The port for links. */
   readonly port: number;
   /** The settings that the node needs; absent for the default ports. */
@@ -32,7 +32,10 @@ export interface Place extends Disposable {
  * are used.
  * @throws {MycnetError} `address_in_use`.
  */
-export async function takePlace(declared: string | undefined, host: Host): Promise<Place> {
+export async function reservePort(
+  declared: string | undefined,
+  host: Host,
+): Promise<PortReservation> {
   const nonce = host.randomBytes(joinLimits.nonceBytes);
   const listen = async (hostname: string, port: number) =>
     await listenAt(hostname, (hostname) => Deno.listen({ hostname, port }));
@@ -41,34 +44,34 @@ export async function takePlace(declared: string | undefined, host: Host): Promi
     const listener = await listen(hostname, port);
     return serve(listener, nonce, {});
   }
-  for (let above = 0; above < maxBeside; above++) {
+  for (let above = 0; above < maxPortOffset; above++) {
     using held = new DisposableStack();
     try {
-      const links = held.use(await listen("", usual.links + above));
-      using _gossip = await listen("", usual.gossip + above);
-      using _admin = await listen("127.0.0.1", usual.admin + above);
+      const links = held.use(await listen("", defaultPorts.links + above));
+      using _gossip = await listen("", defaultPorts.gossip + above);
+      using _admin = await listen("127.0.0.1", defaultPorts.admin + above);
       held.move();
       return serve(
         links,
         nonce,
         above === 0 ? {} : {
-          bindAddress: `0.0.0.0:${usual.links + above}`,
-          adminAddress: `127.0.0.1:${usual.admin + above}`,
+          bindAddress: `0.0.0.0:${defaultPorts.links + above}`,
+          adminAddress: `127.0.0.1:${defaultPorts.admin + above}`,
         },
       );
     } catch (error) {
       if (!(error instanceof Deno.errors.AddrInUse)) throw error;
     }
   }
-  throw new MycnetError("address_in_use", `no free port at or above ${usual.links}`, {
+  throw new MycnetError("address_in_use", `no free port at or above ${defaultPorts.links}`, {
     remedy: "Set node.bindAddress in the configuration.",
   });
 }
 
 /** Returns a free admin address for a client node, or undefined if the default port is free. */
 export function clientAdminAddress(): string | undefined {
-  for (let above = 0; above < maxBeside; above++) {
-    const port = usual.admin + above;
+  for (let above = 0; above < maxPortOffset; above++) {
+    const port = defaultPorts.admin + above;
     try {
       Deno.listen({ hostname: "127.0.0.1", port }).close();
       return above === 0 ? undefined : `127.0.0.1:${port}`;
@@ -82,8 +85,8 @@ export function clientAdminAddress(): string | undefined {
 function serve(
   listener: Deno.TcpListener,
   nonce: Uint8Array,
-  settings: Pick<Place, "bindAddress" | "adminAddress">,
-): Place {
+  settings: Pick<PortReservation, "bindAddress" | "adminAddress">,
+): PortReservation {
   const answer = async () => {
     for await (const connection of listener) {
       connection.write(nonce).catch(() => {}).finally(() => connection.close());

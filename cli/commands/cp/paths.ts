@@ -6,36 +6,36 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { isNodeId } from "@mycnet/protocols/identity";
 
 /** A file or folder of a node. */
-export interface RemotePlace {
+export interface RemotePath {
   readonly node: string;
   /** Relative to the node's shared folder; empty for that folder itself. */
   readonly path: string;
 }
 
 /** A parsed source and destination. */
-export type Copy = FromHere | FromThere;
+export type Copy = UploadRequest | DownloadRequest;
 
 /** A copy to a node. */
-export interface FromHere {
+export interface UploadRequest {
   readonly kind: "upload";
   /** undefined: standard input. */
   readonly from: string | undefined;
-  readonly to: RemotePlace;
+  readonly to: RemotePath;
   /** A folder's name inside an existing destination; undefined copies only its contents. */
   readonly keep: string | undefined;
 }
 
 /** A copy from a node. */
-export interface FromThere {
+export interface DownloadRequest {
   readonly kind: "download";
-  readonly from: RemotePlace;
+  readonly from: RemotePath;
   readonly to: string;
   /** As for an upload. */
   readonly keep: string | undefined;
 }
 
 /** Parses `<node>:<path>`. Returns undefined for a local path. */
-function remote(text: string): RemotePlace | undefined {
+function parseRemote(text: string): RemotePath | undefined {
   const at = text.indexOf(":");
   if (at < 1 || !isNodeId(text.slice(0, at))) return undefined;
   if (Deno.build.os === "windows" && at === 1) return undefined; // C:\...
@@ -53,7 +53,7 @@ function lastName(path: string): string | undefined {
  * @param recursive whether they may be folders.
  * @throws `usage`.
  */
-export function copyOf(positionals: readonly string[], cwd: string, recursive: boolean): Copy {
+export function parseCopy(positionals: readonly string[], cwd: string, recursive: boolean): Copy {
   const [from, to] = positionals;
   if (from === undefined || to === undefined) {
     throw new MycnetError(
@@ -61,7 +61,7 @@ export function copyOf(positionals: readonly string[], cwd: string, recursive: b
       "expected a source and a destination: mycnet cp <file> <node>:<path>, or the reverse",
     );
   }
-  const [there, here] = [remote(from), remote(to)];
+  const [there, here] = [parseRemote(from), parseRemote(to)];
   if (there !== undefined && here !== undefined) {
     throw new MycnetError("usage", "cannot copy from node to node: copy to this machine first");
   }
@@ -111,7 +111,7 @@ export function copyOf(positionals: readonly string[], cwd: string, recursive: b
 
 /** Returns the admin route for a remote file. */
 export function routeOf(
-  { node, path }: RemotePlace,
+  { node, path }: RemotePath,
   query: Readonly<Record<string, string | number | undefined>>,
 ): string {
   const search = new URLSearchParams({ path });

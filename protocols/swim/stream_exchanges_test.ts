@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { CardStore } from "./cards.ts";
 import { swimPresets } from "./config.ts";
-import { KnownStates } from "./conversations.ts";
+import { KnownStates } from "./stream_exchanges.ts";
 import { Context } from "./context.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { stateOf } from "./table.ts";

@@ -9,7 +9,7 @@
 import { type Spore, sporeBytes } from "./record.ts";
 
 /** The failed validations allowed per peer: for one origin and kind, and in total. */
-const failures = { ofSigner: 3, ofPeer: 200 };
+const maxFailures = { ofSigner: 3, ofPeer: 200 };
 /**
  * The bytes per round with which an origin may overwrite its own spores of one kind from that
  * round: about 3000 small spores, or 60 of the largest.
@@ -17,7 +17,7 @@ const failures = { ofSigner: 3, ofPeer: 200 };
 const rewriteBytes = 4 * 1024 * 1024;
 
 /** Limits the work that each peer and signer can cause during one gossip round. */
-export class Allowance {
+export class RoundBudget {
   readonly #looks = new Map<string, number>();
   readonly #failed = new Map<string, number>();
   readonly #rewritten = new Map<string, number>();
@@ -38,8 +38,8 @@ export class Allowance {
    * True if a peer's spore may be validated. Failures of other signers never block its own spores.
    */
   mayCheck(peer: string, spore: Spore): boolean {
-    return (this.#failed.get(`${peer} ${signerOf(spore)}`) ?? 0) < failures.ofSigner &&
-      (spore.origin === peer || (this.#failed.get(peer) ?? 0) < failures.ofPeer);
+    return (this.#failed.get(`${peer} ${signerOf(spore)}`) ?? 0) < maxFailures.ofSigner &&
+      (spore.origin === peer || (this.#failed.get(peer) ?? 0) < maxFailures.ofPeer);
   }
 
   /** Records a merged spore. */

@@ -13,7 +13,7 @@
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress, isIp } from "./address.ts";
 import type { Context, SwimStream } from "./context.ts";
-import type { StateUpdater } from "./rumours.ts";
+import type { StateUpdater } from "./state_updates.ts";
 import { stateNames, stateOf, type SwimMember } from "./table.ts";
 import { compress, sealStream } from "./wire/envelope.ts";
 import {

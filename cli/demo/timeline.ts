@@ -47,14 +47,14 @@ export interface Verdict {
 }
 
 /** Collects reports. */
-export class Story {
+export class TimelineRecorder {
   /** The client's id. It does not gossip, so it sees only lost links. */
   readonly #client: string;
   readonly #at = new Map<Moment, { readonly at: number; readonly text: string }>();
   #load: LoadReport | undefined;
   #victims: readonly string[] = [];
   /** For each stage, the killed nodes that have reached it. */
-  readonly #some = new Map<Moment, Set<string>>();
+  readonly #reached = new Map<Moment, Set<string>>();
 
   /** @param client the id of the node that calls. */
   constructor(client: string) {
@@ -107,8 +107,8 @@ export class Story {
 
   /** Records a stage for one killed node, and marks it once all have reached it. */
   #markLast(moment: Moment, node: string, at: number, text: string): void {
-    const some = this.#some.get(moment) ?? new Set();
-    this.#some.set(moment, some.add(node));
+    const some = this.#reached.get(moment) ?? new Set();
+    this.#reached.set(moment, some.add(node));
     if (some.size < this.#victims.length) return;
     this.#mark(moment, at, this.#victims.length === 1 ? text : `${text}, the last of them`);
   }

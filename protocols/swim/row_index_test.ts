@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { EchoSlots } from "./cards.ts";
 import { Exceptions, stateOf } from "./table.ts";
-import { RowIndex } from "./place_index.ts";
+import { RowIndex } from "./row_index.ts";
 import { Suspicions } from "./suspicions.ts";
 
 Deno.test("an index finds each row by its member, however rows come, move and go", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { LoadReport, Report } from "./children.ts";
-import { Story } from "./story.ts";
+import { TimelineRecorder } from "./timeline.ts";
 
 const load = (change: Partial<LoadReport> = {}): LoadReport => ({
   kind: "load",
@@ -31,8 +31,8 @@ const answer = (why: "rerouted" | "back", from: string, at: number): Report => (
   about: "b",
 });
 
-function wholeStory(): Story {
-  const story = new Story("client");
+function wholeStory(): TimelineRecorder {
+  const story = new TimelineRecorder("client");
   story.killed(["b"], 1000);
   story.report("client", failedEvent("b", 1004));
   story.report("client", answer("rerouted", "a", 1006));
@@ -73,7 +73,7 @@ Deno.test("a call without an answer makes it a bad one", () => {
 });
 
 Deno.test("a node that does not come back makes it a bad one", () => {
-  const story = new Story("client");
+  const story = new TimelineRecorder("client");
   story.killed(["b"], 1000);
   story.report("client", failedEvent("b", 1004));
   story.report("client", answer("rerouted", "a", 1006));
@@ -87,7 +87,7 @@ Deno.test("a node that does not come back makes it a bad one", () => {
 });
 
 Deno.test("what was reported before the kill, or about another node, tells nothing", () => {
-  const story = new Story("client");
+  const story = new TimelineRecorder("client");
   story.report("client", failedEvent("b", 500));
   story.killed(["b"], 1000);
   story.report("client", failedEvent("c", 1004));
@@ -95,14 +95,14 @@ Deno.test("what was reported before the kill, or about another node, tells nothi
 });
 
 Deno.test("an answer of the killed node that was still on its way is not its return", () => {
-  const story = new Story("client");
+  const story = new TimelineRecorder("client");
   story.killed(["b"], 1000);
   story.report("client", answer("back", "b", 1002));
   assert.equal(story.has("back"), false);
 });
 
 Deno.test("a rack is lost when the last of its nodes is, and back when all are", () => {
-  const story = new Story("client");
+  const story = new TimelineRecorder("client");
   story.killed(["b", "c"], 1000);
   story.report("client", failedEvent("b", 1004));
   assert.equal(story.has("noticed"), false);
