@@ -6,7 +6,7 @@ import { MycnetError } from "../core/kernel/errors.ts";
 import { loadConfigFile } from "../core/node/config/file.ts";
 import type { CliIo } from "./io.ts";
 import { configOf } from "./state_folder.ts";
-import { unlessMissing } from "../plugins/shared/state_files.ts";
+import { ignoreNotFound } from "../plugins/shared/state_files.ts";
 import { readText } from "../core/kit/text_input.ts";
 
 /** A configuration file, which need not exist yet. */
@@ -90,7 +90,7 @@ export function withKeys(text: string, settings: readonly Setting[]): string {
 /** Writes a configuration file atomically, keeping its mode. */
 export async function writeConfig(path: string, text: string): Promise<void> {
   // A Latin-1 comment was read as U+FFFD. Refuse the file rather than write that back.
-  if (text.includes("\ufffd")) await readText(path).catch(unlessMissing);
+  if (text.includes("\ufffd")) await readText(path).catch(ignoreNotFound);
   await Deno.mkdir(dirname(path), { recursive: true });
   // Follow a symbolic link, so that its target is written and the link survives.
   const target = await Deno.realPath(path).catch(() => path);

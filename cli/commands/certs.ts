@@ -10,8 +10,8 @@ import {
   clusterPaths,
   entriesIn,
   nodePaths,
-  readIfThere,
   readSecret,
+  readTextIfExists,
   writeSecret,
 } from "../../plugins/shared/state_files.ts";
 import {
@@ -39,7 +39,7 @@ const overdueFraction = 0.25;
 async function nodesOf(stateDir: string): Promise<readonly Principal[]> {
   const nodes: Principal[] = [];
   for (const { name } of await entriesIn(clusterPaths(stateDir).nodes)) {
-    const text = await readIfThere(nodePaths(stateDir, name).node);
+    const text = await readTextIfExists(nodePaths(stateDir, name).node);
     if (text !== undefined) nodes.push(JSON.parse(text));
   }
   return nodes;
@@ -47,7 +47,7 @@ async function nodesOf(stateDir: string): Promise<readonly Principal[]> {
 
 /** Describes the certificate chain in a file. Returns undefined if the file does not exist. */
 async function reportFile(path: string): Promise<CertificateReport | undefined> {
-  const text = await readIfThere(path);
+  const text = await readTextIfExists(path);
   return text === undefined ? undefined : reportOf(parsePem(text, path).map(({ raw }) => raw));
 }
 
@@ -84,7 +84,7 @@ async function list(context: Context): Promise<number> {
   const { io, out, runtime, options } = context;
   const stateDir = await stateFolder(io, options);
   const paths = clusterPaths(stateDir);
-  const hasRoot = await readIfThere(paths.authorityKey) !== undefined;
+  const hasRoot = await readTextIfExists(paths.authorityKey) !== undefined;
   const answer = await askNode(context);
   const network = typeof answer === "string" ? undefined : answer;
   const root = await reportFile(paths.authority);

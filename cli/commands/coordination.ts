@@ -8,7 +8,7 @@ import { resolve } from "node:path";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { isKeyMissing } from "../../plugins/shared/record_cipher.ts";
-import { privateMode, writeWhole } from "../../plugins/shared/state_files.ts";
+import { privateMode, writeFileAtomic } from "../../plugins/shared/state_files.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
 import { cronOptions, runJob } from "./cron_run.ts";
 import { printLostWrites } from "./spores.ts";
@@ -68,7 +68,7 @@ function showDatacenters(out: Output, { voters, datacenters = [] }: Coordination
 
 async function backup(client: AdminClient, out: Output, file: string): Promise<number> {
   const { body } = await client.ask(`${path}/state`, { limitMs: stateTimeoutMs });
-  await writeWhole(file, body!, privateMode, `${Deno.pid}`);
+  await writeFileAtomic(file, body!, privateMode, `${Deno.pid}`);
   if (out.json) out.value({ file });
   else out.note(`Saved the coordination state to ${file}.`);
   return exitCodes.ok;

@@ -29,7 +29,7 @@ import {
   type PortReservation,
   reservePort,
 } from "../joining/port_reservation.ts";
-import { isKeyNamed, keyPathVariable } from "../../plugins/shared/sealing.ts";
+import { hasStateKey, keyPathVariable } from "../../plugins/shared/sealing.ts";
 import { serviceUnit } from "../joining/service.ts";
 import { moduleSpecifier, refuseSecondApp } from "../module.ts";
 import { withOwnClone } from "../new/link.ts";
@@ -215,7 +215,7 @@ async function writeSettings(
 function keyOfService({ io }: Context): string | undefined {
   const path = io.env(keyPathVariable);
   if (path) return resolve(io.cwd, path);
-  if (!isKeyNamed()) return undefined;
+  if (!hasStateKey()) return undefined;
   throw new MycnetError(
     "usage",
     "--service: a systemd service needs the state key in a file",

@@ -94,7 +94,7 @@ async function askAt(
   const stranger = new JoinConversation(await dialToJoin(options), limits);
   let root: X509Certificate;
   try {
-    root = rootIn(readGreeting(await stranger.hear()).authorities, token, address);
+    root = rootIn(readGreeting(await stranger.receive()).authorities, token, address);
   } finally {
     stranger[Symbol.dispose]();
   }
@@ -117,8 +117,8 @@ async function askAt(
       grant,
       address,
       async call(address, nonce) {
-        await talk.say(encodeJoin({ address, nonce }));
-        return readReachAnswer(await talk.hear()).reached;
+        await talk.send(encodeJoin({ address, nonce }));
+        return readReachAnswer(await talk.receive()).reached;
       },
       [Symbol.dispose]: () => talk[Symbol.dispose](),
     };

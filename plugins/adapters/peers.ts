@@ -9,7 +9,7 @@ import type { Kernel } from "../../core/kernel/kernel.ts";
 import type { Needs, Provided, Scope } from "../../core/kernel/plugin.ts";
 import { withMembers } from "../../core/kernel/with_members.ts";
 import { type SelfLink, selfLink } from "../peers/self_link.ts";
-import { type LocalAddress, Whereabouts } from "../peers/whereabouts.ts";
+import { AddressAdvertiser, type LocalAddress } from "../peers/address_advertiser.ts";
 
 type BasicPeers = Provided<typeof peers>;
 type Lookup = Pick<Kernel, "live">;
@@ -22,7 +22,7 @@ export function completePeers(
 ): Peers {
   const { host, id: plugin } = scope;
   const whereabouts = scope.own(
-    new Whereabouts({
+    new AddressAdvertiser({
       host,
       transports: () => kernel.live(transport),
       interfaces,

@@ -63,7 +63,7 @@ export class Access {
   }
 
   /** Replaces the set of valid tokens. */
-  take(tokens: readonly (Grant & { readonly token: string })[]): void {
+  setTokens(tokens: readonly (Grant & { readonly token: string })[]): void {
     this.#keys = tokens.map(({ name, scope, token }) => ({ name, scope, digest: digestOf(token) }));
   }
 
@@ -112,7 +112,7 @@ export class Access {
   }
 
   /** Creates a sign-in code for a browser, with the scope of the request's token or with `read`. */
-  invite(request: Request, scope: AdminScope | undefined): string {
+  createSignInCode(request: Request, scope: AdminScope | undefined): string {
     // Otherwise a cookie could be renewed indefinitely.
     if (!request.headers.has("authorization")) {
       throw signedOut("a sign-in code can only be requested with a bearer token");

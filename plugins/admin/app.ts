@@ -31,7 +31,7 @@ import {
 import { type AdminRoute, routerOf, runRoute, scopeOf } from "../shared/http/router.ts";
 
 /** The dependencies of the application. */
-export interface AppParts {
+export interface AdminAppDependencies {
   readonly control: NodeControl;
   /** Creates the built-in routes. Called once, at the first request. */
   createRoutes(): readonly AdminRoute[];
@@ -84,11 +84,11 @@ function failure(thrown: unknown, request: Request, requestId: string, { log }: 
 
 /** Builds one application; its routes are final. */
 function build(
-  parts: AppParts,
+  deps: AdminAppDependencies,
   routes: readonly AdminRoute[],
   groups: readonly AdminRoutes[],
 ): Hono<Env> {
-  const { control, host, access } = parts;
+  const { control, host, access } = deps;
   const app = new Hono<Env>();
   app.onError((error, { req, env }) => failure(error, req.raw, env.requestId, host));
   app.notFound((context) => {
@@ -105,13 +105,13 @@ function build(
   for (const path of ["/livez", "/readyz"]) app.all(path, () => notAllowed("GET"));
 
   app.use("*", async ({ req }, next) => {
-    parts.checkHost(req.raw);
+    deps.checkHost(req.raw);
     if (access.refresh !== undefined) await access.refresh();
     await next();
   });
-  for (const route of routes.filter((it) => it.scope === "open")) mountBuiltIn(app, route, parts);
+  for (const route of routes.filter((it) => it.scope === "open")) mountBuiltIn(app, route, deps);
   const guarded = groups.filter((it) => it.open !== true);
-  mount(app, groups.filter((it) => it.open === true), guarded, parts);
+  mount(app, groups.filter((it) => it.open === true), guarded, deps);
   app.use("*", async (context, next) => {
     const { raw } = context.req;
     const missing = context.get("missing");
@@ -120,15 +120,15 @@ function build(
     if (missing !== undefined && !access.grantOf(raw)) return missing;
     context.set("grant", access.check(raw));
     access.count(context.get("grant"), raw);
-    if (raw.body !== null && context.env.isBounded) context.req.raw = await arrived(raw, parts);
+    if (raw.body !== null && context.env.isBounded) context.req.raw = await bufferBody(raw, deps);
     await next();
   });
-  for (const route of routes.filter((it) => it.scope !== "open")) mountBuiltIn(app, route, parts);
+  for (const route of routes.filter((it) => it.scope !== "open")) mountBuiltIn(app, route, deps);
   for (const path of new Set(routes.map((it) => it.path))) {
     const allowed = routes.filter((it) => it.path === path).map((it) => it.method);
     app.all(path, () => notAllowed(allowed.join(", ")));
   }
-  mount(app, guarded, [], parts);
+  mount(app, guarded, [], deps);
   return app;
 }
 
@@ -159,11 +159,11 @@ function isForReaders(group: AdminRoutes, request: Request): boolean {
 }
 
 /** Mounts a built-in route. Its GET responses have an ETag. */
-function mountBuiltIn(app: Hono<Env>, route: AdminRoute, parts: AppParts): void {
+function mountBuiltIn(app: Hono<Env>, route: AdminRoute, deps: AdminAppDependencies): void {
   app.on(route.method, route.path, async (context) => {
     if (scopeOf(route) === "operate") mustOperate(context.get("grant"));
     const { req } = context;
-    const visitor = visitorOf(req.raw, parts);
+    const visitor = visitorOf(req.raw, deps);
     const input = { request: req.raw, visitor, params: req.param(), query: req.query() };
     const response = await runRoute(route, input);
     const { status, headers } = response;
@@ -178,7 +178,10 @@ function mountBuiltIn(app: Hono<Env>, route: AdminRoute, parts: AppParts): void 
 }
 
 /** Buffers a request's body. @throws `invalid_argument` if it does not arrive in time. */
-async function arrived(request: Request, { host, bodyTimeoutMs }: AppParts): Promise<Request> {
+async function bufferBody(
+  request: Request,
+  { host, bodyTimeoutMs }: AdminAppDependencies,
+): Promise<Request> {
   const late = new AbortController();
   using _limit = host.after(bodyTimeoutMs, () => {
     late.abort(
@@ -207,7 +210,7 @@ function notReady(): Response {
 }
 
 /** Returns a request's visitor. The token is checked on each access. */
-function visitorOf(request: Request, { access }: AppParts): AdminVisitor {
+function visitorOf(request: Request, { access }: AdminAppDependencies): AdminVisitor {
   return {
     get administers() {
       return access.grantOf(request)?.scope === "operate";
@@ -223,7 +226,7 @@ function mount(
   app: Hono<Env>,
   groups: readonly AdminRoutes[],
   later: readonly AdminRoutes[],
-  parts: AppParts,
+  deps: AdminAppDependencies,
 ): void {
   groups.forEach((group, index) => {
     const others = [...groups.slice(index + 1), ...later];
@@ -237,9 +240,9 @@ function mount(
         if (group.open !== true && !isForReaders(group, raw)) mustOperate(context.get("grant"));
         // A body can be read only once, so a group that may fall through gets a copy.
         const request = shared && owner === undefined && raw.body !== null ? raw.clone() : raw;
-        response = await group.fetch(request, visitorOf(raw, parts));
+        response = await group.fetch(request, visitorOf(raw, deps));
       } catch (error) {
-        response = failure(error, raw, context.env.requestId, parts.host);
+        response = failure(error, raw, context.env.requestId, deps.host);
       }
       // A later group may serve the same path with another method.
       const isWrongMethod = response.status === 405 && routerOf(group) !== undefined;
@@ -253,22 +256,22 @@ function mount(
 
 /** The admin application. Groups of routes can be added and removed while it runs. */
 export class AdminApp {
-  readonly #parts: AppParts;
+  readonly #deps: AdminAppDependencies;
   readonly #groups: AdminRoutes[] = [];
   readonly #idPrefix: string;
   #requests = 0;
   #routes: readonly AdminRoute[] | undefined;
   #app: Hono<Env> | undefined;
 
-  constructor(parts: AppParts) {
-    this.#parts = parts;
-    this.#idPrefix = Math.floor(parts.host.wallTime()).toString(36);
+  constructor(deps: AdminAppDependencies) {
+    this.#deps = deps;
+    this.#idPrefix = Math.floor(deps.host.wallTime()).toString(36);
   }
 
   /** Adds a group until disposed. A path that cannot be mounted is logged and left out. */
   add(group: AdminRoutes, plugin: string): Disposable {
     if (!mountable.test(group.path)) {
-      this.#parts.host.log.error(
+      this.#deps.host.log.error(
         "Cannot mount a plugin's routes: the path must have the form /word/word",
         {
           plugin,
@@ -315,8 +318,8 @@ export class AdminApp {
       : `${this.#idPrefix}-${++this.#requests}`;
     let response: Response;
     try {
-      this.#routes ??= this.#parts.createRoutes();
-      this.#app ??= build(this.#parts, this.#routes, this.#groups);
+      this.#routes ??= this.#deps.createRoutes();
+      this.#app ??= build(this.#deps, this.#routes, this.#groups);
       const owner = this.#ownerOf(request);
       const isBounded = request.body === null || (owner === undefined && !this.#unbounded(request));
       response = await this.#app.fetch(isBounded ? limitBody(request) : request, {
@@ -325,7 +328,7 @@ export class AdminApp {
         owner,
       });
     } catch (error) {
-      response = failure(error, request, requestId, this.#parts.host);
+      response = failure(error, request, requestId, this.#deps.host);
     }
     try {
       response.headers.set("x-request-id", requestId);

@@ -14,7 +14,7 @@ import { clusterSessions } from "./sessions.ts";
 import { type AdminRoute, route } from "../shared/http/router.ts";
 
 /** The dependencies of the routes. */
-export interface ClusterParts {
+export interface ClusterRoutesDependencies {
   readonly host: Host;
   readonly access: Access;
   /** Aborts when the endpoint stops. */
@@ -47,8 +47,8 @@ const logsQuery = z.strictObject({
   level: z.enum(levels).optional().describe("The minimum log level."),
 });
 
-function theViews(parts: ClusterParts): Views {
-  const views = parts.views();
+function requireViews(deps: ClusterRoutesDependencies): Views {
+  const views = deps.views();
   if (views === undefined) {
     throw new MycnetError("unavailable", "this node is starting or reloading");
   }
@@ -56,19 +56,19 @@ function theViews(parts: ClusterParts): Views {
 }
 
 /** Creates the routes. */
-export function clusterRoutes(parts: ClusterParts): readonly AdminRoute[] {
+export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRoute[] {
   return [
-    historyRoute(parts.host, () => theViews(parts)),
+    historyRoute(deps.host, () => requireViews(deps)),
     route("GET", root, {
       summary:
         "Returns all nodes with their failing checks, the links, and reachability between nodes.",
-      handler: () => theViews(parts).cluster(),
+      handler: () => requireViews(deps).cluster(),
     }),
     route("GET", `${root}/nodes`, {
       summary: "Lists one page of nodes, sorted by id. `next` is the path of the next page.",
       query: pageQuery,
       async handler({ query: { limit, after } }) {
-        const rest = (await theViews(parts).cluster()).nodes.filter(({ id }) => id > after);
+        const rest = (await requireViews(deps).cluster()).nodes.filter(({ id }) => id > after);
         if (rest.length <= limit) return json({ nodes: rest });
         const next = `${root}/nodes?limit=${limit}&after=${encodeURIComponent(rest[limit - 1].id)}`;
         return json({ nodes: rest.slice(0, limit), next }, 200, { link: `<${next}>; rel="next"` });
@@ -76,28 +76,28 @@ export function clusterRoutes(parts: ClusterParts): readonly AdminRoute[] {
     }),
     route("GET", `${root}/sessions`, {
       summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
-      handler: () => clusterSessions(parts.host, theViews(parts)),
+      handler: () => clusterSessions(deps.host, requireViews(deps)),
     }),
     route("POST", `${root}/nodes/:id/actions`, {
       summary:
         "Drains, restarts or removes a node, or changes its balancer, log level or configuration.",
       body: actionSchema,
       async handler({ request, params, body }) {
-        const { name } = parts.access.check(request);
-        await theViews(parts).act(params.id, body, name);
+        const { name } = deps.access.check(request);
+        await requireViews(deps).act(params.id, body, name);
         return json({}, 202);
       },
     }),
     route("GET", `${root}/nodes/:id/:view`, {
       summary: "Returns one view of any node. The view `views` lists the available views.",
-      handler: ({ params }) => theViews(parts).read(params.id, params.view),
+      handler: ({ params }) => requireViews(deps).read(params.id, params.view),
     }),
-    ...streamRoutes(parts),
+    ...streamRoutes(deps),
   ];
 }
 
-function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
-  const stream = streamResponder(parts);
+function streamRoutes(deps: ClusterRoutesDependencies): readonly AdminRoute[] {
+  const stream = streamResponder(deps);
   /** Each view is encoded once for all watchers. */
   const frames = new WeakMap<ClusterView, Uint8Array>();
   return [
@@ -106,7 +106,7 @@ function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
       query: eventsQuery,
       async handler({ request, query: { follow, tail, ...query } }) {
         const after = request.headers.get("last-event-id") ?? query.after;
-        const views = theViews(parts);
+        const views = requireViews(deps);
         if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
         return stream(request, async function* (follow) {
           for await (const it of views.events({ after, tail, follow })) {
@@ -119,7 +119,7 @@ function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
       summary: "Lists or streams the latest log lines of one node or all nodes.",
       query: logsQuery,
       async handler({ request, query: { follow, ...query } }) {
-        const views = theViews(parts);
+        const views = requireViews(deps);
         if (!follow) return json({ lines: await Array.fromAsync(views.logs(query)) });
         return stream(request, async function* (follow) {
           for await (const it of views.logs({ ...query, follow })) yield event("item", it);
@@ -131,7 +131,7 @@ function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
       query: watchQuery,
       handler({ request, query: { events: tail, ...query } }) {
         let after = request.headers.get("last-event-id") ?? query.after;
-        const views = theViews(parts);
+        const views = requireViews(deps);
         return stream(request, async function* (signal) {
           for await (const cluster of views.watch(signal)) {
             for await (const it of tail ? views.events({ after, tail }) : []) {
@@ -147,7 +147,7 @@ function streamRoutes(parts: ClusterParts): readonly AdminRoute[] {
 }
 
 /** Creates event stream responses. Each token has a limit, and its streams end when it is revoked. */
-function streamResponder({ host, access, signal }: ClusterParts) {
+function streamResponder({ host, access, signal }: ClusterRoutesDependencies) {
   const open = new Map<string, number>();
   return (request: Request, source: (ends: AbortSignal) => AsyncIterator<Uint8Array>): Response => {
     const headers = eventHeaders;

@@ -16,7 +16,7 @@ import { type AdminRoute, route } from "../shared/http/router.ts";
 export const maxListeners = 64;
 
 /** The dependencies of the route. */
-export interface EventsRouteParts {
+export interface EventsRouteDependencies {
   readonly host: Host;
   readonly access: Pick<Access, "check">;
   /** Returns a node's membership state. */
@@ -26,7 +26,9 @@ export interface EventsRouteParts {
 }
 
 /** Creates the route. */
-export function eventsRoute({ host, access, stateOf, signal }: EventsRouteParts): AdminRoute {
+export function eventsRoute(
+  { host, access, stateOf, signal }: EventsRouteDependencies,
+): AdminRoute {
   let listeners = 0;
   return route("GET", "/api/v1/network/events", {
     summary: "Streams this node's new events, as server-sent events.",

@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { Views } from "../../core/contracts/views.ts";
 import { atMost, type Host } from "../../core/kernel/host.ts";
 import { historySchema, maxSamples, type NodeHistory, stepMs } from "./views/sampler.ts";
-import { askedInRound, roundMs } from "./views/survey.ts";
+import { maxPolledPerRound, roundMs } from "./views/survey.ts";
 import { type AdminRoute, route } from "../shared/http/router.ts";
 
 /** One value for each step, oldest first. `null` is a gap. */
@@ -91,7 +91,7 @@ async function collect(host: Host, views: Views, only?: string): Promise<Cluster
   const members = (await views.cluster()).nodes
     .filter(({ id, type, state }) => only ? id === only : type !== "hyphae" && state !== "left");
   // A node that has not answered the survey would have to be dialled, or waited for.
-  const asked = members.filter((it) => it.own !== undefined).slice(0, askedInRound);
+  const asked = members.filter((it) => it.own !== undefined).slice(0, maxPolledPerRound);
   const histories = new Map<string, NodeHistory | undefined>(
     members.map(({ id }) => [id, undefined]),
   );

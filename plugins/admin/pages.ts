@@ -58,7 +58,7 @@ export function pageRoutes(
         "Creates a single-use sign-in code. Open /#code=<code> in a browser within ten minutes.",
       scope: "read",
       body: codeBody,
-      handler: ({ request, body }) => ({ code: access.invite(request, body.scope) }),
+      handler: ({ request, body }) => ({ code: access.createSignInCode(request, body.scope) }),
     }),
     route("GET", session, {
       summary: "Returns the caller's token name and scope, or an empty object if unauthenticated.",

@@ -38,7 +38,7 @@ import {
   parseHostPort,
 } from "../../core/kit/address.ts";
 import { loopStalls } from "../shared/loop_stalls.ts";
-import { isKeyNamed, isSecretsOnly } from "../shared/sealing.ts";
+import { hasStateKey, isSecretsOnly } from "../shared/sealing.ts";
 import { ignoreFolder } from "../shared/state_files.ts";
 import { Access, ownToken } from "./access.ts";
 import { AdminApp } from "./app.ts";
@@ -156,7 +156,7 @@ async function keepTokens(
       return { name, scope: it.scope, path, token: await loadToken(host, path) };
     }),
   );
-  access.take([own, ...others]);
+  access.setTokens([own, ...others]);
   if (!config.listen) return;
   // Problems with a file were logged at startup.
   const read = (path: string) =>
@@ -165,7 +165,7 @@ async function keepTokens(
     // Keep the node's own token if its file is gone. Otherwise every client could be locked out.
     own.token = config.token ?? await read(ownPath) ?? own.token;
     for (const it of others) it.token = await read(it.path) ?? "";
-    access.take([own, ...others.filter(({ token }) => token !== "")]);
+    access.setTokens([own, ...others.filter(({ token }) => token !== "")]);
   };
   const poll = async () => {
     access.refresh = undefined;
@@ -231,7 +231,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
       settings: needs.settings,
       control: needs.control,
       wallTime: () => host.wallTime(),
-      encrypted: isKeyNamed,
+      encrypted: hasStateKey,
       secretsOnly: isSecretsOnly,
       peers: () => first(needs.peers),
       services: () => first(needs.services),

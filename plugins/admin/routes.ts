@@ -43,7 +43,7 @@ const dropBody: z.ZodType<{ readonly node: string }> = z.strictObject({
   node: z.string().min(1).max(63),
 });
 
-function thePeers(view: EndpointView): Peers {
+function requirePeers(view: EndpointView): Peers {
   const peers = view.peers();
   if (peers === undefined) {
     throw new MycnetError("unavailable", "this node's network layer is not running");
@@ -51,7 +51,7 @@ function thePeers(view: EndpointView): Peers {
   return peers;
 }
 
-function theServices(view: EndpointView): Services {
+function requireServices(view: EndpointView): Services {
   const services = view.services();
   if (services === undefined) {
     throw new MycnetError("unavailable", "this node's service directory is not running");
@@ -59,7 +59,7 @@ function theServices(view: EndpointView): Services {
   return services;
 }
 
-function theDelivery(view: EndpointView): Delivery {
+function requireDelivery(view: EndpointView): Delivery {
   const delivery = view.delivery();
   if (delivery === undefined) {
     throw new MycnetError("unavailable", "this node's message delivery is not running");
@@ -74,7 +74,7 @@ function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
     route("GET", path, {
       summary: "Lists pending guaranteed messages and dead letters.",
       handler: () => {
-        const delivery = theDelivery(view);
+        const delivery = requireDelivery(view);
         const waiting = delivery.waiting().filter(({ level }) => level === "guaranteed");
         const deadLetters = delivery.deadLetters(maxLetters);
         // An outbox whose database cannot be opened looks empty.
@@ -85,17 +85,17 @@ function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
     route("POST", `${path}/retry`, {
       summary: "Retries dead letters.",
       body: lettersBody,
-      handler: async ({ body }) => ({ results: await theDelivery(view).retryDead(body.ids) }),
+      handler: async ({ body }) => ({ results: await requireDelivery(view).retryDead(body.ids) }),
     }),
     route("POST", `${path}/delete`, {
       summary: "Deletes dead letters.",
       body: lettersBody,
-      handler: async ({ body }) => ({ count: await theDelivery(view).deleteDead(body.ids) }),
+      handler: async ({ body }) => ({ count: await requireDelivery(view).deleteDead(body.ids) }),
     }),
     route("POST", `${path}/drop`, {
       summary: "Drops the pending messages for a node.",
       body: dropBody,
-      handler: async ({ body }) => ({ count: await theDelivery(view).drop(body.node) }),
+      handler: async ({ body }) => ({ count: await requireDelivery(view).drop(body.node) }),
     }),
   ];
 }
@@ -103,14 +103,14 @@ function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
 /** The routes that explain and change load balancing. */
 function balancingRoutes(view: EndpointView): readonly AdminRoute[] {
   const change = (service: string | undefined, rule: z.output<typeof routeBody>) => {
-    theServices(view).setRoute(service, rule);
+    requireServices(view).setRoute(service, rule);
     return json({ service, ...rule });
   };
   return [
     route("GET", "/api/v1/services/:name/route", {
       summary: "Explains which node a call would go to, with routing rules, costs and health.",
       handler: ({ params, query: { affinity, method, call } }) =>
-        theServices(view).explain(params.name, { affinity, method, ...describedCall(call) }),
+        requireServices(view).explain(params.name, { affinity, method, ...describedCall(call) }),
     }),
     route("POST", "/api/v1/services/:name/route", {
       summary: "Changes how this node load-balances its calls to one service.",
@@ -126,7 +126,7 @@ function balancingRoutes(view: EndpointView): readonly AdminRoute[] {
 }
 
 async function join(view: EndpointView, seeds: readonly string[]): Promise<Response> {
-  thePeers(view);
+  requirePeers(view);
   const joined = await view.control.join(seeds);
   await Promise.all(joined.map((it) => it.ok ? view.introduced(it.node.id) : undefined));
   const outcomes = joined.map((it) => it.ok ? { ...it, node: it.node.id } : it);
@@ -193,7 +193,7 @@ export function routes(view: EndpointView, log: Logger): readonly AdminRoute[] {
     }),
     route("GET", "/api/v1/services", {
       summary: "Lists services with their schemas and the nodes that serve them.",
-      handler: () => ({ services: theServices(view).list() }),
+      handler: () => ({ services: requireServices(view).list() }),
     }),
     ...balancingRoutes(view),
   ];

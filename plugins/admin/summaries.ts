@@ -55,7 +55,7 @@ export interface NetworkHealth {
 /**
  * True for a node known only from other nodes' reports. It may have left before this node started.
  */
-export function isHearsay({ state, links, lastSeen }: PeerInfo): boolean {
+export function isKnownOnlyIndirectly({ state, links, lastSeen }: PeerInfo): boolean {
   return state === "joining" && links.length === 0 && lastSeen === 0;
 }
 
@@ -83,7 +83,8 @@ function servicesInTrouble({ services }: NodeView, nodes: readonly PeerInfo[]): 
 export function networkHealth(view: NodeView): NetworkHealth {
   const { settings, control, peers } = view;
   const own = control.health();
-  const list = peers()?.list().filter((it) => it.state !== "left" && !isHearsay(it)) ?? [];
+  const list = peers()?.list().filter((it) => it.state !== "left" && !isKnownOnlyIndirectly(it)) ??
+    [];
   const members: Record<HealthStatus, number> = { healthy: 0, degraded: 0, unhealthy: 0 };
   members[own.status]++;
   for (const peer of list) members[peer.state === "dead" ? "unhealthy" : peer.health]++;

@@ -11,7 +11,7 @@ import { z } from "zod";
 import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
 import { metricsSources } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { eachSubject, HotSpots, spillAbove } from "../shared/balancing.ts";
+import { HotSpots, perSubjectState, spillAbove } from "../shared/balancing.ts";
 
 const leastConnections = { connections: 1, latency: 0, load: 0, distance: 0, bandwidth: 0 };
 
@@ -37,7 +37,7 @@ const plugin: Plugin<Balancer> = definePlugin({
     spillAbove,
   }).meta({ "x-remote": ["bound", "leastBound", "spillAbove"] }),
   setup({ id, config: { bound, leastBound, spillAbove }, host, contribute }): Balancer {
-    const tables = eachSubject(256, () => new AffinityTable(bound, leastBound, givenWeight));
+    const tables = perSubjectState(256, () => new AffinityTable(bound, leastBound, givenWeight));
     const random = () => host.random();
     const hot = new HotSpots(spillAbove, () => host.now());
     contribute(metricsSources, hot.metrics);

@@ -7,7 +7,7 @@ import { shareOf } from "@mycnet/protocols/health";
 import { z } from "zod";
 import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { eachSubject } from "../shared/balancing.ts";
+import { perSubjectState } from "../shared/balancing.ts";
 
 /** The `round_robin` balancer plugin. It has no options. */
 const plugin: Plugin<Balancer> = definePlugin({
@@ -17,7 +17,7 @@ const plugin: Plugin<Balancer> = definePlugin({
   needs: {},
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ id }): Balancer {
-    const turns = eachSubject(
+    const turns = perSubjectState(
       1024,
       () => new RoundRobin<Candidate>(({ health }) => shareOf(health)),
     );

@@ -16,7 +16,7 @@ import { adaptiveExponents, HotSpots, spillAbove } from "../shared/balancing.ts"
 import { LruCache } from "../shared/lru_cache.ts";
 
 /** The node assigned to one affinity key for one service. */
-interface Place {
+interface Assignment {
   readonly subject: string;
   /** Empty before the first call. */
   node: string;
@@ -26,7 +26,7 @@ interface Place {
   index: number;
 }
 
-function placeOf(places: Place[], subject: string): Place {
+function assignmentOf(places: Assignment[], subject: string): Assignment {
   for (const place of places) if (place.subject === subject) return place;
   const place = { subject, node: "", index: 0 };
   places.push(place);
@@ -56,7 +56,7 @@ const plugin: Plugin<Balancer> = definePlugin({
     { id, config: { idle: maxAgeMs, maxAffinities: maxEntries, spillAbove }, host, contribute },
   ): Balancer {
     const limits = { maxEntries, maxAgeMs };
-    const places = new LruCache<Place[]>(() => limits);
+    const places = new LruCache<Assignment[]>(() => limits);
     const hot = new HotSpots(spillAbove, () => host.now());
     contribute(metricsSources, hot.metrics);
     const random = () => host.random();
@@ -68,7 +68,7 @@ const plugin: Plugin<Balancer> = definePlugin({
         if (affinity === undefined) return best(candidates);
         const nowMs = host.now();
         const known = places.get(affinity, nowMs) ?? places.set(affinity, [], nowMs);
-        const place = placeOf(known, group ?? subject);
+        const place = assignmentOf(known, group ?? subject);
         if (candidates[place.index]?.id !== place.node) {
           const found = indexOf(candidates, place.node);
           place.index = found < 0 ? best(candidates) : found;

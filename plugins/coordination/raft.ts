@@ -33,7 +33,12 @@ import { storeRoutes } from "../shared/store_routes/routes.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { RecordCipher } from "../shared/record_cipher.ts";
-import { clusterPaths, publicMode, readIfThere, writeWhole } from "../shared/state_files.ts";
+import {
+  clusterPaths,
+  publicMode,
+  readTextIfExists,
+  writeFileAtomic,
+} from "../shared/state_files.ts";
 import { packParts, unpackParts } from "./raft/backup.ts";
 import { GroupClient } from "./raft/client.ts";
 import { checkRaftFormats } from "./raft/disk_formats.ts";
@@ -97,7 +102,7 @@ const plugin: Plugin<Coordination> = definePlugin({
     const cipher = RecordCipher.of(host);
     await checkRaftFormats(store, cipher);
     const mark = identity.dir === undefined ? undefined : clusterPaths(settings.stateDir).founder;
-    const isMarked = mark !== undefined && await readIfThere(mark) === identity.self.id;
+    const isMarked = mark !== undefined && await readTextIfExists(mark) === identity.self.id;
     const seat = own(
       new Seat({
         host,
@@ -111,7 +116,7 @@ const plugin: Plugin<Coordination> = definePlugin({
         hears,
         founds: (config.bootstrap ?? config.found) || isMarked,
         founded: async () => {
-          if (isMarked) await writeWhole(mark, "", publicMode, host.id());
+          if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
         },
         voters: config.voters,
         replaceAfterMs: config.replaceAfter,

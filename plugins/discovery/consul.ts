@@ -18,9 +18,9 @@ import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { formatHostPort, parseAddress, parseHostPort } from "../../core/kit/address.ts";
 import {
-  type HttpAnswer,
   HttpClient,
   httpPermissions,
+  type JsonResponse,
   readSecret,
   serverField,
   tlsFields,
@@ -186,7 +186,7 @@ class Agent {
     signal: AbortSignal,
     body?: unknown,
     patienceMs: number = timeoutMs,
-  ): Promise<HttpAnswer> {
+  ): Promise<JsonResponse> {
     const token = await this.#token();
     const headers: Record<string, string> = token === undefined ? {} : { "x-consul-token": token };
     const url = this.origin + path;

@@ -29,9 +29,9 @@ import { HttpCalls, pathOf } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
 import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
-import { preflight, showTo } from "./public/cross_origin.ts";
-import { behind } from "./public/front.ts";
-import { type Answer, Listener, mostConnections } from "./public/listener.ts";
+import { preflight, withCorsHeaders } from "./public/cross_origin.ts";
+import { backendAddress } from "./public/front.ts";
+import { type Answer, connectionLimit, Listener } from "./public/listener.ts";
 import { requestError } from "../shared/http/body.ts";
 
 const needs = { services, settings, control: nodeControl };
@@ -42,7 +42,7 @@ function tokenPaths({ tokens }: Config): string[] {
 }
 
 /** Creates the request handler, which counts responses by status and never rejects. */
-function answering(scope: GatewayScope, calls: HttpCalls, access: () => Access): Answer {
+function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Access): Answer {
   const { control, settings: { id: node_id } } = scope.needs;
   const log = new RareLog(scope.host);
   const counts = new Map<number, number>();
@@ -79,7 +79,9 @@ function answering(scope: GatewayScope, calls: HttpCalls, access: () => Access):
     const { status } = response;
     counts.set(status, (counts.get(status) ?? 0) + 1);
     if (status === 401) response.headers.set("www-authenticate", 'Bearer realm="mycnet"');
-    return origin === undefined ? response : showTo(origin, response, access().allowsCredentials);
+    return origin === undefined
+      ? response
+      : withCorsHeaders(origin, response, access().allowsCredentials);
   };
 }
 
@@ -103,7 +105,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
   permissions: (it) => ({
     net: [
       it.bindAddress,
-      ...(mostConnections(it) ? [behind.host] : []),
+      ...(connectionLimit(it) ? [backendAddress.host] : []),
       ...(it.jwt?.jwksUrl ? [new URL(it.jwt.jwksUrl).host] : []),
     ],
     read: [...tokenFiles(tokenPaths(it)), ...Object.values(it.tls ?? {})],
@@ -124,7 +126,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     await access.tokens.ready;
     const once = scope.lasting("once", () => gatewayKeys(host));
     const calls = new HttpCalls({ host, services, limits: config, once, namesNodes: false });
-    const answer = answering(scope, calls, () => access);
+    const answer = requestHandler(scope, calls, () => access);
     const { starting } = scope.needs.control;
     const listener = scope.own(new Listener({ host, config, baseDir, answer, starting }));
     const { address } = listener;
@@ -147,7 +149,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       },
     });
     scope.onReconfigure((next) => {
-      const socket = (it: Config) => JSON.stringify([it.bindAddress, it.tls, mostConnections(it)]);
+      const socket = (it: Config) => JSON.stringify([it.bindAddress, it.tls, connectionLimit(it)]);
       if (socket(next) !== socket(config)) return false;
       access = access.successor = accessBy(next);
       calls.limits = next;

@@ -39,12 +39,12 @@ import {
   nodePathsIn,
   privateMode,
   publicMode,
-  readIfThere,
   readSecret,
+  readTextIfExists,
   sealSecrets,
+  writeFileAtomic,
   writeNew,
   writeSecret,
-  writeWhole,
 } from "../shared/state_files.ts";
 import { checkFolderFormats } from "./folder_formats.ts";
 import { generatePrivateKey, publicKeyOf } from "./keys.ts";
@@ -186,7 +186,7 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
   }
   const known = new Map<string, boolean>();
   for (const { id } of options.nodes) {
-    known.set(id, await readIfThere(nodePaths(stateDir, id).node) !== undefined);
+    known.set(id, await readTextIfExists(nodePaths(stateDir, id).node) !== undefined);
     if (known.get(id) && !options.renew) {
       throw new MycnetError(
         "already_exists",
@@ -213,7 +213,7 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
     nodes.push(await issue(await whole(node, renewed, options), cluster, authority, options));
   }
   const founder = nodes.find((it) => it.created && it.type === "sclerotia");
-  if (founder !== undefined && await readIfThere(paths.founder) === undefined) {
+  if (founder !== undefined && await readTextIfExists(paths.founder) === undefined) {
     await writeNew(paths.founder, founder.id, publicMode);
   }
   return {
@@ -293,7 +293,7 @@ export async function sweep(stateDir: string): Promise<void> {
  */
 export async function readClusterId(stateDir: string): Promise<string | undefined> {
   const paths = clusterPaths(stateDir);
-  const text = await readIfThere(paths.cluster);
+  const text = await readTextIfExists(paths.cluster);
   if (text === undefined) return undefined;
   const { version, cluster } = jsonFields(text);
   checkFormat("cluster.json", paths.cluster, version);
@@ -329,15 +329,15 @@ async function createAuthority(
   });
   const suffix = host.randomBytes(4).toHex();
   await writeSecret(paths.authorityKey, privateKey, host);
-  await writeWhole(paths.authority, certificate, publicMode, suffix);
-  await writeWhole(paths.cluster, clusterJson(cluster), publicMode, suffix);
+  await writeFileAtomic(paths.authority, certificate, publicMode, suffix);
+  await writeFileAtomic(paths.cluster, clusterJson(cluster), publicMode, suffix);
 }
 
 /**
  * Creates the gossip key if it is missing, as in a new cluster or one that predates gossip keys.
  */
 async function keepGossipKey(paths: ClusterPaths, host: IssuingHost): Promise<void> {
-  if (await readIfThere(paths.gossipKeyring) !== undefined) return;
+  if (await readTextIfExists(paths.gossipKeyring) !== undefined) return;
   const key = host.randomBytes(gossipKeyBytes).toBase64();
   await writeSecret(paths.gossipKeyring, json([key]), host);
 }
@@ -347,7 +347,7 @@ async function keepGossipKey(paths: ClusterPaths, host: IssuingHost): Promise<vo
  * `identity_invalid`.
  */
 export async function readAuthority(paths: ClusterPaths): Promise<Authority> {
-  const certificate = await readIfThere(paths.authority);
+  const certificate = await readTextIfExists(paths.authority);
   const privateKey = await readSecret(paths.authorityKey);
   if (certificate === undefined || privateKey === undefined) {
     throw new MycnetError(
@@ -432,14 +432,14 @@ async function renewRoot(
     );
   }
   const file = [certificate, ...old.others].map((it) => `${it.trim()}\n`).join("");
-  await writeWhole(paths.authority, file, publicMode, host.randomBytes(4).toHex());
+  await writeFileAtomic(paths.authority, file, publicMode, host.randomBytes(4).toHex());
   return { ...old, certificate };
 }
 
 /** Reads the type of an existing node. */
 async function typeOf(stateDir: string, id: string): Promise<NodeType> {
   const path = nodePaths(stateDir, id).node;
-  const { type } = jsonFields(await readIfThere(path) ?? "");
+  const { type } = jsonFields(await readTextIfExists(path) ?? "");
   if (isNodeType(type)) return type;
   throw new MycnetError(
     "identity_invalid",
@@ -469,7 +469,7 @@ async function whole(
 /** The current certificate of an existing node, if the file exists. */
 async function presentLeaf(stateDir: string, id: string): Promise<X509Certificate | undefined> {
   const path = nodePaths(stateDir, id).certificate;
-  const text = await readIfThere(path);
+  const text = await readTextIfExists(path);
   return text === undefined ? undefined : parsePem(text, path)[0];
 }
 
@@ -627,15 +627,15 @@ async function renewNode(
       await writeSecret(paths.intermediateKey, key, host);
     }
     const intermediate = await issueAuthorityFor(node, key, cluster, authority, options);
-    await writeWhole(paths.intermediate, intermediate, publicMode, suffix);
+    await writeFileAtomic(paths.intermediate, intermediate, publicMode, suffix);
   } else {
     // The node may have been a full node before.
     for (const path of [paths.intermediate, paths.intermediateKey]) {
       await Deno.remove(path).catch(() => {});
     }
   }
-  await writeWhole(paths.certificate, certificate, publicMode, suffix);
-  await writeWhole(paths.node, nodeJson({ id, type, cluster }), publicMode, suffix);
+  await writeFileAtomic(paths.certificate, certificate, publicMode, suffix);
+  await writeFileAtomic(paths.node, nodeJson({ id, type, cluster }), publicMode, suffix);
   return issued(stateDir, id, type, certificate, false);
 }
 

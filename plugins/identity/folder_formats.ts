@@ -5,7 +5,7 @@ import {
   checkSecretFormat,
   clusterPaths,
   nodePaths,
-  readIfThere,
+  readTextIfExists,
   secretPaths,
 } from "../shared/state_files.ts";
 
@@ -31,5 +31,5 @@ async function checkJsonFile(format: Format, path: string): Promise<void> {
 }
 
 async function textOrEmpty(path: string): Promise<string> {
-  return await readIfThere(path).catch(() => undefined) ?? "";
+  return await readTextIfExists(path).catch(() => undefined) ?? "";
 }

@@ -11,7 +11,12 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { privateMode, readIfThere, writeOver, writeWhole } from "../shared/state_files.ts";
+import {
+  overwriteInPlace,
+  privateMode,
+  readTextIfExists,
+  writeFileAtomic,
+} from "../shared/state_files.ts";
 
 /** How far ahead of the clock a generation may be: ten years. */
 const maxAheadMs = 10 * 365 * 86_400_000;
@@ -110,7 +115,7 @@ export async function nextGeneration(
 async function lastGeneration(path: string, host: Host, now: number): Promise<number> {
   let last: number;
   try {
-    last = Number(await readIfThere(path) ?? "0");
+    last = Number(await readTextIfExists(path) ?? "0");
   } catch {
     return 0; // The write will fail too, and that is logged.
   }
@@ -123,10 +128,10 @@ async function lastGeneration(path: string, host: Host, now: number): Promise<nu
 async function keep(path: string, generation: number, host: Host): Promise<string | undefined> {
   const text = `${generation}\n`;
   try {
-    await writeWhole(path, text, privateMode, host.id().slice(0, 8));
+    await writeFileAtomic(path, text, privateMode, host.id().slice(0, 8));
   } catch (error) {
     // A full disk has no space for a new file, but the old file can be overwritten in place.
-    if (!await writeOver(path, text)) return textOf(error);
+    if (!await overwriteInPlace(path, text)) return textOf(error);
   }
   return undefined;
 }

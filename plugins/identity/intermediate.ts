@@ -14,9 +14,9 @@ import {
   nodePaths,
   opened,
   publicMode,
-  readIfThere,
   readSecret,
-  writeWhole,
+  readTextIfExists,
+  writeFileAtomic,
 } from "../shared/state_files.ts";
 import type { IssuingHost, SigningAuthority } from "./certificates.ts";
 import {
@@ -44,7 +44,7 @@ export async function readIntermediate(
   roots: string,
   nowMs: number,
 ): Promise<SigningAuthority> {
-  const certificate = await readIfThere(paths.intermediate);
+  const certificate = await readTextIfExists(paths.intermediate);
   const privateKey = await readSecret(paths.intermediateKey);
   if (certificate === undefined || privateKey === undefined) {
     throw new MycnetError(
@@ -110,6 +110,6 @@ export async function certifySelf(
     host,
   });
   const chain = certificate + authority.certificate;
-  await writeWhole(paths.certificate, chain, publicMode, host.randomBytes(4).toHex());
+  await writeFileAtomic(paths.certificate, chain, publicMode, host.randomBytes(4).toHex());
   return chain;
 }

@@ -35,7 +35,7 @@ import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
-import { nodePaths, readIfThere } from "../shared/state_files.ts";
+import { nodePaths, readTextIfExists } from "../shared/state_files.ts";
 import { checkChain, tagsProblem } from "../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../shared/certificates/credentials.ts";
 import { checkDatabaseFormat } from "../shared/formats.ts";
@@ -94,7 +94,7 @@ const plugin: Plugin<Invitations> = definePlugin({
         isTaken: async (id) =>
           id === settings.id || peers.get(id) !== undefined ||
           memberState(needs.states, id) !== undefined ||
-          await readIfThere(nodePaths(settings.stateDir, id).node) !== undefined,
+          await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined,
         seeds: () => [
           ...peers.addresses.slice(0, 1),
           ...peers.list().filter((it) => it.type === "sclerotia" && it.state === "alive")

@@ -69,12 +69,12 @@ export class JoinConversation extends Conversation {
   async request({ roots, privateKey, fields, inFlight }: UnsignedRequest): Promise<JoinGrant> {
     const { host, address } = this.#target;
     checkIssuer(this.#connection, address);
-    const { challenge } = readGreeting(await this.hear());
+    const { challenge } = readGreeting(await this.receive());
     const publicKey = publicKeyOf(privateKey);
     inFlight?.(1);
     const proof = sign(null, joinProof(challenge, publicKey), createPrivateKey(privateKey));
-    await this.say(encodeJoin({ ...fields, publicKey, proof: Uint8Array.from(proof) }));
-    const answer = readAnswer(await this.hear());
+    await this.send(encodeJoin({ ...fields, publicKey, proof: Uint8Array.from(proof) }));
+    const answer = readAnswer(await this.receive());
     inFlight?.(-1);
     if ("refused" in answer) {
       const { refused, message, remedy } = answer;

@@ -26,10 +26,10 @@ import {
   type NodePaths,
   nodePaths,
   publicMode,
-  readIfThere,
   readSecret,
+  readTextIfExists,
+  writeFileAtomic,
   writeSecret,
-  writeWhole,
 } from "../shared/state_files.ts";
 import {
   allWritten,
@@ -157,11 +157,11 @@ export async function storeGrant(
   const paths = clusterPaths(stateDir);
   const files = nodePaths(stateDir, grant.id);
   const write = (path: string, text: string) =>
-    writeWhole(path, text, publicMode, host.randomBytes(4).toHex());
+    writeFileAtomic(path, text, publicMode, host.randomBytes(4).toHex());
   // Without `cluster.json`, an existing CA file is left over from an unfinished join.
   const needsAuthority = await readClusterId(stateDir) === undefined ||
-    await readIfThere(paths.authority) === undefined;
-  const isNew = await readIfThere(files.privateKey) === undefined;
+    await readTextIfExists(paths.authority) === undefined;
+  const isNew = await readTextIfExists(files.privateKey) === undefined;
   await allWritten([
     needsAuthority && write(paths.authority, authorities),
     // The gossip keys may have been rotated since this machine last got them.
@@ -188,7 +188,7 @@ export async function storeGrant(
  * removed.
  */
 async function isLetIn(paths: NodePaths, host: JoiningHost): Promise<boolean> {
-  const text = await readIfThere(paths.certificate);
+  const text = await readTextIfExists(paths.certificate);
   if (text === undefined) return false;
   const chain = parsePem(text, paths.certificate);
   const { removed } = await readRemoved(paths.removed, host);
@@ -201,7 +201,7 @@ async function checkCluster(stateDir: string, token: JoinToken): Promise<void> {
   const cluster = await readClusterId(stateDir);
   if (cluster === undefined) return;
   const { authority } = clusterPaths(stateDir);
-  const trusted = parsePem(await readIfThere(authority) ?? "", authority);
+  const trusted = parsePem(await readTextIfExists(authority) ?? "", authority);
   if (trusted.some((it) => authorityHash(it) === token.authority.toHex())) return;
   throw new MycnetError(
     "already_exists",
@@ -214,7 +214,7 @@ async function checkCluster(stateDir: string, token: JoinToken): Promise<void> {
 async function nodesIn(folder: string): Promise<(Principal & { readonly token?: unknown })[]> {
   const found: (Principal & { readonly token?: unknown })[] = [];
   for await (const { name } of Deno.readDir(folder)) {
-    const text = await readIfThere(join(folder, name, "node.json")).catch(() => undefined);
+    const text = await readTextIfExists(join(folder, name, "node.json")).catch(() => undefined);
     if (text === undefined) continue;
     // A damaged file is reported when that node starts.
     const { id, type, cluster, token } = jsonFields(text);

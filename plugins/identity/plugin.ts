@@ -43,7 +43,7 @@ import {
   sealSecrets,
   secretPaths,
 } from "../shared/state_files.ts";
-import { dateProblem, rememberingChains } from "../shared/certificates/chain.ts";
+import { cachingChainCheck, dateProblem } from "../shared/certificates/chain.ts";
 import { type LoadedCredentials, parsePem } from "../shared/certificates/credentials.ts";
 import { checkFolderFormats } from "./folder_formats.ts";
 import { type Generation, nextGeneration } from "./generation.ts";
@@ -308,7 +308,7 @@ class CertifiedIdentity implements Identity {
   readonly dir: string;
   readonly #own: OwnSelf;
   readonly #watcher: CredentialWatcher;
-  readonly #checkChain = rememberingChains();
+  readonly #checkChain = cachingChainCheck();
   readonly #host: Host;
 
   constructor(

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { Applicant } from "../../core/contracts/identity.ts";
 import { FakeNet, FakeNode } from "../shared/net_fakes.ts";
 import { connectionPair } from "../shared/fakes.ts";
-import { judges } from "./connections.ts";
+import { activeAuthenticators } from "./connections.ts";
 
 /** Runs until a promise settles; its error, or undefined. */
 async function outcome(net: FakeNet, promise: Promise<unknown>) {
@@ -453,9 +453,9 @@ Deno.test("an authenticator that throws lets nobody in", async () => {
 Deno.test("while an authenticator restarts nobody is let in", () => {
   const door = { id: "door", refuse: () => undefined };
   const left = new Map([["door", 1000]]);
-  const [standIn] = judges([], left, 5000);
+  const [standIn] = activeAuthenticators([], left, 5000);
   assert.match(standIn!.refuse({} as Applicant)!, /try again/);
-  assert.deepEqual([...judges([door], left, 6000)], [door]);
+  assert.deepEqual([...activeAuthenticators([door], left, 6000)], [door]);
   left.set("door", 7000);
-  assert.deepEqual([...judges([], left, 18_000)], []);
+  assert.deepEqual([...activeAuthenticators([], left, 18_000)], []);
 });

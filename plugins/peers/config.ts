@@ -12,7 +12,7 @@ import { duration, requiredDuration } from "../../core/kernel/config.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import type { Batch } from "./links/writer.ts";
 import { pathsConfig } from "./paths/config.ts";
-import type { LocalAddress } from "./whereabouts.ts";
+import type { LocalAddress } from "./address_advertiser.ts";
 
 /** At this level, a silent node is wrongly suspected once in 10^8 times. */
 const defaultPhiThreshold = 8;

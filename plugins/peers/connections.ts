@@ -2,7 +2,7 @@
  * Turns inbound and dialled connections into links, within limits.
  *
  * Inbound handshakes and dials are bounded separately. Above the bound, those that have made the
- * least progress are dropped (core/kit/newcomers.ts) without a reply, because a reply would use the
+ * least progress are dropped (shared/listening.ts) without a reply, because a reply would use the
  * resources that the bound protects. A connection counts as a link only after the peer has
  * identified itself. At the limit on links, a new peer still gets a handshake, so that it can be
  * refused with `full`.
@@ -35,8 +35,12 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { hasIp, holderOf } from "../../core/kit/address.ts";
 import { InputBudget } from "../shared/input_budget.ts";
-import { type Newcomer, Newcomers, shortage } from "../shared/listening.ts";
-import { nameByFiat } from "../shared/certificates/chain.ts";
+import {
+  type PendingHandshake,
+  PendingHandshakes,
+  resourcesExhausted,
+} from "../shared/listening.ts";
+import { unauthenticatedName } from "../shared/certificates/chain.ts";
 import { LatencyMeter } from "../shared/latency.ts";
 import { type CompressionCounters, newCompressionCounters } from "./links/compression.ts";
 import { Link, type LinkEvents } from "./links/link.ts";
@@ -121,9 +125,9 @@ export class Connections {
     bytesReceived: 0,
   };
   /** Inbound connections whose peer has not identified itself yet. */
-  readonly #strangers: Newcomers;
+  readonly #strangers: PendingHandshakes;
   /** Dials whose link is not up yet. */
-  readonly #dials: Newcomers;
+  readonly #dials: PendingHandshakes;
   readonly #stop = new DisposableStack();
   /** The number of links that came up and are not closed yet. */
   #established = 0;
@@ -137,9 +141,9 @@ export class Connections {
     this.#budget = new InputBudget(setup.host);
     const { host } = setup;
     const maxHandshakes = () => setup.maxHandshakes;
-    const strangers = this.#strangers = new Newcomers(host, maxHandshakes);
-    this.#dials = new Newcomers(host, maxHandshakes);
-    this.#stop.use(host.on(shortage, () => strangers.thin(strangers.size >> 1)));
+    const strangers = this.#strangers = new PendingHandshakes(host, maxHandshakes);
+    this.#dials = new PendingHandshakes(host, maxHandshakes);
+    this.#stop.use(host.on(resourcesExhausted, () => strangers.evictTo(strangers.size >> 1)));
     this.#stop.use(host.on(nodesRemoved, () => this.#cut()));
   }
 
@@ -187,7 +191,7 @@ export class Connections {
       connection.destroy();
       return;
     }
-    const stranger: Newcomer = {
+    const stranger: PendingHandshake = {
       from: holderOf(connection),
       progress: () => link.counters.bytesReceived,
       leave: () => {
@@ -226,7 +230,7 @@ export class Connections {
     checkRoom();
     const overtaken = new AbortController();
     let link: Link | undefined;
-    const dial: Newcomer = {
+    const dial: PendingHandshake = {
       from: expected ?? to,
       progress: () => link?.counters.bytesReceived ?? 0,
       leave: () => {
@@ -481,14 +485,14 @@ export class Connections {
 /**
  * How long all peers are rejected after an authenticator has stopped, because it may be restarting.
  */
-const returnMs = 10_000;
+const authenticatorRestartMs = 10_000;
 
 /**
  * Yields the running authenticators, and a rejecting placeholder for each one that stopped
  * recently.
  * @param left When each authenticator stopped, by id. Expired entries are removed.
  */
-export function* judges(
+export function* activeAuthenticators(
   present: Iterable<Authenticator>,
   left: Map<string, number>,
   nowMs: number,
@@ -498,7 +502,7 @@ export function* judges(
     yield authenticator;
   }
   for (const [id, atMs] of left) {
-    if (nowMs - atMs > returnMs) left.delete(id);
+    if (nowMs - atMs > authenticatorRestartMs) left.delete(id);
     else yield { id, refuse: () => "the authenticator is not running: try again shortly" };
   }
 }
@@ -509,7 +513,7 @@ export function namesOf(
   peer: Pick<NodeDescription, "id" | "type">,
 ): readonly CertifiedName[] {
   const path = authentication.kind === "verified" ? authentication.path : undefined;
-  return path ?? [nameByFiat(peer)];
+  return path ?? [unauthenticatedName(peer)];
 }
 
 function add(sum: Traffic, more: Readonly<Traffic>): void {
@@ -532,7 +536,7 @@ function seenAt(remoteAddress: string): string | undefined {
 }
 
 /** The time between two batches of checks. */
-const beatMs = 5000;
+const checkIntervalMs = 5000;
 /** The maximum time to check all links once. */
 const roundMs = 30_000;
 
@@ -559,7 +563,7 @@ export class TrustWatch implements Disposable {
   constructor(host: Pick<Host, "log" | "every">, links: () => Iterable<Link>) {
     this.#host = host;
     this.#links = links;
-    this.#beat = host.every(beatMs, () => this.#look());
+    this.#beat = host.every(checkIntervalMs, () => this.#look());
   }
 
   [Symbol.dispose](): void {
@@ -569,7 +573,7 @@ export class TrustWatch implements Disposable {
   #look(): void {
     if (this.#left.length === 0) {
       this.#left = [...this.#links()];
-      this.#share = Math.ceil(this.#left.length * beatMs / roundMs);
+      this.#share = Math.ceil(this.#left.length * checkIntervalMs / roundMs);
     }
     for (const link of this.#left.splice(0, this.#share)) {
       const reason = link.state === "up" ? link.connection.distrust?.() : undefined;

@@ -87,11 +87,11 @@ export class Dialler {
    */
   round(addresses: readonly string[], id: string | undefined, slot?: number): Promise<Link> {
     const { timeoutMs } = this.#setup;
-    const ways = [...addresses, ...id !== undefined && slot === undefined ? this.detours(id) : []];
-    if (ways.length === 0) {
+    const paths = [...addresses, ...id !== undefined && slot === undefined ? this.detours(id) : []];
+    if (paths.length === 0) {
       return Promise.reject(new MycnetError("unreachable", "no address is known for the node"));
     }
-    const link = this.#firstOf(ways, timeoutMs, (it, ms) => this.dial(it, id, ms, slot));
+    const link = this.#firstOf(paths, timeoutMs, (it, ms) => this.dial(it, id, ms, slot));
     if (id !== undefined && !slot) link.catch(() => this.#setup.host.emit(dialUnanswered, id));
     return link;
   }
@@ -214,25 +214,25 @@ export class Dialler {
   }
 
   #firstOf(
-    ways: readonly string[],
+    paths: readonly string[],
     timeoutMs: number,
-    attempt: (way: string, timeoutMs: number) => Promise<Link>,
+    attempt: (path: string, timeoutMs: number) => Promise<Link>,
   ): Promise<Link> {
     const { host } = this.#setup;
     return firstOf({
       host,
-      ways,
+      paths,
       timeoutMs,
-      leastMs: minAddressMs,
-      patienceMs,
+      minTimeoutMs: minAddressMs,
+      attemptDelayMs,
       try: attempt,
       final: (error) => {
         const refusal = refusalOf(error);
-        return refusal !== undefined && !elsewhere.has(refusal) && isPermanent(refusal) ||
+        return refusal !== undefined && !addressRefusals.has(refusal) && isPermanent(refusal) ||
           codeOf(error) === "closed" || codeOf(error) === "overloaded";
       },
       // A refusal is more informative than the silence of another address.
-      worse: (before, next) => telling(next) >= telling(before) ? next : before,
+      worse: (before, next) => errorRank(next) >= errorRank(before) ? next : before,
     });
   }
 
@@ -266,13 +266,13 @@ export class Dialler {
 }
 
 /** Refusals that apply only to the address dialled, so the next address is still tried. */
-const elsewhere: ReadonlySet<string> = new Set(["wrong_node", "self"]);
+const addressRefusals: ReadonlySet<string> = new Set(["wrong_node", "self"]);
 
 /**
  * Ranks errors by how informative they are: a refusal, then no answer, then reaching this node
  * itself.
  */
-function telling(error: unknown): number {
+function errorRank(error: unknown): number {
   const refusal = refusalOf(error);
   return refusal === undefined ? 0 : refusal === "self" ? -1 : 1;
 }
@@ -298,7 +298,7 @@ function errorOf(reason: LinkCloseReason, address: string): MycnetError {
  * The longest wait for one address before the next is dialled in parallel. A loaded machine needs
  * 500 ms for a handshake, and two successful dials leave a surplus link.
  */
-const patienceMs = 1000;
+const attemptDelayMs = 1000;
 
 /** Refusals that a retry will not change. Such seeds are redialled only at the maximum backoff. */
 const permanent: ReadonlySet<string> = new Set([

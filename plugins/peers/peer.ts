@@ -105,10 +105,10 @@ export class Peer {
       const link = strategy === "operation" ? this.ordered : this.#next();
       if (link?.health === "healthy" && !link.full && !link.crowded) return link;
     }
-    if (use === "spread") return this.#best(lighter);
-    if (use === "stream") return this.#best(roomier);
+    if (use === "spread") return this.#best(isLessLoaded);
+    if (use === "stream") return this.#best(isBetterForStreams);
     return this.#best((link, than) =>
-      than === this.ordered || link !== this.ordered && lighter(link, than)
+      than === this.ordered || link !== this.ordered && isLessLoaded(link, than)
     );
   }
 
@@ -263,14 +263,14 @@ export function unseenPeer(
 }
 
 /** Prefers the healthier link, then the less loaded one. */
-function lighter(link: Link, than: Link): boolean {
+function isLessLoaded(link: Link, than: Link): boolean {
   const byHealth = healthOrder[link.health] - healthOrder[than.health];
   return byHealth < 0 || byHealth === 0 && link.load < than.load;
 }
 
 /** Prefers a link that can take another stream, then the lighter one. */
-function roomier(link: Link, than: Link): boolean {
-  return link.crowded === than.crowded ? lighter(link, than) : than.crowded;
+function isBetterForStreams(link: Link, than: Link): boolean {
+  return link.crowded === than.crowded ? isLessLoaded(link, than) : than.crowded;
 }
 
 /** Prefers the healthier link, then the one that received data more recently. */
@@ -280,7 +280,7 @@ function better(link: Link, than: Link): boolean {
 }
 
 /** The pause after a failed attempt to add a link. */
-const restMs = 10_000;
+const retryDelayMs = 10_000;
 /** The number of slots that a hello can name, excluding the slot of private links. */
 const slotCount = 63;
 /** The jitter of the age at which links are replaced, so that they do not all close at once. */
@@ -395,7 +395,7 @@ export class LinkPool {
       queueMicrotask(() => this.#warm(peer));
       return link;
     } catch (error) {
-      this.#restUntilMs.set(peer, host.now() + restMs);
+      this.#restUntilMs.set(peer, host.now() + retryDelayMs);
       host.log.debug("Failed to open an additional link to a node.", {
         node: peer.id,
         slot,
@@ -421,7 +421,7 @@ export class LinkPool {
 
   async #replace(peer: Peer, link: Link, up: number): Promise<void> {
     // Keep the next sweep from replacing it again.
-    this.#endMs.set(link, this.#setup.host.now() + restMs);
+    this.#endMs.set(link, this.#setup.host.now() + retryDelayMs);
     const alone = up === 1;
     // Dial first only if this is the only link and the limit allows a second one.
     const waits = alone && (this.#setup.linksPerPeer > 1 || link.connection.via !== undefined);

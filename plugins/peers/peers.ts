@@ -3,9 +3,9 @@
  *
  * It connects these components:
  * - `AddressBook`: the addresses of other nodes.
- * - `Whereabouts`: the addresses of this node.
+ * - `AddressAdvertiser`: the addresses of this node.
  * - `Dialler`: opens a link to an address.
- * - `Demands` and `Keeper`: dial on demand, and keep links to seeds.
+ * - `PendingDials` and `SeedReconnector`: dial on demand, and keep links to seeds.
  * - `Connections`: creates links within limits.
  * - `PeerTable`: admits peers, and closes duplicate links.
  * - `LinkPool`: adds further links to a peer.
@@ -40,7 +40,7 @@ import { privateSlot } from "./links/receiver.ts";
 import { AddressBook } from "./book.ts";
 import { healthLimits, linkBounds, type NodePeersSetup } from "./config.ts";
 import { Connections, TrustWatch } from "./connections.ts";
-import { Demands, Keeper, Waiters } from "./demands.ts";
+import { PendingDials, SeedReconnector, Waiters } from "./pending_dials.ts";
 import { Dialler, RefusalLog } from "./dialler.ts";
 import {
   type CommunicationMetrics,
@@ -55,17 +55,17 @@ import { type SelfLink, selfLink } from "./self_link.ts";
 import { PeerTable } from "./table.ts";
 import { SeedFallback, uplinkSource } from "./uplinks.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
-import { Whereabouts } from "./whereabouts.ts";
+import { AddressAdvertiser } from "./address_advertiser.ts";
 import { TransportChoice } from "./transport_choice.ts";
 
 /**
  * The longest wait for an unknown node id to become known, whatever the caller's timeout. The id
  * may be misspelt.
  */
-const unheardMs = 5000;
+const unknownNodeWaitMs = 5000;
 
 /** The health statistics that this node reports for itself. */
-const atHand: HealthStatistics = {
+const ownHealthStatistics: HealthStatistics = {
   health: "healthy",
   quality: 1,
   latencyMs: 0,
@@ -86,7 +86,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #table: PeerTable;
   readonly #connections: Connections;
   readonly #dialler: Dialler;
-  readonly #keeper: Keeper;
+  readonly #seedReconnector: SeedReconnector;
   readonly #removedSeeds: RemovedSeeds;
   readonly #seedFallback: SeedFallback;
   readonly #pool: LinkPool;
@@ -94,8 +94,8 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #choice: TransportChoice;
   readonly #refusals: RefusalLog;
   readonly #waiting = new Waiters();
-  readonly #whereabouts: Whereabouts;
-  readonly #demands: Demands;
+  readonly #advertiser: AddressAdvertiser;
+  readonly #pendingDials: PendingDials;
   readonly #sweep: Disposable;
   readonly #trust: TrustWatch;
   /** The link to this node itself. */
@@ -114,7 +114,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#refusals = new RefusalLog(host);
     const { transports, interfaces = () => [] } = setup;
     const listed = () => config.paths.addresses;
-    this.#whereabouts = new Whereabouts({ host, transports, interfaces, listed });
+    this.#advertiser = new AddressAdvertiser({ host, transports, interfaces, listed });
     this.#paths = this.#createPaths();
     this.#book = new AddressBook(() => config.maxHints);
     this.#table = new PeerTable({
@@ -158,7 +158,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       paths: this.#paths,
       addresses: () => this.addresses,
       gossip: () => setup.gossip?.(),
-      seeds: () => this.#keeper.seedIds(uplinkSource),
+      seeds: () => this.#seedReconnector.seedIds(uplinkSource),
       authenticators: () => setup.authenticators?.() ?? [],
       insecurity: (connection) => setup.insecurity?.(connection),
       faults: () => setup.faults?.() ?? [],
@@ -167,7 +167,7 @@ export class NodePeers implements Peers, AsyncDisposable {
         up: (link, hello) => {
           if (link.slot === privateSlot) return this.#dialler.up(link);
           if (hello.node.id === this.#rivalled?.by) this.#rivalled = undefined;
-          if (link.connection.via === undefined) this.#whereabouts.linked(link, hello.seen);
+          if (link.connection.via === undefined) this.#advertiser.linked(link, hello.seen);
           this.#table.up(link, hello);
           this.#dialler.up(link);
           const peer = this.#table.get(hello.node.id);
@@ -191,7 +191,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       own: () => this.addresses,
       start: (...dial) => this.#connections.dial(...dial),
     });
-    this.#demands = new Demands({
+    this.#pendingDials = new PendingDials({
       host,
       config,
       dialler: this.#dialler,
@@ -222,7 +222,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     });
     this.#seedFallback = this.#createSeedFallback(signal);
     this.#removedSeeds = new RemovedSeeds(host, setup.identity?.dir);
-    this.#keeper = new Keeper({
+    this.#seedReconnector = new SeedReconnector({
       host,
       isRemoved: (id) => this.#isRemoved(id),
       removedSeeds: this.#removedSeeds,
@@ -257,8 +257,8 @@ export class NodePeers implements Peers, AsyncDisposable {
 
   #createSeedFallback(signal: AbortSignal): SeedFallback {
     const { host, config, self, stateOf } = this.#setup;
-    const seeds = () => this.#keeper.seedIds(uplinkSource).filter((id) => id !== self.id);
-    const hasFailedDial = () => this.#keeper.hasFailedDial(uplinkSource);
+    const seeds = () => this.#seedReconnector.seedIds(uplinkSource).filter((id) => id !== self.id);
+    const hasFailedDial = () => this.#seedReconnector.hasFailedDial(uplinkSource);
     return new SeedFallback({
       host,
       peers: this,
@@ -271,11 +271,11 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   get addresses(): readonly string[] {
-    return this.#whereabouts.addresses;
+    return this.#advertiser.addresses;
   }
 
   literalAddress(bound: string, advertised?: string): Promise<string> {
-    return this.#whereabouts.literal(bound, advertised);
+    return this.#advertiser.literal(bound, advertised);
   }
 
   list(): readonly PeerInfo[] {
@@ -317,7 +317,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   vitals(id: string): HealthStatistics | undefined {
-    if (id === this.#setup.self.id) return atHand;
+    if (id === this.#setup.self.id) return ownHealthStatistics;
     const peer = this.#table.get(id);
     return peer && this.#vitals(peer);
   }
@@ -328,7 +328,9 @@ export class NodePeers implements Peers, AsyncDisposable {
     const link = peer.pick(use, this.#setup.config.paths.strategy);
     if (link === undefined || use === "ordered") return link;
     // The picked link is not ideal for this use, so open another in the background.
-    if (use === "spread" ? link.full : wanting(peer, link, use)) void this.#pool.grow(peer);
+    if (use === "spread" ? link.full : needsAnotherLink(peer, link, use)) {
+      void this.#pool.grow(peer);
+    }
     return link;
   }
 
@@ -356,7 +358,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       const usable = this.#usable(target, address, options.use);
       if (usable !== undefined) return await this.#apart(usable, options.use);
       if (!address) await this.#known(target, untilMs, AbortSignal.any(signals));
-      await this.#demands.link(target, address, untilMs, options.signal);
+      await this.#pendingDials.link(target, address, untilMs, options.signal);
       const link = this.#usable(target, address, options.use);
       if (link !== undefined) return await this.#apart(link, options.use);
       // The link broke as soon as it was up. Retry after a pause, within the same deadline.
@@ -374,7 +376,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     const learned = this.#book.learn(hint);
     if (hint.id !== undefined) this.#waiting.known(hint.id);
     if (!hint.keep || hint.id === this.#setup.self.id || this.#stop.signal.aborted) return learned;
-    const kept = this.#keeper.keep(learned.hint);
+    const kept = this.#seedReconnector.keep(learned.hint);
     return {
       [Symbol.dispose]: () => {
         kept[Symbol.dispose]();
@@ -429,7 +431,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       const remedy = "delete this machine's state folder, and join under another id";
       return { status: "unhealthy", reason: `${this.#rivalled.reason}; ${remedy}` };
     }
-    const troubles = this.#keeper.troubles();
+    const troubles = this.#seedReconnector.troubles();
     if (troubles.length === 0) return { status: "healthy" };
     const more = troubles.length > 3 ? `, and ${troubles.length - 3} more` : "";
     return { status: "degraded", reason: troubles.slice(0, 3).join("; ") + more };
@@ -485,7 +487,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#stop.abort(closed);
     this.#sweep[Symbol.dispose]();
     this.#seedFallback[Symbol.dispose]();
-    this.#whereabouts[Symbol.dispose]();
+    this.#advertiser[Symbol.dispose]();
     this.#trust[Symbol.dispose]();
     this.#waiting.close(closed);
     this.#own.close(message);
@@ -537,7 +539,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     if (this.#table.get(id) !== undefined || this.#book.hinted(id)) return;
     const { host } = this.#setup;
     const late = new AbortController();
-    const waitMs = Math.min(untilMs - host.now(), unheardMs);
+    const waitMs = Math.min(untilMs - host.now(), unknownNodeWaitMs);
     using _timer = host.after(Math.max(0, waitMs), () => {
       late.abort(unknown(id, this.list().map((it) => it.id)));
     });
@@ -559,7 +561,7 @@ export class NodePeers implements Peers, AsyncDisposable {
    */
   async #apart(link: PeerLink, use: LinkUse | undefined): Promise<PeerLink> {
     const peer = this.#table.get(link.peer.id);
-    if (peer === undefined || !wanting(peer, link, use)) return link;
+    if (peer === undefined || !needsAnotherLink(peer, link, use)) return link;
     // The pool dials only direct links, and a direct dial has already failed, so do not wait for
     // it.
     if (link.info.via !== undefined) return link;
@@ -585,7 +587,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   #down(link: Link, reason: LinkCloseReason): void {
-    this.#whereabouts.unlinked(link);
+    this.#advertiser.unlinked(link);
     // Raise the generation before waiting callers learn of the refusal and redial.
     if (reason.by === "peer" && reason.generation !== undefined && !isClient(link.connection)) {
       this.#setup.surpass?.(reason.generation);
@@ -622,11 +624,13 @@ export class NodePeers implements Peers, AsyncDisposable {
     for (const peer of this.#table.peers) if (peer.links.length > 0) this.#pool.sweep(peer);
     for (const peer of this.#table.peers) this.#choice.check(peer);
     const { idleTimeout } = this.#setup.config;
-    const seeds = this.#keeper.seedIds(uplinkSource).filter((id) => this.#table.get(id)?.pick());
+    const seeds = this.#seedReconnector.seedIds(uplinkSource).filter((id) =>
+      this.#table.get(id)?.pick()
+    );
     for (const link of this.#connections.links) {
       if (link.direction !== "dialled" || link.state !== "up") continue;
       const idleMs = Math.max(link.idleMs(), this.#isSpare(link, seeds) ? link.unusedMs() : 0);
-      if (idleMs < idleTimeout || this.#keeper.keeps(link.peer.id)) continue;
+      if (idleMs < idleTimeout || this.#seedReconnector.keeps(link.peer.id)) continue;
       link.goodbye("idle", "the link was idle; it will be redialled on demand");
     }
   }
@@ -704,7 +708,7 @@ function isClient({ authentication }: Connection): boolean {
  * Returns true if the link is not ideal for the use: it is at its stream limit, or a bulk transfer
  * would share the ordered link.
  */
-function wanting(peer: Peer, link: PeerLink, use: LinkUse | undefined): boolean {
+function needsAnotherLink(peer: Peer, link: PeerLink, use: LinkUse | undefined): boolean {
   if (use === "bulk") return link === peer.ordered || link.crowded;
   return use === "stream" && link.crowded;
 }

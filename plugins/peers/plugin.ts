@@ -27,12 +27,12 @@ import { insecureTransports, insecurity } from "../shared/insecure_transports.ts
 import { ownNames } from "../shared/removed_nodes.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
-import { judges } from "./connections.ts";
+import { activeAuthenticators } from "./connections.ts";
 import { healthGauges, networkFamilies, releaseFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
-import type { LocalAddress } from "./whereabouts.ts";
+import type { LocalAddress } from "./address_advertiser.ts";
 
 /** The plugin that manages links to other nodes over all running transports. */
 const plugin: Plugin<Peers> = definePlugin({
@@ -129,7 +129,7 @@ const plugin: Plugin<Peers> = definePlugin({
         for (const membership of states) membership.doubt(id);
       },
       gossip: () => [...gossips][0]?.address,
-      authenticators: () => judges(scope.needs.authenticators, left, host.now()),
+      authenticators: () => activeAuthenticators(scope.needs.authenticators, left, host.now()),
       insecurity: (connection) =>
         config.insecure || identity.credentials === undefined
           ? undefined

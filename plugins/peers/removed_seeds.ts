@@ -6,7 +6,7 @@
  */
 import { join } from "node:path";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { privateMode, readIfThere, writeWhole } from "../shared/state_files.ts";
+import { privateMode, readTextIfExists, writeFileAtomic } from "../shared/state_files.ts";
 
 /** The most addresses that are remembered. The oldest is forgotten first. */
 const maxAddresses = 256;
@@ -25,7 +25,7 @@ export class RemovedSeeds implements AsyncDisposable {
     const path = this.#path = dir && join(dir, "removed_seeds");
     if (path === undefined) return;
     this.#queue(async () => {
-      const saved = (await readIfThere(path))?.split("\n").filter(Boolean) ?? [];
+      const saved = (await readTextIfExists(path))?.split("\n").filter(Boolean) ?? [];
       this.#addresses = [...new Set([...saved, ...this.#addresses])].slice(-maxAddresses);
     });
   }
@@ -42,7 +42,9 @@ export class RemovedSeeds implements AsyncDisposable {
     this.#addresses = isRemoved ? [...others, address].slice(-maxAddresses) : others;
     const path = this.#path;
     if (path === undefined) return;
-    this.#queue(() => writeWhole(path, this.#addresses.join("\n"), privateMode, `${Deno.pid}`));
+    this.#queue(() =>
+      writeFileAtomic(path, this.#addresses.join("\n"), privateMode, `${Deno.pid}`)
+    );
   }
 
   [Symbol.asyncDispose](): Promise<void> {

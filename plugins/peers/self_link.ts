@@ -30,7 +30,7 @@ import {
 } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { Bag, type Member } from "../shared/bag.ts";
+import { IntrusiveSet, type IntrusiveSetMember } from "../shared/intrusive_set.ts";
 import { copyOf } from "../../core/kit/slab.ts";
 import type { NodePeersSetup } from "./config.ts";
 
@@ -87,7 +87,7 @@ export class SelfLink implements PeerLink {
   readonly tags = {};
   readonly #setup: SelfLinkSetup;
   readonly #since: number;
-  readonly #exchanges = new Bag<End>();
+  readonly #exchanges = new IntrusiveSet<End>();
   /** The queued callbacks. One pass runs all of them. */
   #due: (() => void)[] = [];
   #dueBytes = 0;
@@ -245,8 +245,8 @@ export class SelfLink implements PeerLink {
 type Handlers = ExchangeHandlers | IncomingHandlers;
 
 /** One end of a loopback exchange, with its send credit and its handlers. */
-class End implements IncomingExchange, Member {
-  place = -1;
+class End implements IncomingExchange, IntrusiveSetMember {
+  setIndex = -1;
   /** True once it was answered, reset, or lost. */
   over = false;
   handlers: Handlers | undefined;

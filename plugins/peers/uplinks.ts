@@ -14,7 +14,7 @@ const intervalMs = 2000;
 const maxSkips = 15;
 
 /** How long all seeds must be unreachable before other nodes stand in, in ms. */
-const seedPatienceMs = 10_000;
+const fallbackDelayMs = 10_000;
 /** The source of the hints that keep the added links open. */
 export const uplinkSource = "uplinks";
 
@@ -80,7 +80,7 @@ export class Uplinks implements Disposable {
   }
 }
 
-interface SeedFallbackParts {
+interface SeedFallbackDependencies {
   readonly host: Host;
   readonly peers: UplinkPeers;
   count(): number;
@@ -92,22 +92,22 @@ interface SeedFallbackParts {
 
 /** Runs {@linkcode Uplinks} while all seeds are unreachable, because spores travel only over links. */
 export class SeedFallback implements Disposable {
-  readonly #parts: SeedFallbackParts;
+  readonly #deps: SeedFallbackDependencies;
   #unlinkedSinceMs: number | undefined;
   #reviewing: Timer | undefined;
   #uplinks: Uplinks | undefined;
 
-  constructor(parts: SeedFallbackParts) {
-    this.#parts = parts;
+  constructor(deps: SeedFallbackDependencies) {
+    this.#deps = deps;
   }
 
   /** Call when a seed was reached or lost, and when a dial to one has failed. */
   review(): void {
-    const { host, peers, count, isUnlinked, areSeedsDown } = this.#parts;
+    const { host, peers, count, isUnlinked, areSeedsDown } = this.#deps;
     if (!isUnlinked()) return this[Symbol.dispose]();
     this.#unlinkedSinceMs ??= host.now();
     this.#reviewing ??= host.every(intervalMs, () => this.review());
-    if (host.now() - this.#unlinkedSinceMs < seedPatienceMs || !areSeedsDown()) return;
+    if (host.now() - this.#unlinkedSinceMs < fallbackDelayMs || !areSeedsDown()) return;
     this.#uplinks ??= new Uplinks(host, peers, count);
   }
 

@@ -66,7 +66,7 @@ export class ParkingLot {
 }
 
 /** The dependencies of outgoing calls. */
-export interface CallParts {
+export interface CallDependencies {
   readonly host: Host;
   readonly clock: TurnClock;
   readonly deadlines: Deadlines;
@@ -75,7 +75,7 @@ export interface CallParts {
   readonly counts: CallCounts;
   readonly parking: ParkingLot;
   /** The nodes that calls with an idempotency key were sent to, by method and key. */
-  readonly places: LruCache<KeyedPlace>;
+  readonly places: LruCache<PinnedNode>;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
   /** The budget for hedged calls. */
@@ -179,13 +179,13 @@ export interface AttemptFailure extends Failure {
 }
 
 /** Failures of the node rather than of the call, so another node may succeed. */
-const othersMayDoBetter: ReadonlySet<string> = new Set([
+const nodeFailureCodes: ReadonlySet<string> = new Set([
   "link_lost",
   "unavailable",
   "overloaded",
 ]);
 /** Failures that would recur on any node, even though nothing was sent. */
-const nobodyDoesBetter: ReadonlySet<string> = new Set(["too_large", "invalid_argument"]);
+const permanentFailureCodes: ReadonlySet<string> = new Set(["too_large", "invalid_argument"]);
 
 const longestDeadlineMs = 2 ** 32 - 1;
 
@@ -209,7 +209,7 @@ export function failureOfReset(reason: ExchangeEnd): AttemptFailure {
 }
 
 /** Converts a dial error to the failure of a call. */
-export function unreached(error: unknown): Failure {
+export function dialFailure(error: unknown): Failure {
   const code = codeOf(error);
   const known = code === "overloaded" || code === "closed";
   const message = `the node could not be reached: ${textOf(error)}`;
@@ -217,7 +217,7 @@ export function unreached(error: unknown): Failure {
 }
 
 /** Returns the error message for a call that found no server. */
-export function nobodyServes(
+export function noServerMessage(
   target: RoutingTarget,
   known: ReturnType<Routing["versions"]>,
   denied: ReturnType<Routing["denied"]>,
@@ -237,14 +237,14 @@ const lost = "link_lost";
 /** The backoff between two rounds over all eligible nodes. */
 const roundBackoff = { initial: 50, cap: 1000, least: 0.5 };
 /** Links lost within this time count as one failure. */
-const momentMs = 10;
+const sameFailureMs = 10;
 /**
  * A call is not retried after this many servers died while serving it. The first may be a
  * coincidence.
  */
-const mostFallen = 2;
+const maxLostServers = 2;
 /** The largest retry budget that a frame can carry. */
-const most = 255;
+const maxRetryBudget = 255;
 
 /**
  * Decides whether a call may be retried, and charges its retry budget.
@@ -266,7 +266,7 @@ const most = 255;
  * multiplying. (Retries used beyond a link that breaks are not reported.)
  */
 export class Retries {
-  readonly #parts: Pick<CallParts, "allowance" | "routing">;
+  readonly #deps: Pick<CallDependencies, "allowance" | "routing">;
   readonly #plan: CallPlan;
   #left: number;
   #sent = 0;
@@ -275,8 +275,8 @@ export class Retries {
   #lostAtMs = -Infinity;
   #rounds = 0;
 
-  constructor(parts: Pick<CallParts, "allowance" | "routing">, plan: CallPlan) {
-    this.#parts = parts;
+  constructor(deps: Pick<CallDependencies, "allowance" | "routing">, plan: CallPlan) {
+    this.#deps = deps;
     this.#plan = plan;
     const { attempts, ambient } = plan;
     const own = attempts - 1;
@@ -285,7 +285,11 @@ export class Retries {
 
   /** Returns the budget to send with an attempt. */
   send(): number {
-    return this.#sent = Math.min(this.#left, this.#plan.ambient?.retriesLeft ?? most, most);
+    return this.#sent = Math.min(
+      this.#left,
+      this.#plan.ambient?.retriesLeft ?? maxRetryBudget,
+      maxRetryBudget,
+    );
   }
 
   /** Records how much of the sent budget the server has left. */
@@ -305,24 +309,24 @@ export class Retries {
     nowMs: number,
     server: NodeRef | undefined,
   ): boolean {
-    if (!sent) return !nobodyDoesBetter.has(code);
+    if (!sent) return !permanentFailureCodes.has(code);
     if (code === "unavailable" && !mayHaveRun) return true;
     const { target, idempotencyKey } = this.#plan;
     // With an idempotency key, the same node recognizes the retry.
     const again = target.idempotent
-      ? othersMayDoBetter.has(code)
+      ? nodeFailureCodes.has(code)
       : code === "overloaded"
       ? !mayHaveRun
       : idempotencyKey !== undefined && code === lost;
     if (!again) return false;
-    const { allowance, routing } = this.#parts;
+    const { allowance, routing } = this.#deps;
     if (code !== lost) return this.#spend() && allowance.spend(target.service);
-    if (nowMs - this.#lostAtMs <= momentMs) return true;
+    if (nowMs - this.#lostAtMs <= sameFailureMs) return true;
     this.#lostAtMs = nowMs;
     const servers = this.#lost ??= new Map();
     if (server !== undefined) servers.set(`${server.id}@${server.generation}`, server);
-    const fallen = [...servers.values()].filter((it) => !routing.stands(it));
-    return fallen.length < mostFallen && this.#spend();
+    const fallen = [...servers.values()].filter((it) => !routing.hasUsableLink(it));
+    return fallen.length < maxLostServers && this.#spend();
   }
 
   /** Returns the pause before the next round, after all eligible nodes have been tried. */
@@ -345,7 +349,7 @@ export class Retries {
  * call recognizes its key, so a repeat must go there, whatever the balancer would choose.
  * Idempotent methods are not pinned.
  */
-export interface KeyedPlace {
+export interface PinnedNode {
   /** The node of the last call; undefined while no call can have run. */
   node: NodeRef | undefined;
 }

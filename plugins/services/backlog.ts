@@ -14,7 +14,7 @@
 import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { rest } from "../shared/input_budget.ts";
+import { yieldToEventLoop } from "../shared/input_budget.ts";
 import { ownOf } from "../../core/kit/slab.ts";
 import type { Deadlines, TurnClock } from "../../core/kit/time.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
@@ -33,9 +33,9 @@ const busyMs = 20;
 const longestStride = 16;
 const shortMs = 0.25;
 /** Event loop lag below this is ignored. */
-const leastLateMs = 10;
+const minLagMs = 10;
 /** The time assumed for a call that has no deadline. */
-const usualMs = 5000;
+const assumedDeadlineMs = 5000;
 
 interface WaitingCall extends Disposable {
   readonly call: ServedCall;
@@ -44,7 +44,7 @@ interface WaitingCall extends Disposable {
   readonly untilMs: number;
 }
 
-interface BacklogParts {
+interface BacklogDependencies {
   readonly host: Host;
   /** Read in each turn that brings calls. */
   readonly clock: TurnClock;
@@ -57,7 +57,7 @@ interface BacklogParts {
  * Queues incoming calls until the event loop has time. The server's call limit bounds the queue.
  */
 export class Backlog implements Disposable {
-  readonly #parts: BacklogParts;
+  readonly #deps: BacklogDependencies;
   readonly #queue = new WorkQueue<WaitingCall>();
   readonly #lag: Lag;
   #working = false;
@@ -76,9 +76,9 @@ export class Backlog implements Disposable {
   /** The estimated time that this turn's calls waited before they were read. */
   #lateMs = 0;
 
-  constructor(parts: BacklogParts) {
-    this.#parts = parts;
-    this.#lag = new Lag(parts.host);
+  constructor(deps: BacklogDependencies) {
+    this.#deps = deps;
+    this.#lag = new Lag(deps.host);
   }
 
   get size(): number {
@@ -97,7 +97,7 @@ export class Backlog implements Disposable {
     }
     if (this.#queue.size > 0 || this.#spentMs >= busyMs) return false;
     if (--this.#unseen > 0) return true;
-    const nowMs = this.#parts.host.now();
+    const nowMs = this.#deps.host.now();
     const short = nowMs - this.#lookedMs < shortMs;
     this.#lookedMs = nowMs;
     this.#unseen = this.#stride = short ? Math.min(longestStride, 2 * this.#stride) : 1;
@@ -106,25 +106,25 @@ export class Backlog implements Disposable {
 
   /** Starts the accounting of a turn, at its first call. */
   #turn(): void {
-    const nowMs = this.#turnMs = this.#lookedMs = this.#parts.clock.now();
+    const nowMs = this.#turnMs = this.#lookedMs = this.#deps.clock.now();
     this.#unseen = this.#stride;
     // Subtract the time that has gone to other work since.
     this.#spentMs = Math.max(0, this.#spentMs - (nowMs - this.#endedMs));
     const lateMs = this.#lag.read(nowMs);
-    this.#lateMs = lateMs < leastLateMs ? 0 : lateMs;
+    this.#lateMs = lateMs < minLagMs ? 0 : lateMs;
   }
 
   /** Must be called at the end of each turn in which the clock was read. */
   turnOver(): void {
     if (this.#turnMs === undefined) return;
-    this.#endedMs = this.#parts.host.now();
+    this.#endedMs = this.#deps.host.now();
     this.#spentMs += this.#endedMs - this.#turnMs;
     this.#turnMs = undefined;
   }
 
   /** Queues a call. @param body Valid only until this method returns. */
   add(call: ServedCall, body: Uint8Array): void {
-    const { clock, deadlines } = this.#parts;
+    const { clock, deadlines } = this.#deps;
     const patienceMs = this.#patienceMs(call);
     const waiting: WaitingCall = {
       call,
@@ -158,7 +158,7 @@ export class Backlog implements Disposable {
   /** Returns how much longer a call may wait. */
   #patienceMs(call: ServedCall): number {
     const leftMs = call.deadline();
-    const timeMs = leftMs === Infinity ? usualMs : leftMs;
+    const timeMs = leftMs === Infinity ? assumedDeadlineMs : leftMs;
     return call.priority === "critical" ? timeMs : timeMs / 2 - this.#lateMs;
   }
 
@@ -168,10 +168,10 @@ export class Backlog implements Disposable {
   }
 
   async #work(): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     this.#working = true;
     while (this.#queue.size > 0) {
-      await rest(host);
+      await yieldToEventLoop(host);
       const sinceMs = host.now();
       for (let nowMs = sinceMs; nowMs - sinceMs < sliceMs;) {
         const place = this.#queue.next();
@@ -190,12 +190,12 @@ export class Backlog implements Disposable {
     const { work } = place;
     if (nowMs >= work.untilMs) return this.#refuse(place);
     work[Symbol.dispose]();
-    this.#parts.begin(work.call, work.body);
+    this.#deps.begin(work.call, work.body);
   }
 }
 
 /** The interval of the timer that measures the lag. */
-const beatMs = 20;
+const lagProbeMs = 20;
 
 /** Measures event loop lag with a timer that runs only while the value is being read. */
 class Lag implements Disposable {
@@ -229,7 +229,7 @@ class Lag implements Disposable {
   }
 
   #start(nowMs: number): void {
-    this.#dueMs = nowMs + beatMs;
-    this.#beat = this.#host.after(beatMs, this.#look);
+    this.#dueMs = nowMs + lagProbeMs;
+    this.#beat = this.#host.after(lagProbeMs, this.#look);
   }
 }

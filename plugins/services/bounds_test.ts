@@ -65,8 +65,8 @@ Deno.test("the inputs of calls that were given up count until their handlers hav
   const limits = () => ({ maxConcurrentCalls: 1000, maxDepth: 1, results, rates: new Map() });
   const keys = new KeyedRequests({ now: () => host.now() });
   const policy = new NodePolicy(host);
-  const parts = { host, clock, deadlines, chain, limits, keys, tracing, policy, self: "b" };
-  const serving = new ServiceServer(parts);
+  const deps = { host, clock, deadlines, chain, limits, keys, tracing, policy, self: "b" };
+  const serving = new ServiceServer(deps);
   const gate = Promise.withResolvers<void>();
   const methods = { put: { input: z.any(), output: z.any() } };
   serving.add(defineService("box", { version: 1, methods }), { put: () => gate.promise });

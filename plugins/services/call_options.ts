@@ -13,10 +13,10 @@ export function merged(ambient: Metadata, client: Metadata, call: Metadata): Met
   return { ...ambient, ...client, ...call };
 }
 
-const mostAttempts = 256;
+const maxAttempts = 256;
 export function attemptsOf(attempts: number): number {
-  if (Number.isInteger(attempts) && attempts >= 1 && attempts <= mostAttempts) return attempts;
-  throw invalid(`attempts is ${attempts}; it must be an integer from 1 to ${mostAttempts}`);
+  if (Number.isInteger(attempts) && attempts >= 1 && attempts <= maxAttempts) return attempts;
+  throw invalid(`attempts is ${attempts}; it must be an integer from 1 to ${maxAttempts}`);
 }
 
 /**

@@ -21,7 +21,7 @@ import {
   type StreamOptions,
 } from "./client.ts";
 
-interface ByNameParts {
+interface CallsByNameDependencies {
   readonly caller: Caller;
   readonly directory: Directory;
   readonly routing: Routing;
@@ -43,7 +43,7 @@ const maxTargets = 1024;
  * call.
  */
 export class CallsByName {
-  readonly #parts: ByNameParts;
+  readonly #deps: CallsByNameDependencies;
   readonly #defaults: ClientDefaults;
   readonly #targets = new Map<string, MethodTarget>();
   /**
@@ -53,9 +53,9 @@ export class CallsByName {
   readonly #found = new Map<string, MethodTarget>();
   #revision = -1;
 
-  constructor(parts: ByNameParts) {
-    this.#parts = parts;
-    this.#defaults = { ...parts.caller.defaults(), isValidated: true };
+  constructor(deps: CallsByNameDependencies) {
+    this.#deps = deps;
+    this.#defaults = { ...deps.caller.defaults(), isValidated: true };
   }
 
   /** See {@linkcode Services.call}. */
@@ -66,7 +66,7 @@ export class CallsByName {
     options: NamedOptions = {},
   ): Promise<unknown> {
     const send = ({ target, args }: NamedCall) =>
-      this.#parts.caller.unary(target, this.#defaults, args);
+      this.#deps.caller.unary(target, this.#defaults, args);
     try {
       const call = this.#prepare(service, method, input, options, false);
       return call instanceof Promise ? call.then(send) : send(call);
@@ -85,7 +85,7 @@ export class CallsByName {
     const { accepted, subscribed, ...others } = options;
     return new Passage(sourceOnDemand(async () => {
       const { target, args } = await this.#prepare(service, method, input, others, true);
-      return this.#parts.caller.stream(target, this.#defaults, { ...args, accepted, subscribed });
+      return this.#deps.caller.stream(target, this.#defaults, { ...args, accepted, subscribed });
     }));
   }
 
@@ -98,7 +98,7 @@ export class CallsByName {
   ): NamedCall | Promise<NamedCall> {
     makingCalls();
     try {
-      this.#parts.caller.validateNamed(given);
+      this.#deps.caller.validateNamed(given);
     } catch (error) {
       throw failure("invalid_argument", `${service}/${method}: ${textOf(error)}`, service, method);
     }
@@ -147,7 +147,7 @@ export class CallsByName {
   #find(service: string, method: string, options: NamedOptions): MethodTarget | undefined {
     const { node, version = 1, preferredVersion = 1 } = options;
     if (node !== undefined) return this.#search(service, method, options);
-    const { revision } = this.#parts.directory;
+    const { revision } = this.#deps.directory;
     if (revision !== this.#revision || this.#found.size >= maxTargets) this.#found.clear();
     this.#revision = revision;
     const key = `${service}/${method}/${version}/${preferredVersion}`;
@@ -161,7 +161,7 @@ export class CallsByName {
     method: string,
     { node, version: least = 1, preferredVersion = 1 }: NamedOptions,
   ): MethodTarget | undefined {
-    const offers = this.#parts.directory.records()
+    const offers = this.#deps.directory.records()
       .filter((record) => node === undefined || record.node === node)
       .flatMap((record) => record.services.filter((it) => it.name === service));
     if (offers.length === 0) return undefined;
@@ -220,7 +220,7 @@ export class CallsByName {
     options: NamedOptions,
   ): Promise<MethodTarget> {
     const { timeout = defaultTimeoutMs, signal, node } = options;
-    const { routing, deadlines } = this.#parts;
+    const { routing, deadlines } = this.#deps;
     return new Promise((resolve, reject) => {
       const fail = (
         code: "unavailable" | "aborted" | "overloaded",
@@ -244,12 +244,12 @@ export class CallsByName {
       const aborted = () => fail("aborted", "aborted by the caller's signal");
       const deadline = deadlines.add(parseDuration(timeout, "timeout"), () => {
         routing.foundNoServer(service);
-        const nodes = this.#parts.directory.nodes();
+        const nodes = this.#deps.directory.nodes();
         if (node !== undefined && !nodes.includes(node)) {
           const message = `unknown node "${node}"${didYouMean(node, nodes)}`;
           return fail("unavailable", message, errorCodes.unknown_peer);
         }
-        const known = this.#parts.directory.services().map((it) => it.service.name);
+        const known = this.#deps.directory.services().map((it) => it.service.name);
         const where = node === undefined ? "" : ` on ${node}`;
         const names = known.slice(0, 20).join(", ") || "none";
         fail("unavailable", `no node serves ${service}${where}; known services: ${names}`);

@@ -28,7 +28,7 @@ export interface CheckSettings {
   readonly failureThreshold: number;
 }
 
-interface CheckParts {
+interface ServiceCheckDependencies {
   readonly host: Host;
   readonly settings: () => CheckSettings;
   readonly check: NonNullable<ServeOptions["check"]>;
@@ -43,15 +43,15 @@ export class ServiceCheck implements Disposable {
   /** True once a check has passed. */
   ready = false;
   #disposed = false;
-  readonly #parts: CheckParts;
+  readonly #deps: ServiceCheckDependencies;
   readonly #tracker: HealthTracker;
   readonly #beat: Disposable;
   /** Aborts the running check. Stays set until the check returns, even after its timeout. */
   #running: AbortController | undefined;
 
-  constructor(parts: CheckParts) {
-    this.#parts = parts;
-    const { host, settings } = parts;
+  constructor(deps: ServiceCheckDependencies) {
+    this.#deps = deps;
+    const { host, settings } = deps;
     const limits = (): HealthLimits => {
       const { timeoutMs, failureThreshold } = settings();
       return { maxLatencyMs: timeoutMs, maxLoss: 0.01, failureThreshold };
@@ -76,7 +76,7 @@ export class ServiceCheck implements Disposable {
     if (this.#running !== undefined) {
       return this.#failed("its previous health check is still running");
     }
-    const { host, settings, check } = this.#parts;
+    const { host, settings, check } = this.#deps;
     const { timeoutMs } = settings();
     const running = this.#running = new AbortController();
     const beganMs = host.now();
@@ -101,7 +101,7 @@ export class ServiceCheck implements Disposable {
       this.#running,
       reason,
       (error) =>
-        this.#parts.host.log.error(
+        this.#deps.host.log.error(
           "Abort listener of a service health check threw.",
           errorFields(error),
         ),
@@ -113,7 +113,7 @@ export class ServiceCheck implements Disposable {
     if (this.ready) return this.#tell(undefined);
     this.ready = true;
     this.trouble = undefined;
-    this.#parts.changed();
+    this.#deps.changed();
   }
 
   #failed(reason: string): void {
@@ -124,7 +124,7 @@ export class ServiceCheck implements Disposable {
     }
     const isFirst = this.trouble === undefined;
     this.trouble = { status: "unhealthy", reason: reason.slice(0, maxReason) };
-    if (isFirst) this.#parts.changed();
+    if (isFirst) this.#deps.changed();
   }
 
   #tell(reason = this.#tracker.reason): void {
@@ -133,6 +133,6 @@ export class ServiceCheck implements Disposable {
     this.trouble = status === "healthy"
       ? undefined
       : { status, reason: reason?.slice(0, maxReason) };
-    this.#parts.changed();
+    this.#deps.changed();
   }
 }

@@ -47,7 +47,7 @@ import { routingTarget } from "./ranking.ts";
 import { RouteProbe } from "./route_probe.ts";
 import type { RouteRules } from "./route_rules.ts";
 import type { SessionAddress } from "../../core/kit/session_call.ts";
-import type { SessionCallParts } from "./outgoing_session_call.ts";
+import type { SessionCallDependencies } from "./outgoing_session_call.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "./session_calls.ts";
 import { sessionTarget } from "./session_target.ts";
 import { encodeInput, encodeMetadata } from "./wire.ts";
@@ -141,7 +141,7 @@ export interface ClientDefaults {
   readonly isValidated?: true;
 }
 
-interface CallerParts extends SessionCallParts {
+interface CallerDependencies extends SessionCallDependencies {
   readonly chain: MiddlewareChain;
   readonly self: Principal;
   readonly balancers: LiveList<Balancer>;
@@ -154,10 +154,10 @@ const noOptions: CallOptions = Object.freeze({});
 
 /** Makes the calls of one node. */
 export class Caller {
-  readonly #parts: CallerParts;
+  readonly #deps: CallerDependencies;
 
-  constructor(parts: CallerParts) {
-    this.#parts = parts;
+  constructor(deps: CallerDependencies) {
+    this.#deps = deps;
   }
 
   /** Checks client options. @throws {CallError} `invalid_argument` naming the option. */
@@ -177,7 +177,7 @@ export class Caller {
 
   /** Returns the node that a call would go to now. */
   route(service: string, options: RouteOptions = {}): string | undefined {
-    const hasRules = this.#parts.rules.table(service) !== undefined;
+    const hasRules = this.#deps.rules.table(service) !== undefined;
     return this.#probe(service, hasRules ? options : { ...options, method: undefined }).chosen;
   }
 
@@ -188,14 +188,14 @@ export class Caller {
 
   #probe(service: string, options: RouteOptions): RouteProbe {
     const balancer = this.defaults({ balance: options.balance }).balancer(service);
-    return new RouteProbe(this.#parts, service, balancer, options);
+    return new RouteProbe(this.#deps, service, balancer, options);
   }
 
   /** Calls a method that has a single response. */
   unary(target: MethodTarget, defaults: ClientDefaults, args: CallArguments): Promise<unknown> {
     try {
       if (args.options !== undefined) this.#validate(defaults, args.options);
-      if (this.#parts.chain.wraps(target.service)) {
+      if (this.#deps.chain.wraps(target.service)) {
         return this.#unaryThroughMiddleware(target, defaults, args);
       }
       const plan = this.#plan(target, defaults, args);
@@ -213,7 +213,7 @@ export class Caller {
   ): AsyncIterableIterator<unknown> {
     try {
       if (args.options !== undefined) this.#validate(defaults, args.options);
-      if (this.#parts.chain.wraps(target.service)) {
+      if (this.#deps.chain.wraps(target.service)) {
         return this.#streamThroughMiddleware(target, defaults, args);
       }
       const plan = this.#plan(target, defaults, args);
@@ -227,26 +227,26 @@ export class Caller {
 
   /** @throws `invalid_argument` for a malformed or misspelled option of a call by name. */
   validateNamed(options: StreamOptions): void {
-    validateOptions(this.#parts.host, "call", options, optionRules.namedCall);
+    validateOptions(this.#deps.host, "call", options, optionRules.namedCall);
   }
 
   #validate(defaults: ClientDefaults, options: CallOptions): void {
     // `inputs.map(client.method)` passes the index.
     if (defaults.isValidated || typeof options === "number") return;
-    validateOptions(this.#parts.host, "call", options, optionRules.call);
+    validateOptions(this.#deps.host, "call", options, optionRules.call);
   }
 
   #beginStream(plan: CallPlan, args: CallArguments): AsyncIterableIterator<unknown> {
-    if (args.session !== undefined) return new Subscription(this.#parts, plan, args).items;
-    return new StreamCall(this.#parts, plan, args, encodeInput(args.input)).items;
+    if (args.session !== undefined) return new Subscription(this.#deps, plan, args).items;
+    return new StreamCall(this.#deps, plan, args, encodeInput(args.input)).items;
   }
 
   #begin(plan: CallPlan, args: CallArguments): Promise<unknown> {
-    if (args.session !== undefined) return new UnarySessionCall(this.#parts, plan, args).result;
+    if (args.session !== undefined) return new UnarySessionCall(this.#deps, plan, args).result;
     const body = encodeInput(args.input);
     return plan.hedge === undefined
-      ? new UnaryCall(this.#parts, plan, args, body).result
-      : hedgedCall(this.#parts, plan, args, body);
+      ? new UnaryCall(this.#deps, plan, args, body).result
+      : hedgedCall(this.#deps, plan, args, body);
   }
 
   async #unaryThroughMiddleware(
@@ -254,7 +254,7 @@ export class Caller {
     defaults: ClientDefaults,
     args: CallArguments,
   ): Promise<unknown> {
-    const { chain, host } = this.#parts;
+    const { chain, host } = this.#deps;
     const sinceMs = host.now();
     const ambient = ambientCall();
     const call = this.#middlewareCall(target, defaults, args, ambient);
@@ -290,7 +290,7 @@ export class Caller {
       const plan = this.#planOf(target, defaults, args, ambient, call.metadata);
       return this.#beginStream(plan, args);
     };
-    const { chain } = this.#parts;
+    const { chain } = this.#deps;
     const source = sourceOnDemand(() => chain.run(call, last) as Promise<AsyncIterable<unknown>>);
     const next = () =>
       source.next().catch((error) => {
@@ -315,7 +315,7 @@ export class Caller {
       affinity: options.affinity,
       fencingEpoch: options.fencingEpoch,
       metadata: { ...ambient?.metadata, ...defaults.metadata, ...options.metadata },
-      caller: this.#parts.self,
+      caller: this.#deps.self,
       signal: options.signal,
       input,
       ...(session && { key: session.key }),
@@ -395,7 +395,7 @@ export class Caller {
    * not the caller's mistake: calls fall back to `adaptive`, and the health check reports it.
    */
   #balancerNamed(given: string | undefined): (service: string) => Balancer {
-    const { balancers, rules, host } = this.#parts;
+    const { balancers, rules, host } = this.#deps;
     const fallback = byCost("adaptive", () => adaptiveExponents, () => host.random());
     let known: unknown;
     let revision = -1;

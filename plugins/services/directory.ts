@@ -49,7 +49,7 @@ interface Entry {
   left: boolean;
 }
 
-interface DirectoryParts {
+interface DirectoryDependencies {
   readonly host: Host;
   readonly spores: Spores;
   /** This node's id and its initial addresses. */
@@ -81,7 +81,7 @@ export class Directory implements Offers {
   readonly #leaving = new Map<string, ServiceDescription>();
 
   /** Publishes a record without services. */
-  constructor({ host, spores, self, addresses, policy, changed }: DirectoryParts) {
+  constructor({ host, spores, self, addresses, policy, changed }: DirectoryDependencies) {
     this.#host = host;
     this.#spores = spores;
     this.#policy = policy;
@@ -207,7 +207,7 @@ export class Directory implements Offers {
   }
 
   /** Applies a changed policy to all stored records. */
-  judgeAnew(): void {
+  reapplyPolicy(): void {
     for (const held of this.#held.values()) {
       const before = held.record;
       Object.assign(held, this.#judge(held.source));

@@ -42,7 +42,7 @@ const maxAttempts = 4;
 const firstPauseMs = 2000;
 const longestPauseMs = 300_000;
 
-interface DirectoryGossipParts {
+interface DirectoryGossipDependencies {
   readonly host: Host;
   readonly peers: Peers;
   readonly directory: Directory;
@@ -68,7 +68,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
   readonly name = servicesTag;
   /** The number of fetches since the node started. */
   fetches = 0;
-  readonly #parts: DirectoryGossipParts;
+  readonly #deps: DirectoryGossipDependencies;
   readonly #told = new Map<string, MemberTag>();
   /** The timers of the scheduled fetches, one per node. */
   readonly #due = new Map<string, Timer>();
@@ -81,12 +81,12 @@ export class DirectoryGossip implements GossipTag, Disposable {
   #running = 0;
   #lastValue: string | undefined;
 
-  constructor(parts: DirectoryGossipParts) {
-    this.#parts = parts;
+  constructor(deps: DirectoryGossipDependencies) {
+    this.#deps = deps;
   }
 
   value(): string | undefined {
-    const { directory } = this.#parts;
+    const { directory } = this.#deps;
     return directory.hash(directory.own.node) || undefined;
   }
 
@@ -98,8 +98,8 @@ export class DirectoryGossip implements GossipTag, Disposable {
 
   /** Handles a member that joined, changed or left. */
   heard({ id, state, tags, node }: Member): void {
-    if (id === this.#parts.directory.own.node || this.#ended.signal.aborted) return;
-    if (node?.cluster !== this.#parts.cluster || state === "dead" || state === "left") {
+    if (id === this.#deps.directory.own.node || this.#ended.signal.aborted) return;
+    if (node?.cluster !== this.#deps.cluster || state === "dead" || state === "left") {
       return this.forget(id);
     }
     const tag = tags[servicesTag] ?? "";
@@ -136,7 +136,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
 
   /** Handles a change of a node's record in the directory. */
   recordChanged(node: string): void {
-    if (node !== this.#parts.directory.own.node) return this.#look();
+    if (node !== this.#deps.directory.own.node) return this.#look();
     const value = this.value();
     if (value === this.#lastValue) return;
     this.#lastValue = value;
@@ -156,13 +156,13 @@ export class DirectoryGossip implements GossipTag, Disposable {
   #wanted(id: string): MemberTag | undefined {
     const told = this.#told.get(id);
     if (told === undefined || told.settled) return undefined;
-    return this.#parts.directory.hash(id) === told.tag ? undefined : told;
+    return this.#deps.directory.hash(id) === told.tag ? undefined : told;
   }
 
   #plan(id: string, told: MemberTag): void {
     if (told.planned || this.#wanted(id) === undefined) return;
     told.planned = true;
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     const spreadMs = Math.min(maxSpreadMs, spreadPerMemberMs * this.#told.size);
     const delayMs = leastDelayMs + host.random() * spreadMs;
     const waitMs = Math.max(delayMs, told.notBeforeMs - host.now());
@@ -194,7 +194,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
   /** Fetches one record. Never rejects. */
   async #fetch(id: string, told: MemberTag): Promise<void> {
     if (this.#wanted(id) === undefined) return;
-    const { host, directory, peers } = this.#parts;
+    const { host, directory, peers } = this.#deps;
     const { tag } = told;
     this.fetches++;
     told.attempts++;
@@ -215,7 +215,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
    * to dial the owner.
    */
   async #askLinked(id: string): Promise<boolean> {
-    const { host, peers, latent } = this.#parts;
+    const { host, peers, latent } = this.#deps;
     const owner = peers.link(id);
     const links = peers.links();
     const link = owner ?? links[Math.floor(host.random() * links.length)];
@@ -229,7 +229,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
    * was reached.
    */
   async #dialOwner(id: string): Promise<boolean> {
-    const { host, peers } = this.#parts;
+    const { host, peers } = this.#deps;
     const { signal } = this.#ended;
     try {
       await peers.connect(id, { signal, timeoutMs: dialMs });
@@ -249,7 +249,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
    * on timeout.
    */
   #comes(id: string): Promise<boolean> {
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     const fulfilled = () => this.#ended.signal.aborted || this.#wanted(id) === undefined;
     if (fulfilled()) return Promise.resolve(true);
     return new Promise((resolve) => {

@@ -36,7 +36,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { FakeHost, fakeTopics } from "../../core/kernel/fakes.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import type { LiveEntry, LiveList } from "../../core/kernel/plugin.ts";
-import { eachSubject } from "../shared/balancing.ts";
+import { perSubjectState } from "../shared/balancing.ts";
 import type { Tracing } from "../shared/tracing.ts";
 import { LinkExchange } from "../spores/latent.ts";
 import { NodeSpores } from "../spores/spores.ts";
@@ -179,10 +179,10 @@ export class FakeNetwork implements AsyncDisposable {
     const policy = new NodePolicy(host);
     const config = () => settings;
     const spores = new NodeSpores({ host, identity, policy, config, sequences: new Map() });
-    const parts = { host, peers, identity, policy, balancers, spores, tracing, stateOf };
+    const deps = { host, peers, identity, policy, balancers, spores, tracing, stateOf };
     const own = { id, self: id, type: self.type };
-    const latent = new LinkExchange({ ...parts, ...own, config, isAlive: () => false });
-    const layer = new ServiceNode({ ...parts, latent, settings: config });
+    const latent = new LinkExchange({ ...deps, ...own, config, isAlive: () => false });
+    const layer = new ServiceNode({ ...deps, latent, settings: config });
     layer.setAddresses(options.addresses ?? [`memory://${id}`]);
     const node = { id, host, peers, policy, balancers, layer, spores, latent };
     this.nodes.set(id, node);
@@ -240,7 +240,10 @@ export class FakeNetwork implements AsyncDisposable {
 
 /** A round-robin balancer, so that tests can count exact shares. */
 function inTurn(): Balancer {
-  const turns = eachSubject(100, () => new RoundRobin<Candidate>(({ health }) => shareOf(health)));
+  const turns = perSubjectState(
+    100,
+    () => new RoundRobin<Candidate>(({ health }) => shareOf(health)),
+  );
   return { id: "round_robin", select: (nodes, { subject }) => turns(subject).next(nodes) };
 }
 

@@ -5,9 +5,9 @@ import type { Failure } from "../../core/kit/failure.ts";
 import { isNotOwner } from "../../core/kit/session_call.ts";
 
 /** The default remedy for an error that a service or its middleware created. */
-const serviceSaysSo = "The service returned this error; see its message for the cause.";
+const serviceErrorRemedy = "The service returned this error; see its message for the cause.";
 
-const trueOfOuterCall: ReadonlySet<string> = new Set([
+const propagatedCodes: ReadonlySet<string> = new Set([
   "deadline_exceeded",
   "cancelled",
   "overloaded",
@@ -17,7 +17,7 @@ const trueOfOuterCall: ReadonlySet<string> = new Set([
 /**
  * Coordination errors that are not the server's fault, with messages that name no lock and no node.
  */
-const ofCoordination: Partial<Record<string, string>> = {
+const coordinationMessages: Partial<Record<string, string>> = {
   lock_held: "a lock that the service needs is held",
   no_quorum: "the service cannot reach a quorum",
 };
@@ -51,7 +51,7 @@ export function meantForCaller(
     "details",
     "remedy",
   );
-  const told = ofCoordination[code];
+  const told = coordinationMessages[code];
   if (told !== undefined && (name !== "CallError" || method !== undefined)) {
     return { code: code as ErrorCode, message: told, mayHaveRun: started };
   }
@@ -65,7 +65,7 @@ export function meantForCaller(
   };
   // A cycle of sessions is reported to the caller that started it.
   if (inChain && code === "too_deep") return failure;
-  if (method !== undefined) return trueOfOuterCall.has(code) ? failure : undefined;
+  if (method !== undefined) return propagatedCodes.has(code) ? failure : undefined;
   const own = typeof remedy === "string" && remedy !== errorCodes[failure.code];
-  return { ...failure, remedy: own ? remedy : serviceSaysSo };
+  return { ...failure, remedy: own ? remedy : serviceErrorRemedy };
 }

@@ -7,7 +7,7 @@
  * add load when all servers are slow.
  */
 import { RetryAllowance, UsualTime } from "@mycnet/protocols/balancing";
-import type { CallArguments, CallParts, CallPlan } from "./attempts.ts";
+import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import { UnaryCall } from "./unary_call.ts";
 
 /** The number of responses that earn one hedge. */
@@ -22,16 +22,16 @@ export function hedgeAllowance(): RetryAllowance {
 
 /** Makes a call whose plan has a `hedge`. */
 export function hedgedCall(
-  parts: CallParts,
+  deps: CallDependencies,
   plan: CallPlan,
   args: CallArguments,
   body: Uint8Array,
 ): Promise<unknown> {
-  const { clock, deadlines, hedges, counts } = parts;
+  const { clock, deadlines, hedges, counts } = deps;
   const { target, timeoutMs } = plan;
   const usual = target.usualTime ??= new UsualTime();
   const beganMs = clock.now();
-  const first = new UnaryCall(parts, plan, args, body);
+  const first = new UnaryCall(deps, plan, args, body);
   const hedgeMs = plan.hedge === "usual" ? usual.ms : plan.hedge;
   // Related calls must stay on one node.
   const afterMs = plan.related === undefined ? hedgeMs : undefined;
@@ -59,7 +59,7 @@ export function hedgedCall(
     if (!first.offered(asked, true) || !hedges.spend(target.service)) return;
     if (target.isCounted) counts.hedged++;
     const again = { ...plan, timeoutMs: leftMs, attempts: 1, takeOver: undefined };
-    const second = new UnaryCall(parts, again, args, body, { asked, route: first.route });
+    const second = new UnaryCall(deps, again, args, body, { asked, route: first.route });
     calls.add(second);
     void follow(second);
   });

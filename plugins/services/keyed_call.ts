@@ -13,7 +13,7 @@ import type { IncomingHandlers } from "../../core/contracts/peers.ts";
 import type { Schema } from "../../core/kernel/schema.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
 import {
-  cameToNothing,
+  abandonedRefusal,
   inputBytes,
   type KeyedRequest,
   type KeyedRequests,
@@ -22,7 +22,7 @@ import {
 } from "../shared/keyed.ts";
 import type { ServerExchange } from "./served_call.ts";
 import type { ServedMethod } from "./served_method.ts";
-import { decodeBody, unread } from "./wire.ts";
+import { decodeBody, responseQueueFull } from "./wire.ts";
 
 /** Registers a call with a key. Returns the exchange to serve it on, or why it is refused. */
 export function enterKeyed<M extends ServedMethod>(
@@ -122,7 +122,7 @@ class KeyedExchange<M extends ServedMethod> implements ServerExchange {
   grant(): void {}
 
   #sendReplay(): true {
-    const replay = this.#replay ?? cameToNothing(this.#request.subject);
+    const replay = this.#replay ?? abandonedRefusal(this.#request.subject);
     if ("code" in replay) this.#exchange?.fail(encodeFailure(replay));
     else if (replay.ok) this.#send(replay.body);
     else this.#exchange?.fail(replay.body);
@@ -136,7 +136,7 @@ class KeyedExchange<M extends ServedMethod> implements ServerExchange {
     exchange.link.writable(undefined, body.length).then(
       () => exchange.respond(body, fields),
       // Does nothing if the link is closed.
-      () => exchange.fail(encodeFailure(unread)),
+      () => exchange.fail(encodeFailure(responseQueueFull)),
     );
     return false;
   }

@@ -9,7 +9,7 @@
  *   failed unnoticed.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
  *   of the same node, which knows whether it ran. Later calls with that key go there too
- *   ({@linkcode KeyedPlace}).
+ *   ({@linkcode PinnedNode}).
  * - If the server is silent, it may be busy or dead. An idempotent call waits for half of its
  *   remaining time, and then tries a node that responds.
  * - Otherwise the call fails. `mayHaveRun` is true if any attempt may have run.
@@ -42,18 +42,18 @@ import { onAbort } from "../../core/kit/within.ts";
 import {
   type AttemptFailure,
   type CallArguments,
+  type CallDependencies,
   callFailed,
   callFailedLike,
-  type CallParts,
   type CallPlan,
   type CallProgress,
+  dialFailure,
   type ExchangeEnd,
   failureOfReset,
-  type KeyedPlace,
-  nobodyServes,
+  noServerMessage,
   type ParkedCall,
+  type PinnedNode,
   Retries,
-  unreached,
   wireDeadline,
 } from "./attempts.ts";
 import type { NestedCall } from "../../core/kit/call_context.ts";
@@ -73,7 +73,7 @@ const callType = messageTypes["service.call"];
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
 export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
-  protected readonly parts: CallParts;
+  protected readonly deps: CallDependencies;
   protected readonly plan: CallPlan;
   protected readonly args: CallArguments;
   readonly #body: Uint8Array;
@@ -96,7 +96,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** The only incarnation that may run the call, because only it knows the idempotency key. */
   #bound: NodeRef | undefined;
   /** For a non-idempotent call with an idempotency key: the node that the key is pinned to. */
-  #place: KeyedPlace | undefined;
+  #place: PinnedNode | undefined;
   #excluded: Set<string> | undefined;
   /** The route under the service's rules, as of `#rulesRevision`; undefined without rules. */
   #route: Route | undefined;
@@ -131,7 +131,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** @param body The encoded input. */
   constructor(
-    parts: CallParts,
+    deps: CallDependencies,
     plan: CallPlan,
     args: CallArguments,
     body: Uint8Array,
@@ -143,11 +143,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#rulesRevision = plan.target.rulesRevision;
       this.#isRouted = true;
     }
-    this.parts = parts;
+    this.deps = deps;
     this.plan = plan;
     this.args = args;
     this.#body = body;
-    this.#retries = new Retries(parts, plan);
+    this.#retries = new Retries(deps, plan);
   }
 
   /** Handles the response, or the end of a stream. */
@@ -157,25 +157,25 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** Starts the call. Never throws. */
   protected begin(): void {
     const { signal, ambient, timeoutMs, target, node, idempotencyKey } = this.plan;
-    const { tracing } = this.parts;
-    if (target.isCounted) this.parts.counts.made++;
+    const { tracing } = this.deps;
+    if (target.isCounted) this.deps.counts.made++;
     if (tracing.active) {
       const { service, method } = target;
       this.#span = tracing.begin({ kind: "client", service, method, peer: node });
     }
     this.#trace = tracing.outgoing(this.#span);
     if (target.uploads) this.#here = AsyncLocalStorage.snapshot();
-    this.#startedAt = this.parts.clock.now();
+    this.#startedAt = this.deps.clock.now();
     if (signal?.aborted) return this.#giveUp(this.#aborted());
-    if (this.parts.parking.closed) return this.nodeStopped();
+    if (this.deps.parking.closed) return this.nodeStopped();
     if (timeoutMs <= 0) return this.#expired();
     if (signal) {
       this.#onAbort = onAbort(signal, () => this.#giveUp(this.#aborted(), "cancelled"));
     }
-    this.#deadline = this.parts.deadlines.add(timeoutMs, () => this.#expired());
+    this.#deadline = this.deps.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
     if (idempotencyKey !== undefined && !target.idempotent) {
-      const { places } = this.parts;
+      const { places } = this.deps;
       const key = `${target.route}\n${idempotencyKey}`;
       this.#place = places.get(key, this.#startedAt) ??
         places.set(key, { node: undefined }, this.#startedAt);
@@ -199,7 +199,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Returns true if an eligible node that is not excluded has the method. See `Routing.offered`.
    */
   offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
-    const { routing, router, host } = this.parts;
+    const { routing, router, host } = this.deps;
     return this.#route === undefined
       ? routing.offered(this.plan.target.routing, excluded, linked)
       : router.offered(this.#route, host.now(), excluded, linked);
@@ -207,7 +207,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** The time since the call started. */
   protected get spentMs(): number {
-    return this.parts.clock.now() - this.#startedAt;
+    return this.deps.clock.now() - this.#startedAt;
   }
 
   /** Cancels the call without an error, because the caller has stopped reading. */
@@ -231,7 +231,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Returns the error for a response that cannot be decoded. */
   protected unreadable(): CallError {
-    if (this.plan.target.isCounted) this.parts.counts.failed++;
+    if (this.plan.target.isCounted) this.deps.counts.failed++;
     this.#mayHaveRun = true;
     const error = this.#error("internal", "the response could not be decoded");
     this.#endSpan(error);
@@ -265,18 +265,18 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over || !target.idempotent || target.streaming || !this.#replayable) return;
     this.#pause?.cancel();
     const leftMs = this.plan.timeoutMs - this.spentMs;
-    this.#pause = this.parts.deadlines.add(leftMs / 2, () => this.#leaveSilent());
+    this.#pause = this.deps.deadlines.add(leftMs / 2, () => this.#leaveSilent());
   }
 
   response(fields: MessageFields, body: Uint8Array): void {
     if (this.over) return;
     if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
-    const now = this.parts.clock.now();
+    const now = this.deps.clock.now();
     const { streaming, uploads } = this.plan.target;
     const tookMs = streaming || uploads ? undefined : now - this.#askedAt;
     this.#node!.answered(tookMs, now, fields.loadHint);
     this.#finish();
-    this.parts.allowance.answered(this.plan.target.service);
+    this.deps.allowance.answered(this.plan.target.service);
     this.answered(body);
     this.#endSpan();
   }
@@ -306,7 +306,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
    */
   #choose(now: number, choice: Choice): ServerNode | undefined {
-    const { plan, parts: { routing, router } } = this;
+    const { plan, deps: { routing, router } } = this;
     const { target } = plan;
     const routes = router.routesOf(target);
     if (routes === undefined || plan.node !== undefined || this.#bound !== undefined) {
@@ -338,9 +338,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #tryNext(now: number): void {
     if (this.over) return;
-    const { plan, parts } = this;
+    const { plan, deps } = this;
     // While related calls are in flight on a node, this call must go there too.
-    const held = plan.related && parts.related.node(plan.related);
+    const held = plan.related && deps.related.node(plan.related);
     const node = this.#choose(now, {
       balancer: plan.balancer,
       selection: plan.selection,
@@ -356,17 +356,17 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     if (this.#node !== undefined && this.#node !== node) {
       const [from, name] = [this.#node.id, plan.target.service];
-      parts.host.emit(tookOver, { from, kind: "calls", name, to: node.id, tentative: true });
+      deps.host.emit(tookOver, { from, kind: "calls", name, to: node.id, tentative: true });
     }
     this.#node = node;
     if (this.#place !== undefined) this.#place.node = this.#bound ?? node;
     this.#attempts++;
     if (plan.related !== undefined) {
-      parts.related.enter(plan.related, node.id);
+      deps.related.enter(plan.related, node.id);
       this.#isRelated = true;
     }
     if (node.link !== undefined) return this.#open(node, node.link);
-    this.#openLater(node, parts.routing.connect(node));
+    this.#openLater(node, deps.routing.connect(node));
   }
 
   #open(node: ServerNode, given: PeerLink): void {
@@ -375,7 +375,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     // Backpressure: a caller that is faster than the link waits here.
     const isFull = given.full && !(this.plan.priority === "critical" && given.takesCritical);
     const link = isFull || (items && given.crowded)
-      ? this.parts.routing.roomy(node, given, items)
+      ? this.deps.routing.writableLink(node, given, items)
       : given;
     if (link instanceof Promise) return this.#openLater(node, link);
     this.#unpark();
@@ -406,7 +406,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#attemptFailed({ code, message, mayHaveRun: false, sent: false, cause: error });
       return;
     }
-    this.#askedAt = this.parts.clock.now();
+    this.#askedAt = this.deps.clock.now();
     node.asked(items);
     if (!target.uploads) return;
     this.#replayable = false;
@@ -424,14 +424,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const open = (link: PeerLink) => {
       if (this.over) return;
       const { target, balancer } = this.plan;
-      const serves = this.#choose(this.parts.host.now(), { balancer, only: node.id });
+      const serves = this.#choose(this.deps.host.now(), { balancer, only: node.id });
       if (this.over) return;
       if (serves !== undefined) return this.#open(node, link);
       const message = `the node no longer serves ${target.service}`;
       this.#attemptFailed({ code: "unavailable", message, mayHaveRun: false, sent: false });
     };
     ready.then(open, (error) => {
-      if (!this.over) this.#attemptFailed({ ...unreached(error), sent: false, cause: error });
+      if (!this.over) this.#attemptFailed({ ...dialFailure(error), sent: false, cause: error });
     });
   }
 
@@ -458,7 +458,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** Reports the failed attempt to the server's circuit breaker and latency estimate. */
   #blame(code: string): void {
     if (this.exchange === undefined) return;
-    const now = this.parts.clock.now();
+    const now = this.deps.clock.now();
     const { target, timeoutMs } = this.plan;
     // A stream's duration depends on the caller and the data, not on the server.
     const isOpen = this.#accepted || this.#flowing || target.uploads;
@@ -471,7 +471,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #mayRepeat(failure: AttemptFailure): boolean {
-    const { host, parking } = this.parts;
+    const { host, parking } = this.deps;
     if (!this.#replayable || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
     if (failure.code === "not_found" && !failure.mayHaveRun) return this.#offeredElsewhere(false);
@@ -488,7 +488,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #repeat(failure: AttemptFailure): void {
     this.#lastFailure = failure;
     this.#mayHaveRun ||= failure.mayHaveRun;
-    const { host, counts } = this.parts;
+    const { host, counts } = this.deps;
     const node = this.#node!.id;
     const { target } = this.plan;
     // Only that node knows whether the call ran, so it is pinned there.
@@ -498,7 +498,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       const excluded = (this.#excluded ??= new Set()).add(node);
       if (failure.code === "link_lost") {
         const among = this.#route?.pool.target ?? target.routing;
-        const others = this.parts.routing.rackOf(among, this.#node!, excluded);
+        const others = this.deps.routing.rackOf(among, this.#node!, excluded);
         for (const id of others) excluded.add(id);
       }
     }
@@ -529,7 +529,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (!away) this.#stay = undefined;
     if (!away || waitMs === 0 || this.#stayOver !== undefined) return this.#stay !== undefined;
     this.#stay = node;
-    this.#stayOver = this.parts.deadlines.add(waitMs, () => {
+    this.#stayOver = this.deps.deadlines.add(waitMs, () => {
       this.#stay = undefined;
       (this.#excluded ??= new Set()).add(node);
       // An attempt on that node may be in progress. If it fails, the next node is tried.
@@ -537,34 +537,34 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       if (this.exchange !== undefined) return;
       this.#pause?.cancel();
       this.#stopLooking();
-      this.#tryNext(this.parts.host.now());
+      this.#tryNext(this.deps.host.now());
     });
     return true;
   }
 
   #waitForRelated(): void {
-    const { parts, plan } = this;
+    const { deps, plan } = this;
     this.#park();
-    this.#relatedOver = parts.related.wait(plan.related!, () => {
+    this.#relatedOver = deps.related.wait(plan.related!, () => {
       this.#excluded = undefined;
-      this.#tryNext(parts.host.now());
+      this.#tryNext(deps.host.now());
     });
   }
 
   /** Pauses after all eligible nodes have been tried. */
   #endRound(): void {
-    const pauseMs = this.#retries.nextRoundMs(this.parts.host.random());
+    const pauseMs = this.#retries.nextRoundMs(this.deps.host.random());
     this.#excluded = undefined;
     this.#park();
-    this.#pause = this.parts.deadlines.add(pauseMs, () => {
+    this.#pause = this.deps.deadlines.add(pauseMs, () => {
       this.#pause = undefined;
-      this.#tryNext(this.parts.host.now());
+      this.#tryNext(this.deps.host.now());
     });
   }
 
   #waitForServer(): void {
     if (this.#look !== undefined) return;
-    const { routing, host } = this.parts;
+    const { routing, host } = this.deps;
     const { balancer, target } = this.plan;
     this.#look = () => {
       const choice = { balancer, only: this.#only };
@@ -583,7 +583,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #stopLooking(): void {
     if (this.#look === undefined) return;
-    this.parts.routing.stopWaiting(this.#look);
+    this.deps.routing.stopWaiting(this.#look);
     this.#look = undefined;
   }
 
@@ -591,13 +591,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#waited = true;
     if (this.#parked) return;
     this.#parked = true;
-    this.parts.parking.enter(this);
+    this.deps.parking.enter(this);
   }
 
   #unpark(): void {
     if (!this.#parked) return;
     this.#parked = false;
-    this.parts.parking.leave(this);
+    this.deps.parking.leave(this);
   }
 
   /** Returns the remaining time, to be sent with an attempt. */
@@ -616,18 +616,18 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const left = Math.min(ms, this.plan.ambient?.deadline() ?? Infinity);
     this.#deadline = left === Infinity
       ? undefined
-      : this.parts.deadlines.add(left, () => this.#expired());
+      : this.deps.deadlines.add(left, () => this.#expired());
   }
 
   #expired(): void {
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
     if (this.#look !== undefined || (this.#attempts === 0 && this.plan.timeoutMs > 0)) {
-      this.parts.routing.foundNoServer(target.service);
-      const known = this.parts.routing.versions(target.service);
-      const denied = this.parts.routing.denied(target.service);
-      const message = this.parts.router.whyStranded(target.service, this.#route) ??
-        nobodyServes(target.routing, known, denied, node);
+      this.deps.routing.foundNoServer(target.service);
+      const known = this.deps.routing.versions(target.service);
+      const denied = this.deps.routing.denied(target.service);
+      const message = this.deps.router.whyStranded(target.service, this.#route) ??
+        noServerMessage(target.routing, known, denied, node);
       return this.#giveUp(this.#error("unavailable", message));
     }
     const last = this.#lastFailure;
@@ -674,7 +674,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#endSpan(error);
     if (reset !== undefined) exchange?.reset(reset);
     if (error === undefined) return;
-    if (this.plan.target.isCounted) this.parts.counts.failed++;
+    if (this.plan.target.isCounted) this.deps.counts.failed++;
     this.failed(error);
   }
 
@@ -704,7 +704,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #leaveExchange(): void {
     if (this.#isRelated) {
       this.#isRelated = false;
-      this.parts.related.leave(this.plan.related!);
+      this.deps.related.leave(this.plan.related!);
     }
     if (this.exchange === undefined) return;
     this.#pause?.cancel();

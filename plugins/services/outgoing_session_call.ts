@@ -20,7 +20,7 @@ import { backoffMs, type Deadline } from "../../core/kit/time.ts";
 import { onAbort } from "../../core/kit/within.ts";
 import {
   type CallArguments,
-  type CallParts,
+  type CallDependencies,
   type CallPlan,
   type ExchangeEnd,
   failureOfReset,
@@ -48,14 +48,14 @@ const ignoreAnswer: ExchangeHandlers = {
 };
 
 /** The dependencies of session calls. */
-export interface SessionCallParts extends CallParts {
+export interface SessionCallDependencies extends CallDependencies {
   readonly sessions: SessionRouter;
 }
 
 /** The routing and retries that unary calls and subscriptions share. */
 export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCall, RoutedCall {
-  place = -1;
-  protected readonly parts: SessionCallParts;
+  setIndex = -1;
+  protected readonly deps: SessionCallDependencies;
   protected readonly plan: CallPlan;
   protected readonly args: CallArguments;
   protected exchange: Exchange | undefined;
@@ -81,8 +81,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #span: Span | undefined;
   #trace: TraceContext | undefined;
 
-  constructor(parts: SessionCallParts, plan: CallPlan, args: CallArguments) {
-    this.parts = parts;
+  constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
+    this.deps = deps;
     this.plan = plan;
     this.args = args;
   }
@@ -98,7 +98,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Returns the session fields of this call. */
   protected sessionCall(sequence: number): SessionCall {
-    const { client, acknowledged } = this.parts.sessions;
+    const { client, acknowledged } = this.deps.sessions;
     const { ambient, idempotencyKey } = this.plan;
     const { key, transaction } = this.args.session!;
     const chain = ambient?.sessions ?? noChain;
@@ -109,7 +109,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** Starts the call, or queues it behind this node's earlier calls to the key. Never throws. */
   protected begin(): void {
     const { signal, ambient, timeoutMs, target: { service, method } } = this.plan;
-    const { tracing, counts, sessions, clock } = this.parts;
+    const { tracing, counts, sessions, clock } = this.deps;
     this.#type = sessions.type(service);
     counts.made++;
     if (tracing.active) this.#span = tracing.begin({ kind: "client", service, method });
@@ -149,11 +149,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#abandonAttempt(`the shard has moved away from ${this.#node}`);
       if (this.over) return;
     }
-    if (this.parts.parking.closed) return this.nodeStopped();
+    if (this.deps.parking.closed) return this.nodeStopped();
     if (isLost) return this.#shardLost();
     this.#lostSinceMs = undefined;
     if (owner === undefined) return this.#wait("the shard has no owner");
-    const { sessions } = this.parts;
+    const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
     const link = sessions.link(owner, streaming);
     if (typeof link === "string") return this.#wait(link);
@@ -181,7 +181,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
     const needed = Math.max(minVersion, offer.version + 1);
-    if (this.parts.sessions.isOffered(this.#type.name, needed)) this.#askToMove(link, call, needed);
+    if (this.deps.sessions.isOffered(this.#type.name, needed)) this.#askToMove(link, call, needed);
     const problem =
       `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`;
     // Later calls may not overtake this one, and the older host may be able to answer them.
@@ -190,11 +190,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   get isNearDeadline(): boolean {
-    return this.parts.clock.now() - this.startedAtMs >= 0.75 * this.plan.timeoutMs;
+    return this.deps.clock.now() - this.startedAtMs >= 0.75 * this.plan.timeoutMs;
   }
 
   #askToMove(link: PeerLink, call: SessionCall, version: number): void {
-    if (!this.#type.mayAskToMove(this.#shard!, this.parts.clock.now())) return;
+    if (!this.#type.mayAskToMove(this.#shard!, this.deps.clock.now())) return;
     const { metadata, priority } = this.plan;
     const route = `${this.#type.name}/${controlMethod}`;
     const body = encodeSessionCall(call, ["move", `${version}`]);
@@ -215,13 +215,13 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { target, ambient, timeoutMs, priority, metadata } = this.plan;
     const leftMs = target.streaming
       ? ambient?.deadline() ?? Infinity
-      : timeoutMs - (this.parts.clock.now() - this.startedAtMs);
+      : timeoutMs - (this.deps.clock.now() - this.startedAtMs);
     const deadlineMs = wireDeadline(leftMs);
     const fields = { route: target.route, deadlineMs, priority, metadata, trace: this.#trace };
     this.#pause?.cancel();
     if (this.#node !== undefined && this.#node !== link.peer.id) {
       const [from, to, name] = [this.#node, link.peer.id, this.plan.target.service];
-      this.parts.host.emit(tookOver, { from, kind: "calls", name, to, tentative: true });
+      this.deps.host.emit(tookOver, { from, kind: "calls", name, to, tentative: true });
     }
     this.#node = link.peer.id;
     this.#attempts++;
@@ -236,8 +236,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #wait(problem: string | undefined, then: () => void = () => this.review()): void {
     this.#problem = problem;
     this.#pause?.cancel();
-    const pauseMs = backoffMs(backoff, this.#pauses++, this.parts.host.random());
-    this.#pause = this.parts.deadlines.add(pauseMs, then);
+    const pauseMs = backoffMs(backoff, this.#pauses++, this.deps.host.random());
+    this.#pause = this.deps.deadlines.add(pauseMs, then);
   }
 
   #waitForRoom(link: PeerLink): void {
@@ -251,7 +251,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   #shardLost(): void {
-    const nowMs = this.parts.host.now();
+    const nowMs = this.deps.host.now();
     const waitedMs = nowMs - (this.#lostSinceMs ??= nowMs);
     if (this.plan.target.session!.mayStartEmpty && waitedMs < restartEmptyMs) this.#wait(undefined);
     else this.#failOnShard("state_lost", "all in-sync copies of the shard are gone");
@@ -269,20 +269,20 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const node = this.#node!;
     this.#mayHaveRun ||= mayHaveRun;
     this.#problem = message;
-    this.parts.counts.retried++;
+    this.deps.counts.retried++;
     this.#span?.event("attempt failed", {
       "mycnet.peer.id": node,
       "error.type": code,
       "mycnet.attempt": this.#attempts,
     });
-    this.parts.host.emit(callRetried, { service, method, node, code });
+    this.deps.host.emit(callRetried, { service, method, node, code });
   }
 
   #attemptFailed(failure: Failure, retry: boolean): void {
     this.exchange = undefined;
     if (!retry) return this.#reject(failure);
     this.#retrying(failure);
-    if (this.parts.parking.closed) this.nodeStopped();
+    if (this.deps.parking.closed) this.nodeStopped();
     else if (!this.over) this.#wait(failure.message);
   }
 
@@ -304,7 +304,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over || exchange === undefined) return;
     this.#wait(`${this.#node} is not responding`, () => {
       if (this.exchange !== exchange || exchange.link.usable) return;
-      const other = this.parts.sessions.link(this.#node!, this.streaming);
+      const other = this.deps.sessions.link(this.#node!, this.streaming);
       if (typeof other === "string") return this.silent();
       this.#abandonAttempt(`a link to ${this.#node} is not responding`);
       this.review();
@@ -364,7 +364,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#deadline?.cancel();
     const leftMs = Math.min(ms, this.plan.ambient?.deadline() ?? Infinity);
     if (leftMs !== Infinity) {
-      this.#deadline = this.parts.deadlines.add(leftMs, () => this.#expired());
+      this.#deadline = this.deps.deadlines.add(leftMs, () => this.#expired());
     }
   }
 
@@ -405,7 +405,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.fail("unavailable", message);
     } else if (routes.isLost(this.#shard)) {
       this.#failOnShard("state_lost", "all in-sync copies of the shard are gone");
-    } else if (this.place < 0) {
+    } else if (this.setIndex < 0) {
       this.fail("deadline_exceeded", `waited ${time} behind earlier calls to this key`);
     } else this.#failOnShard("unavailable", `no owner answered within ${time}${problem}`);
   }
@@ -432,7 +432,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       { ...failure, message, mayHaveRun: this.#mayHaveRun || failure.mayHaveRun },
       { service, method, node, attempts: this.#attempts, ...(cause !== undefined && { cause }) },
     );
-    this.parts.counts.failed++;
+    this.deps.counts.failed++;
     this.over = true;
     // Before the next call of the key starts, so that a reload takes them over in order.
     this.failed(error);

@@ -1,7 +1,7 @@
 /** Ranks of servers, and the calculations on a ranked list that routing.ts chooses from. */
 import type { Selection } from "../../core/contracts/services.ts";
 import type { Offer } from "./offers.ts";
-import { farAway, type ServerNode } from "./server_node.ts";
+import { otherDatacenterDistance, type ServerNode } from "./server_node.ts";
 
 /** An eligible node and its rank. Rank 0 is the best. */
 export interface RankedNode {
@@ -53,11 +53,11 @@ const leastCapacityWeight = 0.01;
 /** Ranks after 0, which is that of a healthy, linked node. */
 export const heldBackRank = 1;
 export const unlinkedRank = 2;
-export const sickRank = 3;
+export const unhealthyRank = 3;
 export const avoidedRank = 4;
 export const lackingRank = 5;
 /** The label of each rank in an explanation, for nodes that are not candidates. */
-export const standings: readonly string[] = [
+export const rankLabels: readonly string[] = [
   "spared", // There are enough other nodes, or nearer ones with spare capacity.
   "held back",
   "not linked",
@@ -90,7 +90,7 @@ export function reachableOf(able: readonly RankedNode[]): ServerNode[] {
  * would prefer them.
  */
 export function nearest(nodes: readonly ServerNode[]): readonly ServerNode[] {
-  const near = nodes.filter(({ distance }) => distance < farAway);
+  const near = nodes.filter(({ distance }) => distance < otherDatacenterDistance);
   if (near.length === 0 || near.length === nodes.length) return nodes;
   const load = near.reduce((sum, it) => sum + (it.isRefusing ? 1 : it.load), 0);
   const offered = load < fullFrom * near.length ? near : nodes;
@@ -107,7 +107,7 @@ export function nearestForRetry(
   tried: readonly RankedNode[],
 ): readonly ServerNode[] {
   if (tried.filter(({ node }) => node.isRefusing).length < 2) return nearest(nodes);
-  const far = nodes.filter((it) => it.distance >= farAway && !it.isRefusing);
+  const far = nodes.filter((it) => it.distance >= otherDatacenterDistance && !it.isRefusing);
   return far.length > 0 ? far : nodes;
 }
 

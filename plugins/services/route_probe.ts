@@ -8,19 +8,21 @@ import type {
   RuleExplanation,
   Selection,
 } from "../../core/contracts/services.ts";
-import type { CallParts } from "./attempts.ts";
+import type { CallDependencies } from "./attempts.ts";
 import type { Offer } from "./offers.ts";
 import { type RoutingTarget, routingTarget } from "./ranking.ts";
 import type { RouteRules } from "./route_rules.ts";
 import type { Route } from "./rules/method_routes.ts";
 
-type Parts = Pick<CallParts, "host" | "routing" | "router"> & { readonly rules: RouteRules };
+type RouteProbeDependencies = Pick<CallDependencies, "host" | "routing" | "router"> & {
+  readonly rules: RouteRules;
+};
 
 /** One routing decision. */
 export class RouteProbe {
   /** The node that the call would go to. */
   readonly chosen: string | undefined;
-  readonly #parts: Parts;
+  readonly #deps: RouteProbeDependencies;
   readonly #balancer: Balancer;
   /** The target without routing rules. */
   readonly #whole: RoutingTarget;
@@ -36,8 +38,13 @@ export class RouteProbe {
    */
   readonly #failure: string | undefined;
 
-  constructor(parts: Parts, service: string, balancer: Balancer, call: RouteOptions) {
-    const { routing, router, host } = this.#parts = parts;
+  constructor(
+    deps: RouteProbeDependencies,
+    service: string,
+    balancer: Balancer,
+    call: RouteOptions,
+  ) {
+    const { routing, router, host } = this.#deps = deps;
     const { version = 1, method, affinity } = call;
     const now = host.now();
     this.#balancer = balancer;
@@ -57,7 +64,7 @@ export class RouteProbe {
 
   /** Returns the reasons for the decision. */
   explain(): RouteExplanation {
-    const { routing } = this.#parts;
+    const { routing } = this.#deps;
     const { service } = this.#whole;
     const ranked = routing.explain(this.#target, this.#balancer, this.#selection);
     const others = routing.versions(service)
@@ -79,12 +86,12 @@ export class RouteProbe {
   #unranked(offer: Offer): RouteCandidate {
     const { node } = offer;
     if (this.#failure !== undefined) return { node, standing: "excluded", why: this.#failure };
-    if (this.#parts.routing.lacksRules(this.#whole.service, offer)) {
+    if (this.#deps.routing.lacksRules(this.#whole.service, offer)) {
       return { node, standing: "excluded", why: "the cluster's routing rules have not arrived" };
     }
     for (let at = this.#route; at !== undefined && at !== this.#stage; at = at.next) {
       const { target, group } = at.pool;
-      const skipped = this.#parts.routing.explain(target, this.#balancer, this.#selection)
+      const skipped = this.#deps.routing.explain(target, this.#balancer, this.#selection)
         .find((it) => it.node === node);
       if (skipped === undefined) continue;
       return { ...skipped, why: skipped.why ?? `it has ${group.label}, but is not usable` };
@@ -94,7 +101,7 @@ export class RouteProbe {
   }
 
   #rules(stage: Route): RuleExplanation {
-    const { rules } = this.#parts;
+    const { rules } = this.#deps;
     const { service } = this.#whole;
     const matching = this.#matching;
     const { group } = stage.pool;

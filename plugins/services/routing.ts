@@ -54,19 +54,19 @@ import {
   type RankedNode,
   reachableOf,
   type RoutingTarget,
-  sickRank,
+  unhealthyRank,
   unlinkedRank,
   weighByCapacity,
 } from "./ranking.ts";
 import type { RouteRules } from "./route_rules.ts";
-import { standingOf } from "./standing.ts";
+import { explainServer } from "./explain.ts";
 import {
-  farAway,
   MethodServers,
+  otherDatacenterDistance,
   type RoutingCounts,
+  ServerConnectionState,
   ServerNode,
   ServiceUsage,
-  Way,
 } from "./server_node.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
@@ -115,9 +115,9 @@ export class Routing {
   readonly #peers: Peers;
   readonly #view: Offers;
   readonly #left: (id: string) => boolean;
-  readonly #self: Place;
+  readonly #self: NodeLocation;
   readonly #rules: RouteRules;
-  readonly #ways = new Map<string, Way>();
+  readonly #connectionStates = new Map<string, ServerConnectionState>();
   readonly #services = new Map<string, ServiceNodes>();
   /** The callbacks of calls that wait for a server, each with its service. */
   readonly #waiting = new Map<() => void, string>();
@@ -125,24 +125,24 @@ export class Routing {
   #linkRevision = 0;
   #dials = 0;
 
-  /** @param parts `left` returns true for nodes that have said goodbye, and must not be dialled. */
+  /** @param deps `left` returns true for nodes that have said goodbye, and must not be dialled. */
   constructor(
-    parts: {
+    deps: {
       host: Host;
       peers: Peers;
       view: Offers;
-      self: Place;
+      self: NodeLocation;
       rules: RouteRules;
       left?: (id: string) => boolean;
     },
   ) {
-    this.#host = parts.host;
-    this.#log = new RareLog(parts.host);
-    this.#peers = parts.peers;
-    this.#view = parts.view;
-    this.#self = parts.self;
-    this.#rules = parts.rules;
-    this.#left = parts.left ?? (() => false);
+    this.#host = deps.host;
+    this.#log = new RareLog(deps.host);
+    this.#peers = deps.peers;
+    this.#view = deps.view;
+    this.#self = deps.self;
+    this.#rules = deps.rules;
+    this.#left = deps.left ?? (() => false);
   }
 
   /** Invalidates the rankings after a link has come up or gone down. */
@@ -238,7 +238,7 @@ export class Routing {
     const offered = this.#isAmongAll(balancer, selection) ? reachable : best;
     const weights = this.#rules.weights(service);
     return able.map((it) =>
-      standingOf(it, {
+      explainServer(it, {
         isOffered: offered.includes(it.node),
         givenWeight: weights[it.node.id],
         cost: this.#costOf(balancer, it.node, selection),
@@ -315,7 +315,11 @@ export class Routing {
    * is writable. If all links are at their stream limit, dials another.
    * @param streaming True if the link must accept a stream. Rejects with `overloaded` if none does.
    */
-  roomy(node: ServerNode, lacking: PeerLink, streaming: boolean): PeerLink | Promise<PeerLink> {
+  writableLink(
+    node: ServerNode,
+    lacking: PeerLink,
+    streaming: boolean,
+  ): PeerLink | Promise<PeerLink> {
     const use = streaming ? "stream" : "spread";
     const link = this.#peers.link(node.id, use);
     if (link !== undefined && !link.full && !(streaming && link.crowded)) return node.link = link;
@@ -328,14 +332,14 @@ export class Routing {
   }
 
   /** Returns true if this incarnation of a node has a usable link. */
-  stands({ id, generation }: NodeRef): boolean {
+  hasUsableLink({ id, generation }: NodeRef): boolean {
     const link = this.#peers.link(id);
     return link?.usable === true && link.peer.generation === generation;
   }
 
   /** Returns a usable link to a node, dialling if necessary. */
   connect(node: ServerNode): Promise<PeerLink> {
-    return node.way.dialling ??= this.#dial(node.way);
+    return node.connectionState.dialling ??= this.#dial(node.connectionState);
   }
 
   /** The nodes that serve some version of a service, for error messages. */
@@ -348,7 +352,7 @@ export class Routing {
     return this.#view.denied(service);
   }
 
-  async #dial(node: Way): Promise<PeerLink> {
+  async #dial(node: ServerConnectionState): Promise<PeerLink> {
     this.#dials++;
     try {
       // The link outlives the call, and must not inherit its context.
@@ -370,17 +374,21 @@ export class Routing {
   }
 
   #rank(target: RoutingTarget, now: number, revision: number): void {
-    if (this.#ways.size > this.#view.size * 2 + 64 || this.#services.size > maxServices) {
+    if (
+      this.#connectionStates.size > this.#view.size * 2 + 64 || this.#services.size > maxServices
+    ) {
       this.#forget();
     }
-    const all = this.#able(target, this.#service(target.service), now);
+    const all = this.#rankServers(target, this.#service(target.service), now);
     const able = target.narrow?.(all) ?? all;
     const reachable = reachableOf(able);
     const used = subset(reachable, this.#rules.subset);
     target.able = able;
     target.reachable = reachable;
     target.best = this.#sharing(able, reachable, used);
-    target.isUsable = reachable.some(({ way }) => way.link !== undefined || way.failures === 0);
+    target.isUsable = reachable.some(({ connectionState }) =>
+      connectionState.link !== undefined || connectionState.failures === 0
+    );
     target.rankedAt = now;
     target.revision = revision;
     this.#warm(target, used, now);
@@ -402,9 +410,10 @@ export class Routing {
 
   /** Dials unlinked nodes of the subset in the background. */
   #warm({ able, narrow }: RoutingTarget, used: readonly ServerNode[], now: number): void {
-    const idle = able.filter(({ node: { way }, rank }) =>
-      rank >= unlinkedRank && rank !== lackingRank && way.link === undefined &&
-      way.dialling === undefined && !way.left && now >= way.avoidUntil
+    const idle = able.filter(({ node: { connectionState }, rank }) =>
+      rank >= unlinkedRank && rank !== lackingRank && connectionState.link === undefined &&
+      connectionState.dialling === undefined && !connectionState.left &&
+      now >= connectionState.avoidUntil
     );
     const best = bestRank(able);
     // If no node is linked, the calls themselves dial, unless a routing rule lets them go
@@ -453,7 +462,7 @@ export class Routing {
     return group;
   }
 
-  #able(target: RoutingTarget, service: ServiceNodes, now: number): RankedNode[] {
+  #rankServers(target: RoutingTarget, service: ServiceNodes, now: number): RankedNode[] {
     const offers = this.#view.serving(target.service);
     const weights = this.#rules.weights(target.service);
     const group = this.#method(service, target.method, offers);
@@ -466,20 +475,20 @@ export class Routing {
       const { node: id, generation, version, methods, dialable, leaving, trouble } = offer;
       const node = this.#node(service, group, id);
       node.trust = offer.trust;
-      const { way } = node;
-      if (generation > way.generation) {
-        way.generation = generation;
-        way.failures = 0;
-        way.avoidUntil = 0;
+      const { connectionState } = node;
+      if (generation > connectionState.generation) {
+        connectionState.generation = generation;
+        connectionState.failures = 0;
+        connectionState.avoidUntil = 0;
       }
-      if (way.hotSpot.sample(hotSpotAbove, now)) this.counts.hotSpots++;
-      let rank = this.#look(node, dialable, now);
+      if (connectionState.hotSpot.sample(hotSpotAbove, now)) this.counts.hotSpots++;
+      let rank = this.#linkRank(node, dialable, now);
       if (rank !== undefined && rank < avoidedRank) present++;
       if (rank === undefined || version < target.version) continue;
       if (this.lacksRules(target.service, offer)) continue;
       if (leaving) rank = Math.max(rank, heldBackRank);
       if (trouble !== undefined) node.health = worse(node.health, trouble.status);
-      if (trouble?.status === "unhealthy") rank = Math.max(rank, sickRank);
+      if (trouble?.status === "unhealthy") rank = Math.max(rank, unhealthyRank);
       node.refresh(generation, now);
       const given = weights[id] ?? 1;
       const weight = (given || 1) * shareOf(node.health);
@@ -497,12 +506,14 @@ export class Routing {
   #node({ usages, counts }: ServiceNodes, group: MethodServers, id: string): ServerNode {
     let node = group.nodes.get(id);
     if (node !== undefined) return node;
-    let way = this.#ways.get(id);
-    if (way === undefined) this.#ways.set(id, way = new Way(id));
+    let connectionState = this.#connectionStates.get(id);
+    if (connectionState === undefined) {
+      this.#connectionStates.set(id, connectionState = new ServerConnectionState(id));
+    }
     const changed = () => void this.#linkRevision++;
     let usage = usages.get(id);
     if (usage === undefined) usages.set(id, usage = new ServiceUsage());
-    node = new ServerNode(way, this.#self.id, usage, group, counts, changed);
+    node = new ServerNode(connectionState, this.#self.id, usage, group, counts, changed);
     group.nodes.set(id, node);
     return node;
   }
@@ -510,43 +521,45 @@ export class Routing {
   /**
    * Returns a node's rank according to its links and peer state; undefined if it is unreachable.
    */
-  #look(node: ServerNode, dialable: boolean, now: number): number | undefined {
-    const { way } = node;
+  #linkRank(node: ServerNode, dialable: boolean, now: number): number | undefined {
+    const { connectionState } = node;
     const link = this.#peers.link(node.id, "spread");
     if (link !== undefined && link.usable) {
-      way.link = link;
+      connectionState.link = link;
       const { health, latencyMs, bandwidth } = this.#peers.vitals(node.id)!;
       node.health = health;
       node.roundTripMs = latencyMs;
       node.bandwidth = bandwidth;
-      this.#place(node, link.peer);
+      this.#setLocation(node, link.peer);
       return link.info.health === "healthy" ? 0 : heldBackRank;
     }
-    way.link = undefined;
+    connectionState.link = undefined;
     node.roundTripMs = undefined;
     if (this.#left(node.id)) return undefined;
     const peer = this.#peers.get(node.id);
     if (!dialable && (peer?.addresses.length ?? 0) === 0) return undefined;
     node.health = peer?.health ?? "healthy";
-    if (peer !== undefined) this.#place(node, peer);
+    if (peer !== undefined) this.#setLocation(node, peer);
     // Ignore the state of an earlier incarnation.
-    const known = peer !== undefined && peer.generation >= way.generation ? peer : undefined;
-    way.left = known?.state === "left";
+    const known = peer !== undefined && peer.generation >= connectionState.generation
+      ? peer
+      : undefined;
+    connectionState.left = known?.state === "left";
     // A link that is up but not usable means that the node is busy or dead.
     const silent = known?.links.some(({ state }) => state === "up") === true;
     // It does not answer this node's gossip probes, though it may answer others.
     const deaf = known?.state === "alive" && known.health === "unhealthy";
-    const lost = known?.state === "dead" || way.left || silent || deaf;
-    return lost || now < way.avoidUntil ? avoidedRank : unlinkedRank;
+    const lost = known?.state === "dead" || connectionState.left || silent || deaf;
+    return lost || now < connectionState.avoidUntil ? avoidedRank : unlinkedRank;
   }
 
-  #place(node: ServerNode, { datacenter, rack, capacity }: Partial<Place>): void {
+  #setLocation(node: ServerNode, { datacenter, rack, capacity }: Partial<NodeLocation>): void {
     node.cpus = capacity?.cpus ?? 0;
     const self = this.#self;
     node.datacenter = datacenter;
     node.rack = rack;
     if (datacenter === undefined || self.datacenter === undefined) node.distance = 1;
-    else if (datacenter !== self.datacenter) node.distance = farAway;
+    else if (datacenter !== self.datacenter) node.distance = otherDatacenterDistance;
     else {node.distance = rack === undefined || self.rack === undefined || rack === self.rack
         ? 1
         : 2;}
@@ -557,8 +570,9 @@ export class Routing {
     const busy = new Set<string>();
     for (const [name, { methods, usages }] of this.#services) {
       for (const [id, { methods: nodes }] of usages) {
-        if (nodes.some((it) => it.inFlight > 0 || it.way.dialling !== undefined)) busy.add(id);
-        else {
+        if (nodes.some((it) => it.inFlight > 0 || it.connectionState.dialling !== undefined)) {
+          busy.add(id);
+        } else {
           for (const node of nodes) node.breaker.close();
           for (const group of methods.values()) group.nodes.delete(id);
           usages.delete(id);
@@ -566,9 +580,11 @@ export class Routing {
       }
       if (usages.size === 0) this.#services.delete(name);
     }
-    for (const id of this.#ways.keys()) if (!busy.has(id)) this.#ways.delete(id);
+    for (const id of this.#connectionStates.keys()) {
+      if (!busy.has(id)) this.#connectionStates.delete(id);
+    }
     this.#linkRevision++;
   }
 }
 
-type Place = Pick<NodeDescription, "id" | "datacenter" | "rack" | "capacity">;
+type NodeLocation = Pick<NodeDescription, "id" | "datacenter" | "rack" | "capacity">;

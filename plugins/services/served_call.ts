@@ -21,7 +21,7 @@ import { abortFor, eventual } from "../../core/kernel/callback.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host, type LogFields } from "../../core/kernel/host.ts";
 import type { SchemaIssue, SchemaResult } from "../../core/kernel/schema.ts";
-import type { Member } from "../shared/bag.ts";
+import type { IntrusiveSetMember } from "../shared/intrusive_set.ts";
 import {
   CallError,
   codeOfReset,
@@ -40,7 +40,7 @@ import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
 import { type Source, sourceOf } from "../../core/kit/item_source.ts";
 import type { MiddlewareChain } from "./middleware.ts";
-import { decodeBody, encodeBody, encodeBodyShared, unread } from "./wire.ts";
+import { decodeBody, encodeBody, encodeBodyShared, responseQueueFull } from "./wire.ts";
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { meantForCaller } from "./handler_errors.ts";
@@ -86,8 +86,8 @@ export interface ServedCallOwner {
 }
 
 /** An incoming call, from decoding to response. Its exchange and its handler end independently. */
-export class ServedCall implements IncomingHandlers, Ambient, Member {
-  place = -1;
+export class ServedCall implements IncomingHandlers, Ambient, IntrusiveSetMember {
+  setIndex = -1;
   readonly method: ServedMethod;
   readonly caller: Principal;
   metadata: Readonly<Record<string, string>>;
@@ -415,7 +415,8 @@ export class ServedCall implements IncomingHandlers, Ambient, Member {
       // Wait, or a burst of large responses would overflow the link's buffer.
       link.writable(undefined, body.length).then(
         () => this.over ? this.#release() : this.#respond(body),
-        (error) => codeOf(error) === "overloaded" ? this.#answerFailure(unread) : this.#release(),
+        (error) =>
+          codeOf(error) === "overloaded" ? this.#answerFailure(responseQueueFull) : this.#release(),
       );
       return;
     }

@@ -23,7 +23,7 @@ import type {
 } from "../../core/contracts/services.ts";
 import { type ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { Bag } from "../shared/bag.ts";
+import { IntrusiveSet } from "../shared/intrusive_set.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
 import type { KeyedRequests, ResultLimits } from "../shared/keyed.ts";
 import { Shares } from "../../core/kit/shares.ts";
@@ -76,7 +76,7 @@ interface ServerCounts {
 /** One service that is being served. */
 class Service {
   readonly definition: ServiceDefinition;
-  readonly calls = new Bag<ServedCall>();
+  readonly calls = new IntrusiveSet<ServedCall>();
   /** The allowed callers that the program set. */
   readonly allow: readonly AllowedCaller[] | undefined;
   /** The per-caller rate limit that the program set. */
@@ -106,7 +106,7 @@ interface Route extends ServedMethod {
   readonly meter: MethodMeter;
 }
 
-interface ServerParts {
+interface ServiceServerDependencies {
   readonly host: Host;
   readonly clock: TurnClock;
   readonly deadlines: Deadlines;
@@ -152,10 +152,10 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   /** The callbacks of drains that wait for calls to finish. */
   readonly #draining = new Set<() => void>();
 
-  constructor(parts: ServerParts) {
-    const { host, clock, deadlines, chain, limits, keys, tracing } = parts;
-    this.#policy = parts.policy;
-    this.#self = parts.self;
+  constructor(deps: ServiceServerDependencies) {
+    const { host, clock, deadlines, chain, limits, keys, tracing } = deps;
+    this.#policy = deps.policy;
+    this.#self = deps.self;
     this.host = host;
     this.clock = clock;
     this.deadlines = deadlines;
@@ -355,8 +355,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       return this.#turnAway(id, bytes, route, exchange, code, message, mayHaveRun);
     }
     const method = keyed?.method ?? route;
-    const way = keyed ?? exchange;
-    const call = new ServedCall(this, method, way, caller, fields, metadata, depth, bytes);
+    const responder = keyed ?? exchange;
+    const call = new ServedCall(this, method, responder, caller, fields, metadata, depth, bytes);
     call.sessions = sessions;
     const { owner } = route;
     owner.calls.add(call);

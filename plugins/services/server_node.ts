@@ -4,7 +4,7 @@
  *
  * Latency and failures differ by method, so each method has its own {@linkcode ServerNode} and
  * circuit breaker. The methods of a service share their in-flight count ({@linkcode ServiceUsage}),
- * and all services share the node's connection state ({@linkcode Way}).
+ * and all services share the node's connection state ({@linkcode ServerConnectionState}).
  *
  * A server-side failure counts as a slow response, and several in a row open the breaker. Overload
  * does not open it, because that would shift the load to the other servers. A lost link is not held
@@ -41,7 +41,7 @@ const leastTimeoutMs = 100;
 const refusalMs = { initial: 250, cap: 4000 };
 
 /** The distance of a node in another datacenter. */
-export const farAway = 4;
+export const otherDatacenterDistance = 4;
 
 /** Routing counters since the node started. */
 export interface RoutingCounts {
@@ -58,7 +58,7 @@ export interface RoutingCounts {
 }
 
 /** The link, dial failures and load of one server node, shared by all services. */
-export class Way {
+export class ServerConnectionState {
   readonly id: string;
   link: PeerLink | undefined;
   /** The dial in progress, shared by all calls that wait for it. */
@@ -119,7 +119,7 @@ export class ServiceUsage {
 export class ServerNode implements Candidate {
   readonly id: string;
   readonly usage: ServiceUsage;
-  readonly way: Way;
+  readonly connectionState: ServerConnectionState;
   readonly breaker: Breaker;
   /** The hash score that decides whether the server is in this node's subset. */
   readonly score: number;
@@ -150,16 +150,16 @@ export class ServerNode implements Candidate {
 
   /** @param changed Runs when the server's availability changes, which invalidates rankings. */
   constructor(
-    way: Way,
+    connectionState: ServerConnectionState,
     self: string,
     usage: ServiceUsage,
     group: MethodServers,
     counts: RoutingCounts,
     changed: () => void,
   ) {
-    this.id = way.id;
-    this.way = way;
-    this.score = score(hashText(self), hashText(way.id));
+    this.id = connectionState.id;
+    this.connectionState = connectionState;
+    this.score = score(hashText(self), hashText(connectionState.id));
     this.breaker = new Breaker(group.breakers, this.score / 2 ** 32);
     this.usage = usage;
     this.inFlight = usage.inFlight;
@@ -171,16 +171,16 @@ export class ServerNode implements Candidate {
 
   /** The latest incarnation that is known to serve. */
   get generation(): number {
-    return this.way.generation;
+    return this.connectionState.generation;
   }
 
   /** The link that takes the next call. */
   get link(): PeerLink | undefined {
-    return this.way.link;
+    return this.connectionState.link;
   }
 
   set link(link: PeerLink | undefined) {
-    this.way.link = link;
+    this.connectionState.link = link;
   }
 
   /** Updates the values that decay over time, and resets them for a new incarnation. */
@@ -195,7 +195,7 @@ export class ServerNode implements Candidate {
     this.latencyMs = this.#group.method === undefined
       ? this.#meanLatencyMs(nowMs)
       : this.#latency.at(nowMs);
-    this.load = nowMs - this.way.loadAt < loadLastsMs ? this.way.load : 0;
+    this.load = nowMs - this.connectionState.loadAt < loadLastsMs ? this.connectionState.load : 0;
   }
 
   /**
@@ -238,9 +238,9 @@ export class ServerNode implements Candidate {
     else this.usage.addInFlight(1);
     this.#wasAsked = true;
     this.usage.asks++;
-    this.way.hotSpot.calls++;
+    this.connectionState.hotSpot.calls++;
     this.#counts.routed++;
-    if (this.distance < farAway) this.#counts.near++;
+    if (this.distance < otherDatacenterDistance) this.#counts.near++;
     if (this.breaker.asked()) this.#changed();
   }
 
@@ -250,8 +250,8 @@ export class ServerNode implements Candidate {
    * @param load The frame's load field. Absent: idle.
    */
   answered(tookMs: number | undefined, nowMs: number, load = 0): void {
-    this.load = this.way.load = load / fullLoad;
-    this.way.loadAt = nowMs;
+    this.load = this.connectionState.load = load / fullLoad;
+    this.connectionState.loadAt = nowMs;
     this.#refusalMs = refusalMs.initial;
     if (tookMs !== undefined) {
       this.latencyMs = this.#latency.answered(tookMs, nowMs);

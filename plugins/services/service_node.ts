@@ -42,7 +42,7 @@ import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
 import { LruCache } from "../shared/lru_cache.ts";
 import { Deadlines, TurnClock } from "../../core/kit/time.ts";
 import { Tracing } from "../shared/tracing.ts";
-import { type CallCounts, type KeyedPlace, ParkingLot } from "./attempts.ts";
+import { type CallCounts, ParkingLot, type PinnedNode } from "./attempts.ts";
 import { Caller, makeClient, type NamedOptions, noBalancer, type StreamOptions } from "./client.ts";
 import { type AppearanceOptions, appears, CallsByName } from "./calls_by_name.ts";
 import { ServiceCheck } from "./check.ts";
@@ -71,7 +71,7 @@ const longestHearingMs = 1000;
 /** A Raft member serves until its node stops: it may be the only voter. */
 const servedWhileDrained = "mycnet.coordination";
 
-interface LayerParts {
+interface ServiceNodeDependencies {
   readonly host: Host;
   readonly peers: Peers;
   readonly identity: Identity;
@@ -104,7 +104,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     freeMethods(this);
   }
 
-  readonly #parts: LayerParts;
+  readonly #deps: ServiceNodeDependencies;
   readonly #deadlines: Deadlines;
   readonly #chain = new MiddlewareChain();
   readonly #memory: ServiceMemory;
@@ -130,14 +130,14 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #leaving = new Set<Promise<void>>();
   #stopping: Promise<void> | undefined;
 
-  constructor(parts: LayerParts) {
-    this.#parts = parts;
-    const { host, peers, policy, balancers, settings, tracing = new Tracing() } = parts;
-    const { spores, latent, identity: { self } } = parts;
+  constructor(deps: ServiceNodeDependencies) {
+    this.#deps = deps;
+    const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
+    const { spores, latent, identity: { self } } = deps;
     const deadlines = this.#deadlines = new Deadlines(host);
     const chain = this.#chain;
     const clock = new TurnClock(host, () => this.#server.turnOver());
-    const memory = this.#memory = parts.memory ?? new ServiceMemory(() => host.now());
+    const memory = this.#memory = deps.memory ?? new ServiceMemory(() => host.now());
     const { keys, places, allowance } = memory;
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
     places.limits = () => settings().results;
@@ -182,7 +182,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     });
     this.#byName = new CallsByName({ caller, directory, routing, deadlines });
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
-    this.#stop.use(host.on(policyChanged, () => directory.judgeAnew()));
+    this.#stop.use(host.on(policyChanged, () => directory.reapplyPolicy()));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       directory.linked(peer.id, peer.generation);
       routing.linksChanged();
@@ -234,7 +234,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (check !== undefined) this.#checks.set(name, this.#checked(name, check));
     const denied = this.#denied(name);
     if (denied !== undefined) {
-      this.#parts.host.log.warn(
+      this.#deps.host.log.warn(
         "Serving a service that the policy prevents other nodes from calling.",
         {
           service: name,
@@ -271,8 +271,8 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   setRoute(service: string | undefined, rule: RouteRule): void {
     const { balancer } = rule;
-    const { balancers } = this.#parts;
-    if (balancer !== undefined && !runs(balancer, balancers)) {
+    const { balancers } = this.#deps;
+    if (balancer !== undefined && !hasBalancer(balancer, balancers)) {
       throw new MycnetError("not_found", `balancer is ${noBalancer(balancer, balancers)}`);
     }
     const rules = rule.rules === undefined ? undefined : checkedRules(service, rule.rules);
@@ -282,12 +282,12 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** Returns the admin routes of routing rules. */
   routingRoutes(): AdminRoutes {
-    return routingRoutes(this.#rules, this.#clusterRules, this.#directory, this.#parts.host.log);
+    return routingRoutes(this.#rules, this.#clusterRules, this.#directory, this.#deps.host.log);
   }
 
   /** Returns the metric of calls by routing rule and destination. */
   ruleMetric(): MetricFamily {
-    return this.#memory.ruleCounts.family(this.#parts.identity.self.id);
+    return this.#memory.ruleCounts.family(this.#deps.identity.self.id);
   }
 
   /** The configuration has changed: calls that wait for a server may have another route now. */
@@ -313,8 +313,8 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   appears(service: string, options: AppearanceOptions): Promise<boolean> {
     const serves = () => this.list().some((it) => it.service.name === service);
-    const parts = { routing: this.#routing, deadlines: this.#deadlines };
-    return appears(service, serves, parts, options);
+    const deps = { routing: this.#routing, deadlines: this.#deadlines };
+    return appears(service, serves, deps, options);
   }
 
   call(
@@ -374,9 +374,9 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (sick !== undefined) {
       return { status: "degraded", reason: `"${sick[0]}" is not healthy: ${sick[1].reason}` };
     }
-    const { maxConcurrentCalls } = this.#parts.settings();
-    const { balancers } = this.#parts;
-    const missing = this.#rules.named().find(({ balancer }) => !runs(balancer, balancers));
+    const { maxConcurrentCalls } = this.#deps.settings();
+    const { balancers } = this.#deps;
+    const missing = this.#rules.named().find(({ balancer }) => !hasBalancer(balancer, balancers));
     if (missing !== undefined) {
       const reason =
         `${missing.where} is ${noBalancer(missing.balancer, balancers)}; its calls use ` +
@@ -434,7 +434,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   get drainTimeoutMs(): number {
-    return this.#parts.settings().drainTimeoutMs;
+    return this.#deps.settings().drainTimeoutMs;
   }
 
   /** Drains all services, then stops. Outgoing calls that still wait fail with `closed`. */
@@ -468,7 +468,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     limitMs: number | undefined,
     busy: Promise<unknown> | undefined,
   ): Promise<void> {
-    const { host, settings } = this.#parts;
+    const { host, settings } = this.#deps;
     const beganMs = host.now();
     const limits = names.map((name) =>
       limitMs ?? this.#drainMs.get(name) ?? settings().drainTimeoutMs
@@ -481,7 +481,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     this.#publish();
     const longestMs = Math.max(...limits);
-    const heard = this.#parts.latent.heard(Math.min(longestMs, longestHearingMs));
+    const heard = this.#deps.latent.heard(Math.min(longestMs, longestHearingMs));
     await atMost<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
@@ -498,7 +498,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** Returns why nodes with this node's policy would not call a service here, if they would not. */
   #denied(name: string): string | undefined {
-    const { policy, identity: { self } } = this.#parts;
+    const { policy, identity: { self } } = this.#deps;
     const reason = policy.refusal(self, "serve", name);
     return reason &&
       `other nodes will not call "${name}" on this node: ${reason} (plugins.policy.allow)`;
@@ -508,7 +508,7 @@ export class ServiceNode implements Services, AsyncDisposable {
    * Returns a node's state: alive if it has a usable link, and otherwise according to membership.
    */
   #stateOf(id: string): NodeState | undefined {
-    return this.#parts.peers.link(id)?.usable === true ? "alive" : this.#parts.stateOf?.(id);
+    return this.#deps.peers.link(id)?.usable === true ? "alive" : this.#deps.stateOf?.(id);
   }
 
   /**
@@ -529,7 +529,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** Returns the fields of this node's record that its callers' routing rules use. */
   #ruleFields(services: readonly ServiceDescription[]): Parameters<Directory["assertFits"]>[1] {
-    const { metadata = {} } = this.#parts.identity.self;
+    const { metadata = {} } = this.#deps.identity.self;
     const ruled = services.map(({ name }) => name).filter((it) =>
       this.#rules.cluster.get(it)?.length
     );
@@ -544,7 +544,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (!this.#descriptions.has(service)) return;
     // After the table of spores has finished its change.
     Promise.resolve().then(() => this.#stopping ?? this.#publish()).catch((error) =>
-      this.#parts.host.log.warn("Failed to update this node's directory record.", {
+      this.#deps.host.log.warn("Failed to update this node's directory record.", {
         error: textOf(error),
       })
     );
@@ -559,7 +559,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   #checked(name: string, check: NonNullable<ServeOptions["check"]>): ServiceCheck {
-    const { host, settings } = this.#parts;
+    const { host, settings } = this.#deps;
     const it: ServiceCheck = new ServiceCheck({
       host,
       check,
@@ -581,7 +581,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   #recordChanged(record: ServiceRecord, gone: boolean): void {
-    if (record.node !== this.#parts.identity.self.id) this.#hint(record, gone);
+    if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);
     this.#gossip.recordChanged(record.node);
     this.#routing.directoryChanged();
   }
@@ -594,7 +594,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     known?.hint[Symbol.dispose]();
     this.#hints.delete(node);
     if (wanted === "") return;
-    const { host, peers } = this.#parts;
+    const { host, peers } = this.#deps;
     try {
       const hint = peers.learn({ id: node, addresses, source: "directory", keep: false });
       this.#hints.set(node, { addresses: wanted, hint });
@@ -609,7 +609,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 }
 
 /** Returns true if a balancer is available. `adaptive` works without its plugin. */
-function runs(name: string, balancers: LiveList<Balancer>): boolean {
+function hasBalancer(name: string, balancers: LiveList<Balancer>): boolean {
   return name === "adaptive" || balancers.entries().some((it) => it.plugin === name);
 }
 
@@ -620,7 +620,7 @@ export class ServiceMemory {
   /**
    * The nodes that outgoing calls with an idempotency key went to. Has the same limits as `keys`.
    */
-  readonly places: LruCache<KeyedPlace> = new LruCache(() => defaultResultLimits);
+  readonly places: LruCache<PinnedNode> = new LruCache(() => defaultResultLimits);
   readonly allowance: RetryAllowance = new RetryAllowance();
   /** The load balancing settings made at run time. */
   readonly routes = new Map<string, RouteRule>();

@@ -6,7 +6,7 @@ import { Passage, sourceOf, sourceOnDemand } from "../../core/kit/item_source.ts
 import type { TakeOver } from "../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "./attempts.ts";
 import { ItemQueue } from "./items.ts";
-import { OutgoingSessionCall, type SessionCallParts } from "./outgoing_session_call.ts";
+import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
 import { encodeSessionCall } from "./session_wire.ts";
 import { decodeBody, encodeInput } from "./wire.ts";
 
@@ -20,9 +20,9 @@ export class UnarySessionCall extends OutgoingSessionCall {
   #reject!: (error: CallError) => void;
 
   /** Starts the call. @throws if the input cannot be sent. */
-  constructor(parts: SessionCallParts, plan: CallPlan, args: CallArguments) {
-    super(parts, plan, args);
-    this.#sequence = parts.sessions.begin();
+  constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
+    super(deps, plan, args);
+    this.#sequence = deps.sessions.begin();
     try {
       this.#body = encodeSessionCall(this.sessionCall(this.#sequence), args.input);
     } catch (error) {
@@ -49,13 +49,13 @@ export class UnarySessionCall extends OutgoingSessionCall {
   }
 
   protected override failed(error: CallError): void {
-    const again = takenOver(this.plan, this.args, error, this.parts.clock.now() - this.startedAtMs);
+    const again = takenOver(this.plan, this.args, error, this.deps.clock.now() - this.startedAtMs);
     if (again === undefined) this.#reject(error);
     else this.#resolve(again);
   }
 
   protected override finished(): void {
-    this.parts.sessions.finish(this.#sequence);
+    this.deps.sessions.finish(this.#sequence);
   }
 }
 
@@ -69,8 +69,8 @@ export class Subscription extends OutgoingSessionCall {
   #unreadBytes = 0;
 
   /** @throws if the input cannot be sent. */
-  constructor(parts: SessionCallParts, plan: CallPlan, args: CallArguments) {
-    super(parts, plan, args);
+  constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
+    super(deps, plan, args);
     encodeInput(args.input);
     this.items = new ItemQueue({
       begin: () => this.begin(),
@@ -87,7 +87,7 @@ export class Subscription extends OutgoingSessionCall {
   protected override body(): Uint8Array | undefined {
     // Each attempt has its own flow control window, so the queue is bounded only if it is empty now.
     if (this.#unreadBytes > 0) return undefined;
-    const { sessions } = this.parts;
+    const { sessions } = this.deps;
     const sequence = sessions.begin();
     const call = this.sessionCall(sequence);
     sessions.finish(sequence);

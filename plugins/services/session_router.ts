@@ -13,7 +13,7 @@ import type { LogRoutes, ReplicationLog } from "../../core/contracts/replication
 import { sessionLimits } from "../../core/contracts/sessions.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { outsideCalls } from "../../core/kit/call_context.ts";
-import { Bag, type Member } from "../shared/bag.ts";
+import { IntrusiveSet, type IntrusiveSetMember } from "../shared/intrusive_set.ts";
 import type { Offer, Offers } from "./offers.ts";
 
 /** The maximum number of unfinished session calls of one node. */
@@ -26,7 +26,7 @@ const redialMs = 100;
 const askAgainMs = 500;
 
 /** A call as the router sees it. */
-export interface RoutedCall extends Member {
+export interface RoutedCall extends IntrusiveSetMember {
   /** The call's turn has come, or its owner or the link to it may have changed. */
   review(): void;
   /** The node is stopping. */
@@ -53,7 +53,7 @@ export class SessionType {
   /** Undefined while no replication log runs. */
   routes: LogRoutes | undefined;
   /** The calls that have started. */
-  readonly active = new Bag<RoutedCall>();
+  readonly active = new IntrusiveSet<RoutedCall>();
   /** The calls that wait, by lane. A lane has an entry while it has an active call. */
   readonly #lanes = new ChurnMap<string, RoutedCall[] | undefined>();
   /** Calls whose turn has just come. */
@@ -109,7 +109,7 @@ export class SessionType {
 
   /** Removes a finished call. If it was its lane's active call, the next one starts. */
   leave(lane: string | undefined, call: RoutedCall): void {
-    const wasActive = call.place >= 0;
+    const wasActive = call.setIndex >= 0;
     this.active.delete(call);
     if (lane === undefined) return;
     const queue = this.#lanes.get(lane);
@@ -134,7 +134,7 @@ export class SessionType {
   }
 }
 
-interface RouterParts {
+interface SessionRouterDependencies {
   readonly host: Host;
   readonly peers: Peers;
   readonly policy: Policy;
@@ -151,7 +151,7 @@ interface Dial {
 
 /** Numbers a node's session calls, and finds the links to their owners. */
 export class SessionRouter implements Disposable {
-  readonly #parts: RouterParts;
+  readonly #deps: SessionRouterDependencies;
   readonly #types = new Map<string, SessionType>();
   readonly #dials = new Map<string, Dial>();
   /** The sequence numbers of unfinished calls. */
@@ -163,13 +163,13 @@ export class SessionRouter implements Disposable {
   #lastSequence = 0;
   #acknowledged = 1;
 
-  constructor(parts: RouterParts) {
-    this.#parts = parts;
+  constructor(deps: SessionRouterDependencies) {
+    this.#deps = deps;
   }
 
   /** See `SessionCall.client`. */
   get client(): string {
-    return this.#client ??= this.#parts.host.randomBytes(12).toBase64();
+    return this.#client ??= this.#deps.host.randomBytes(12).toBase64();
   }
 
   /** The lowest sequence number of an unfinished call. */
@@ -220,7 +220,7 @@ export class SessionRouter implements Disposable {
 
   /** Returns a link to an owner, or else why there is none yet. It dials in the background. */
   link(owner: string, streaming: boolean): PeerLink | string {
-    const { peers, host } = this.#parts;
+    const { peers, host } = this.#deps;
     const use = streaming ? "stream" : "spread";
     const link = peers.link(owner, use);
     if (link?.usable && !(streaming && link.crowded)) return link;
@@ -245,7 +245,7 @@ export class SessionRouter implements Disposable {
 
   /** Returns what is known of a link's peer as a host of a type. */
   hostOn(link: PeerLink, name: string): KnownHost {
-    const { policy, directory, self } = this.#parts;
+    const { policy, directory, self } = this.#deps;
     const revision = policy.revision + directory.revision;
     let hosts = this.#hosts.get(link);
     if (hosts === undefined) this.#hosts.set(link, hosts = new Map());
@@ -264,7 +264,7 @@ export class SessionRouter implements Disposable {
 
   /** True if some node offers this version of a type, or a higher one. */
   isOffered(name: string, version: number): boolean {
-    return this.#parts.directory.serving(name).some((it) => it.version >= version);
+    return this.#deps.directory.serving(name).some((it) => it.version >= version);
   }
 
   /** Fails the calls that are not in flight. */

@@ -1,7 +1,7 @@
 import { AffinityTable } from "@mycnet/protocols/balancing";
 import assert from "node:assert/strict";
 import type { Balancer } from "../../core/contracts/services.ts";
-import { eachSubject } from "../shared/balancing.ts";
+import { perSubjectState } from "../shared/balancing.ts";
 import { RouteRules } from "./route_rules.ts";
 import { cluster, failureOf, FakeNetwork, type FakeNode, server, work } from "./fakes.ts";
 import { CallError } from "../../service.ts";
@@ -178,7 +178,7 @@ Deno.test("all clients have the calls of one affinity on one server, linked to i
   for (const id of ids) if (id !== "s1") network.link("s1", id);
   await network.settle();
   for (const { layer } of clients) {
-    const tables = eachSubject(4, () => new AffinityTable());
+    const tables = perSubjectState(4, () => new AffinityTable());
     const balance: Balancer = {
       id: "affine",
       among: () => "all",

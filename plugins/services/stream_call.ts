@@ -1,6 +1,6 @@
 /** An outgoing call that yields a stream of items. */
 import type { CallError } from "../../core/kit/failure.ts";
-import type { CallArguments, CallParts, CallPlan } from "./attempts.ts";
+import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import { ItemQueue } from "./items.ts";
 import { decodeBody } from "./wire.ts";
 import { OutgoingCall } from "./outgoing_call.ts";
@@ -9,8 +9,8 @@ import { OutgoingCall } from "./outgoing_call.ts";
 export class StreamCall extends OutgoingCall {
   readonly items: ItemQueue<unknown>;
 
-  constructor(parts: CallParts, plan: CallPlan, args: CallArguments, body: Uint8Array) {
-    super(parts, plan, args, body);
+  constructor(deps: CallDependencies, plan: CallPlan, args: CallArguments, body: Uint8Array) {
+    super(deps, plan, args, body);
     this.items = new ItemQueue({
       begin: () => this.begin(),
       consumed: (bytes) => this.exchange?.grant(bytes),

@@ -1,6 +1,6 @@
 /** An outgoing call that resolves to a single response. */
 import type { CallError } from "../../core/kit/failure.ts";
-import { type CallArguments, type CallParts, type CallPlan, takenOver } from "./attempts.ts";
+import { type CallArguments, type CallDependencies, type CallPlan, takenOver } from "./attempts.ts";
 import { decodeBody } from "./wire.ts";
 import { type FirstAttempt, OutgoingCall } from "./outgoing_call.ts";
 
@@ -12,13 +12,13 @@ export class UnaryCall extends OutgoingCall {
 
   /** Starts the call at once. */
   constructor(
-    parts: CallParts,
+    deps: CallDependencies,
     plan: CallPlan,
     args: CallArguments,
     body: Uint8Array,
     first?: FirstAttempt,
   ) {
-    super(parts, plan, args, body, first);
+    super(deps, plan, args, body, first);
     this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;

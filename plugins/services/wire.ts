@@ -140,7 +140,7 @@ function invalid(message: string): CallError {
 }
 
 /** The failure sent instead of a response when too many responses are queued on the link. */
-export const unread: Failure = Object.freeze({
+export const responseQueueFull: Failure = Object.freeze({
   code: "overloaded",
   message: "too many unread responses are queued: read them, or make fewer concurrent calls",
   mayHaveRun: true,

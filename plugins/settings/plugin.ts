@@ -24,7 +24,7 @@ import { checkFormat, type Format } from "../shared/formats.ts";
 import { jsonFields } from "../../core/kit/parsing.ts";
 import { blockCodecNames, loadBlockCodec } from "../shared/block_codecs.ts";
 import { keyPermissions } from "../shared/sealing.ts";
-import { clusterPaths, entriesIn, nodePaths, readIfThere } from "../shared/state_files.ts";
+import { clusterPaths, entriesIn, nodePaths, readTextIfExists } from "../shared/state_files.ts";
 import type { ProfilesConfig } from "../../core/node/config/declaration.ts";
 
 // `mycnet.profiles`: overrides of the link profiles in protocols/negotiation.
@@ -192,7 +192,7 @@ async function readField<T>(
   field: string,
   sound: (value: unknown) => value is T,
 ): Promise<T | undefined> {
-  const text = await readIfThere(path);
+  const text = await readTextIfExists(path);
   if (text === undefined) return undefined;
   const { version, [field]: value } = jsonFields(text);
   checkFormat(format, path, version);
@@ -240,7 +240,7 @@ export function hostId(): string {
 /** Whether a state folder holds a cluster's identity. False without permission to read it. */
 export async function hasKeys(stateDir: string): Promise<boolean> {
   try {
-    return await readIfThere(clusterPaths(stateDir).cluster) !== undefined;
+    return await readTextIfExists(clusterPaths(stateDir).cluster) !== undefined;
   } catch (error) {
     if (error instanceof Deno.errors.NotCapable) return false;
     throw error;

@@ -10,7 +10,7 @@ import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { LruCache } from "./lru_cache.ts";
 
 /** Exponents that ignore every factor. */
-const nothing: Required<Exponents> = {
+const zeroExponents: Required<Exponents> = {
   connections: 0,
   latency: 0,
   load: 0,
@@ -26,7 +26,7 @@ const nothing: Required<Exponents> = {
  * balancer runs.
  */
 export const adaptiveExponents: Exponents = {
-  ...nothing,
+  ...zeroExponents,
   connections: 3,
   latency: 3,
   load: 2,
@@ -60,7 +60,7 @@ export function costPlugin(
     readonly exponents: Partial<Exponents>;
   },
 ): Plugin<Balancer> {
-  const initial = { ...nothing, ...exponents };
+  const initial = { ...zeroExponents, ...exponents };
   const exponent = (key: Exclude<keyof Exponents, "byCapacity">, what: string) =>
     z.number().min(0).max(10).default(initial[key])
       .describe(`Weight of ${what} in a node's cost, as an exponent. 0 ignores it.`);
@@ -95,7 +95,7 @@ export function costPlugin(
  * Returns a lookup of a balancer's per-service state, which is created on first use. Beyond `most`
  * entries all state is cleared, which only resets the balancer's position.
  */
-export function eachSubject<T>(most: number, make: () => T): (subject: string) => T {
+export function perSubjectState<T>(most: number, make: () => T): (subject: string) => T {
   const known = new Map<string, T>();
   return (subject) => {
     let it = known.get(subject);
@@ -109,7 +109,7 @@ export function eachSubject<T>(most: number, make: () => T): (subject: string) =
 /** The period over which a call rate must exceed the limit before calls spill over, in seconds. */
 const hotAfterSeconds = 60;
 /** The maximum number of hot spots that are remembered, so that each is counted once. */
-const mostHot = 10_000;
+const maxHotSpots = 10_000;
 /** Below this load a node has spare capacity, whatever its call rate. */
 const spareBelow = 0.8;
 
@@ -132,7 +132,7 @@ export class HotSpots {
   };
   #detected = 0;
   readonly #hot = new LruCache<true>(() => ({
-    maxEntries: mostHot,
+    maxEntries: maxHotSpots,
     maxAgeMs: hotAfterSeconds * 1000,
   }));
   readonly #nodes: RateLimiter;

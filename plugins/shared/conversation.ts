@@ -62,15 +62,15 @@ export class Conversation implements Disposable {
    * Receives the next frame's payload. Rejects with `link_lost` or `refused` once the connection
    * has ended.
    */
-  async hear(): Promise<Uint8Array> {
+  async receive(): Promise<Uint8Array> {
     const payload = await Promise.race([this.#next.promise, this.#over.promise]);
     this.#next = Promise.withResolvers();
     this.#waits = true;
     return payload;
   }
 
-  /** Sends a frame, and resolves when it is written. Rejects like {@linkcode hear}. */
-  async say(frame: Uint8Array): Promise<void> {
+  /** Sends a frame, and resolves when it is written. Rejects like {@linkcode receive}. */
+  async send(frame: Uint8Array): Promise<void> {
     const written = new Promise<void>((resolve) => this.#connection.write(frame, resolve));
     await Promise.race([written, this.#over.promise]);
   }

@@ -8,7 +8,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../core/kit/address.ts";
-import { isShort } from "./listening.ts";
+import { isResourceExhausted } from "./listening.ts";
 
 /** The address and limits of an attempt. */
 export interface AttemptOptions {
@@ -91,7 +91,7 @@ export function attempt<T>(
 function asDialError(error: unknown, address: string): MycnetError {
   if (dialCodes.includes(codeOf(error)) && error instanceof Error) return error as MycnetError;
   const why = textOf(error);
-  if (isShort(error)) {
+  if (isResourceExhausted(error)) {
     // A local problem, so the error must not make callers avoid the peer.
     const message =
       `cannot dial ${address} because this process or machine is out of resources: ${why}. ` +

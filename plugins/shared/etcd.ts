@@ -186,7 +186,7 @@ export class EtcdClient {
           return this.#call(method, body, signal, ms);
         });
       } catch (error) {
-        const goesOn = isWrite ? neverConnected(error) : isOfMember(error);
+        const goesOn = isWrite ? neverConnected(error) : isMemberFailure(error);
         if (others === 0 || signal.aborted || !goesOn) throw error;
       }
     }
@@ -400,7 +400,7 @@ export class EtcdClient {
 
   /** Fails over to the next member if the current member caused the error, and rethrows it. */
   #failed(endpoint: string, error: unknown, signal: AbortSignal): never {
-    if (signal.aborted || !isOfMember(error) || endpoint !== this.endpoint) throw error;
+    if (signal.aborted || !isMemberFailure(error) || endpoint !== this.endpoint) throw error;
     this.#at++;
     if (endpoint !== this.endpoint) { for (const watch of this.#watches) watch.abort(); }
     throw error;
@@ -408,7 +408,7 @@ export class EtcdClient {
 }
 
 /** True if an error is specific to one member, so that another might succeed. */
-const isOfMember = (error: unknown) =>
+const isMemberFailure = (error: unknown) =>
   error instanceof EtcdError ? error.status === 14 : codeOf(error) !== "too_large";
 
 const lost = (endpoint: string) =>
@@ -453,7 +453,9 @@ export class EtcdMirror {
   /** Calls `told` whenever etcd has confirmed or changed the copy, until the signal aborts. */
   async follow(told: () => void, signal: AbortSignal): Promise<void> {
     while (true) {
-      if (this.#revision === undefined || !await this.#stands(signal)) await this.#list(signal);
+      if (this.#revision === undefined || !await this.#matchesStore(signal)) {
+        await this.#list(signal);
+      }
       told();
       const request = { ...this.#range, start_revision: `${this.#revision! + 1}` };
       for await (
@@ -482,7 +484,7 @@ export class EtcdMirror {
    * True if the copy matches the store at the copy's revision. The store may have been replaced
    * since.
    */
-  async #stands(signal: AbortSignal): Promise<boolean> {
+  async #matchesStore(signal: AbortSignal): Promise<boolean> {
     const latest = [...this.entries.values()].reduce<EtcdEntry | undefined>(
       (a, b) => a !== undefined && a.revision > b.revision ? a : b,
       undefined,

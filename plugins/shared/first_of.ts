@@ -4,15 +4,15 @@ import type { Host } from "../../core/kernel/host.ts";
 /** Options of {@linkcode firstOf}. */
 interface FirstOfOptions<W, R> {
   readonly host: Pick<Host, "after" | "now">;
-  readonly ways: readonly W[];
+  readonly paths: readonly W[];
   /** The timeout for all attempts together, in ms. */
   readonly timeoutMs: number;
   /** The minimum timeout of one attempt, in ms. */
-  readonly leastMs: number;
+  readonly minTimeoutMs: number;
   /** The longest wait for an attempt before the next starts in parallel, in ms. */
-  readonly patienceMs: number;
+  readonly attemptDelayMs: number;
   /** Makes one attempt with a timeout. */
-  try(way: W, timeoutMs: number): Promise<R>;
+  try(path: W, timeoutMs: number): Promise<R>;
   /** True for a failure that would be the same on every path. */
   final(error: unknown): boolean;
   /** Returns the more informative of two failures. `next` is the later one. */
@@ -27,10 +27,10 @@ interface FirstOfOptions<W, R> {
  * flight are not cancelled when another succeeds.
  */
 export function firstOf<W, R>(options: FirstOfOptions<W, R>): Promise<R> {
-  const { host, ways, timeoutMs, leastMs, patienceMs } = options;
+  const { host, paths, timeoutMs, minTimeoutMs, attemptDelayMs } = options;
   const { promise, resolve, reject } = Promise.withResolvers<R>();
   const untilMs = host.now() + timeoutMs;
-  const stepMs = Math.min(patienceMs, timeoutMs / Math.max(1, ways.length));
+  const stepMs = Math.min(attemptDelayMs, timeoutMs / Math.max(1, paths.length));
   let next = 0;
   let running = 0;
   let over = false;
@@ -44,25 +44,28 @@ export function firstOf<W, R>(options: FirstOfOptions<W, R>): Promise<R> {
     timer?.[Symbol.dispose]();
     timer = undefined;
     if (over) return;
-    if (next >= ways.length) {
+    if (next >= paths.length) {
       if (running > 0) return;
       end();
       return reject(failure);
     }
-    const way = ways[next++]!;
+    const path = paths[next++]!;
     running++;
-    options.try(way, Math.max(Math.min(leastMs, timeoutMs), untilMs - host.now())).then((it) => {
-      end();
-      resolve(it);
-    }, (error) => {
-      running--;
-      failure = failure === undefined ? error : options.worse(failure, error);
-      if (!over && options.final(error)) {
+    options.try(path, Math.max(Math.min(minTimeoutMs, timeoutMs), untilMs - host.now())).then(
+      (it) => {
         end();
-        reject(failure);
-      } else advance();
-    });
-    if (next < ways.length) timer = host.after(stepMs, advance);
+        resolve(it);
+      },
+      (error) => {
+        running--;
+        failure = failure === undefined ? error : options.worse(failure, error);
+        if (!over && options.final(error)) {
+          end();
+          reject(failure);
+        } else advance();
+      },
+    );
+    if (next < paths.length) timer = host.after(stepMs, advance);
   };
   advance();
   return promise;

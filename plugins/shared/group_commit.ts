@@ -10,7 +10,7 @@ import type { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 
 /** A commit that takes longer than this is followed by a pause, in ms. */
-const quickMs = 2;
+const slowCommitMs = 2;
 /** The pause after a slow commit, as a multiple of its duration. */
 const pauseFactor = 3;
 
@@ -88,7 +88,7 @@ export class GroupCommit implements Disposable {
     }
     if (later === undefined) {
       const tookMs = this.#host.now() - startMs;
-      this.#quietUntilMs = tookMs < quickMs ? -Infinity : startMs + tookMs * (1 + pauseFactor);
+      this.#quietUntilMs = tookMs < slowCommitMs ? -Infinity : startMs + tookMs * (1 + pauseFactor);
       return this.end(failure);
     }
     const writers = this.#close();

@@ -52,7 +52,7 @@ export interface TlsFiles {
 }
 
 /** The location of a secret: a file or an environment variable. */
-export interface SecretPlace {
+export interface SecretSource {
   /** The names of the two configuration fields, for errors. */
   readonly fields: readonly [path: string, env: string];
   readonly path: string | undefined;
@@ -66,7 +66,7 @@ export interface SecretPlace {
  * naming the field.
  */
 export async function readSecret(
-  { fields: [pathField, envField], path, env, baseDir }: SecretPlace,
+  { fields: [pathField, envField], path, env, baseDir }: SecretSource,
 ): Promise<string | undefined> {
   if (env !== undefined) {
     const value = readEnv(env)?.trim();
@@ -116,7 +116,7 @@ export function httpPermissions(
 }
 
 /** An HTTP request. */
-export interface HttpQuestion {
+export interface JsonRequest {
   readonly url: string;
   readonly method: "GET" | "POST" | "PUT";
   readonly headers?: Readonly<Record<string, string>>;
@@ -128,7 +128,7 @@ export interface HttpQuestion {
 }
 
 /** An HTTP response. */
-export interface HttpAnswer {
+export interface JsonResponse {
   readonly status: number;
   readonly headers: Headers;
   /** The body parsed as JSON, or its text if it is not JSON. */
@@ -208,7 +208,7 @@ export class HttpClient implements Disposable {
    * Sends a request and reads the whole response. @throws `timeout`, `unavailable`, or the signal's
    * reason.
    */
-  async ask(question: HttpQuestion): Promise<HttpAnswer> {
+  async ask(question: JsonRequest): Promise<JsonResponse> {
     const { url, timeoutMs: ms, signal } = question;
     return await within(
       { host: this.#host, ms, what: new URL(url).origin, signal },
@@ -222,8 +222,8 @@ export class HttpClient implements Disposable {
    * @param refusal makes the error for a status other than 2xx. Without it, that body is streamed.
    */
   async *lines(
-    question: HttpQuestion,
-    refusal?: (answer: HttpAnswer) => Error,
+    question: JsonRequest,
+    refusal?: (answer: JsonResponse) => Error,
   ): AsyncGenerator<unknown> {
     const { url, timeoutMs: ms, signal } = question;
     const end = new AbortController();
@@ -263,7 +263,7 @@ export class HttpClient implements Disposable {
     }
   }
 
-  async #fetch({ url, method, headers, body }: HttpQuestion, signal: AbortSignal) {
+  async #fetch({ url, method, headers, body }: JsonRequest, signal: AbortSignal) {
     try {
       return await fetch(url, {
         method,
@@ -305,7 +305,7 @@ export class HttpClient implements Disposable {
   }
 }
 
-async function answerOf(response: Response): Promise<HttpAnswer> {
+async function answerOf(response: Response): Promise<JsonResponse> {
   let text = "";
   for await (const part of textParts(response, maxAnswerBytes)) text += part;
   return { status: response.status, headers: response.headers, body: jsonOr(text, text) };

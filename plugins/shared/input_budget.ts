@@ -32,7 +32,7 @@ const roundMs = 20;
  */
 const socketTurns = 61;
 /** The maximum pause between rounds if other work fills those turns, in ms. */
-const restMs = 20;
+const maxYieldMs = 20;
 /**
  * The most messages between two clock reads, which cost 100 ns or more. The stride grows only while
  * it takes less than `shortMs`.
@@ -50,9 +50,9 @@ export interface InputReader {
 }
 
 /** Yields to the event loop long enough for due timers and ready sockets to be served. */
-export async function rest(host: Pick<Host, "now" | "barrier">): Promise<void> {
+export async function yieldToEventLoop(host: Pick<Host, "now" | "barrier">): Promise<void> {
   const sinceMs = host.now();
-  for (let turn = 0; turn < socketTurns && host.now() - sinceMs < restMs; turn++) {
+  for (let turn = 0; turn < socketTurns && host.now() - sinceMs < maxYieldMs; turn++) {
     await host.barrier();
   }
 }
@@ -65,7 +65,7 @@ export class InputBudget {
   #round = 0;
   #spentMs = 0;
   #endedMs = 0;
-  #resting = false;
+  #isServing = false;
 
   constructor(host: Pick<Host, "now" | "barrier">) {
     this.#host = host;
@@ -101,7 +101,7 @@ export class InputBudget {
 
   /** False once the round's total budget is spent. Time spent on other work since is credited. */
   #admits(nowMs: number): boolean {
-    if (this.#resting) return this.#spentMs < roundMs;
+    if (this.#isServing) return this.#spentMs < roundMs;
     this.#spentMs -= nowMs - this.#endedMs;
     this.#endedMs = nowMs;
     if (this.#spentMs <= 0) this.#next();
@@ -115,13 +115,13 @@ export class InputBudget {
 
   #wait(input: PeerInput): void {
     this.#waiting.add(input);
-    if (!this.#resting) void this.#serve();
+    if (!this.#isServing) void this.#serve();
   }
 
   async #serve(): Promise<void> {
-    this.#resting = true;
+    this.#isServing = true;
     while (this.#waiting.size > 0) {
-      await rest(this.#host);
+      await yieldToEventLoop(this.#host);
       this.#next();
       for (const input of [...this.#waiting].sort((a, b) => a.recentMs - b.recentMs)) {
         if (this.#spentMs >= roundMs) break;
@@ -129,7 +129,7 @@ export class InputBudget {
         input.readOn();
       }
     }
-    this.#resting = false;
+    this.#isServing = false;
     this.#endedMs = this.#host.now();
   }
 }
@@ -154,9 +154,9 @@ export class PeerInput {
   #spentMs = 0;
   #recentMs = 0;
   #beganMs = 0;
-  #lookedMs = 0;
+  #clockReadMs = 0;
   #stride = 1;
-  #unseen = 1;
+  #untilClockRead = 1;
 
   constructor(host: Pick<Host, "now">, rounds: Rounds) {
     this.#host = host;
@@ -165,7 +165,7 @@ export class PeerInput {
 
   /** The peer's recent usage, in ms. It decays by half with each round. */
   get recentMs(): number {
-    this.#follow();
+    this.#decay();
     return this.#recentMs + this.#spentMs;
   }
 
@@ -175,7 +175,7 @@ export class PeerInput {
    */
   begin(nowMs: number): boolean {
     const admitted = this.#rounds.admits(nowMs);
-    this.#follow();
+    this.#decay();
     if (!admitted || this.#spentMs >= peerMs) return false;
     this.#start(nowMs);
     return true;
@@ -185,17 +185,17 @@ export class PeerInput {
    * Call between messages. Returns true if the budget is spent: buffer the rest and call `wait`.
    */
   enough(): boolean {
-    if (--this.#unseen > 0) return false;
+    if (--this.#untilClockRead > 0) return false;
     const nowMs = this.#host.now();
-    const short = nowMs - this.#lookedMs < shortMs;
-    this.#lookedMs = nowMs;
-    this.#unseen = this.#stride = short ? Math.min(longestStride, 2 * this.#stride) : 1;
+    const short = nowMs - this.#clockReadMs < shortMs;
+    this.#clockReadMs = nowMs;
+    this.#untilClockRead = this.#stride = short ? Math.min(longestStride, 2 * this.#stride) : 1;
     return this.#spentMs + nowMs - this.#beganMs >= peerMs;
   }
 
   /** Marks the current message as expensive, so that the clock is read after it. */
   heavy(): void {
-    this.#unseen = this.#stride = 1;
+    this.#untilClockRead = this.#stride = 1;
   }
 
   /** Ends the handling that `begin` started, and charges its time. */
@@ -214,7 +214,7 @@ export class PeerInput {
 
   /** Called by the budget: resumes the waiting readers while time remains. */
   readOn(): void {
-    this.#follow();
+    this.#decay();
     for (const reader of this.#readers) {
       if (this.#spentMs >= peerMs) return this.#rounds.wait(this);
       this.#readers.delete(reader);
@@ -231,10 +231,10 @@ export class PeerInput {
   }
 
   #start(nowMs: number): void {
-    this.#beganMs = this.#lookedMs = nowMs;
+    this.#beganMs = this.#clockReadMs = nowMs;
   }
 
-  #follow(): void {
+  #decay(): void {
     const passed = this.#rounds.round() - this.#round;
     if (passed === 0) return;
     this.#recentMs = (this.#recentMs + this.#spentMs) / 2 ** passed;

@@ -52,7 +52,7 @@ const transient: ReadonlySet<string> = new Set([
 /** The idempotency cache of one layer of a node. */
 export class KeyedRequests {
   /** By caller, least recently swept first. */
-  readonly #callers = new Map<string, Results>();
+  readonly #callers = new Map<string, ResultCache>();
   readonly #totals: Totals = { entries: 0, bytes: 0 };
   /** Read at each use. A layer that inherits the cache after a reload replaces it with its own. */
   limits: () => ResultLimits;
@@ -64,15 +64,15 @@ export class KeyedRequests {
    * @param headOf decodes a failure. Default: the encoding used between nodes.
    */
   constructor(
-    parts: {
+    deps: {
       readonly now: () => number;
       readonly limits?: () => ResultLimits;
       readonly headOf?: (failure: Uint8Array) => FailureHead;
     },
   ) {
-    this.#now = () => parts.now();
-    this.#headOf = parts.headOf ?? decodeFailure;
-    this.limits = parts.limits ?? (() => defaultResultLimits);
+    this.#now = () => deps.now();
+    this.#headOf = deps.headOf ?? decodeFailure;
+    this.limits = deps.limits ?? (() => defaultResultLimits);
   }
 
   /** Keys remembered. */
@@ -112,11 +112,11 @@ export class KeyedRequests {
     return request;
   }
 
-  #resultsOf(caller: string): Results {
-    this.#forgetAbsent();
+  #resultsOf(caller: string): ResultCache {
+    this.#sweepCallers();
     let results = this.#callers.get(caller);
     if (results === undefined) {
-      const made: Results = results = new Results(() => {
+      const made: ResultCache = results = new ResultCache(() => {
         const { maxEntries, maxBytes, maxAgeMs } = this.limits();
         return {
           maxEntries: Math.floor(fairShare(2 * maxEntries, this.#totals.entries - made.size)),
@@ -133,7 +133,7 @@ export class KeyedRequests {
    * Expires the entries of up to two callers, round robin, so that departed callers leave nothing
    * behind.
    */
-  #forgetAbsent(): void {
+  #sweepCallers(): void {
     const now = this.#now();
     for (const [caller, results] of [...this.#callers.entries().take(2)]) {
       results.forgetOld(now);
@@ -155,7 +155,7 @@ export class KeyedRequest {
   /** Set if the key cannot be accepted. */
   refusal: Refusal | undefined;
   readonly #claim: Claim;
-  readonly #results: Results;
+  readonly #results: ResultCache;
   readonly #now: () => number;
   readonly #headOf: (failure: Uint8Array) => FailureHead;
   /** Present on a repeat that arrived while the first request was running. */
@@ -165,7 +165,7 @@ export class KeyedRequest {
   constructor(
     subject: string,
     claim: Claim,
-    results: Results,
+    results: ResultCache,
     now: () => number,
     headOf: (failure: Uint8Array) => FailureHead,
   ) {
@@ -196,7 +196,7 @@ export class KeyedRequest {
     if (this.#claim.kind === "done") return this.#claim.outcome;
     if (this.#pending === undefined) return this.refusal!;
     context.signal.addEventListener("abort", () => this.release());
-    return this.#pending.promise.then((outcome) => outcome ?? cameToNothing(this.subject));
+    return this.#pending.promise.then((outcome) => outcome ?? abandonedRefusal(this.subject));
   }
 
   /** Ends the request. A first one that recorded nothing frees its key; a repeat stops waiting. */
@@ -222,7 +222,7 @@ export function checkIdempotencyKey(key: unknown): void {
 }
 
 /** Returns the refusal for a repeated request whose first request was abandoned. */
-export function cameToNothing(subject: string): Refusal {
+export function abandonedRefusal(subject: string): Refusal {
   return {
     code: "unavailable",
     message: `the first request to ${subject} with this idempotency key was abandoned; retry`,
@@ -234,7 +234,7 @@ function utf8Length(text: string): number {
   return new TextEncoder().encode(text).length;
 }
 
-/** Bounds of {@linkcode Results}. */
+/** Bounds of {@linkcode ResultCache}. */
 export interface ResultLimits {
   /** The maximum number of keys, including those in flight. */
   readonly maxEntries: number;
@@ -308,7 +308,7 @@ type Claim =
  *
  * Times are monotonic milliseconds.
  */
-export class Results {
+export class ResultCache {
   readonly #limits: () => ResultLimits;
   readonly #running = new Map<string, KeyedEntry>();
   /** Done or gone; the least recently used first. */
@@ -379,16 +379,16 @@ export class Results {
     this.#use(entry, nowMs);
     for (const oldest of this.#kept) {
       if (this.#bytes <= maxBytes) break;
-      this.#letGo(oldest);
+      this.#evictResult(oldest);
     }
-    this.#tell(entry, outcome);
+    this.#notify(entry, outcome);
   }
 
   /** Removes a running entry without a result, so that a repeat is a new request. */
   drop(entry: KeyedEntry): void {
     if (!this.#running.delete(entry.id)) return;
     this.#totals.entries--;
-    this.#tell(entry, undefined);
+    this.#notify(entry, undefined);
   }
 
   /** Removes the expired entries. */
@@ -400,7 +400,7 @@ export class Results {
     }
   }
 
-  #tell(entry: KeyedEntry, outcome: Outcome | undefined): void {
+  #notify(entry: KeyedEntry, outcome: Outcome | undefined): void {
     for (const told of entry.waiting) told(outcome);
     entry.waiting.clear();
   }
@@ -414,7 +414,7 @@ export class Results {
     this.#kept.add(entry);
   }
 
-  #letGo(entry: KeyedEntry): void {
+  #evictResult(entry: KeyedEntry): void {
     if (!this.#kept.delete(entry)) return;
     this.#bytes -= entry.outcome!.body.length;
     this.#totals.bytes -= entry.outcome!.body.length;
@@ -422,7 +422,7 @@ export class Results {
   }
 
   #forget(entry: KeyedEntry): void {
-    this.#letGo(entry);
+    this.#evictResult(entry);
     if (this.#settled.delete(entry.id)) this.#totals.entries--;
   }
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { inputBytes, type KeyedEntry, KeyedRequests, type Outcome, Results } from "./keyed.ts";
+import { inputBytes, type KeyedEntry, KeyedRequests, type Outcome, ResultCache } from "./keyed.ts";
 
 function make(maxAgeMs = 1000) {
   const clock = { now: 0 };
@@ -40,14 +40,14 @@ Deno.test("callers that are gone leave nothing once their answers are old", () =
 const limits = { maxEntries: 3, maxBytes: 10, maxAgeMs: 100 };
 const answer = (text: string): Outcome => ({ ok: true, body: new TextEncoder().encode(text) });
 
-function first(results: Results, id: string, nowMs = 0): KeyedEntry {
+function first(results: ResultCache, id: string, nowMs = 0): KeyedEntry {
   const claim = results.claim(id, "d", nowMs);
   assert.equal(claim.kind, "first");
   return (claim as { entry: KeyedEntry }).entry;
 }
 
 Deno.test("a repeat joins what is under way and is told when it is done", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   const entry = first(results, "a");
   const told: unknown[] = [];
   for (let i = 0; i < 2; i++) {
@@ -62,7 +62,7 @@ Deno.test("a repeat joins what is under way and is told when it is done", () => 
 });
 
 Deno.test("what is dropped tells whoever waits, and the next one is the first again", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   const entry = first(results, "a");
   const told: unknown[] = [];
   entry.waiting.add((it) => told.push(it));
@@ -73,7 +73,7 @@ Deno.test("what is dropped tells whoever waits, and the next one is the first ag
 });
 
 Deno.test("the same key with another input is told apart, under way and done", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   const entry = first(results, "a");
   assert.equal(results.claim("a", "other", 0).kind, "differs");
   results.keep(entry, answer(""), 0);
@@ -81,7 +81,7 @@ Deno.test("the same key with another input is told apart, under way and done", (
 });
 
 Deno.test("an answer too large to keep, or pushed out by others, is remembered as gone", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   results.keep(first(results, "large"), answer("12345678901"), 0);
   assert.deepEqual(results.claim("large", "d", 0), { kind: "gone" });
   results.keep(first(results, "a"), answer("123456"), 0);
@@ -92,7 +92,7 @@ Deno.test("an answer too large to keep, or pushed out by others, is remembered a
 });
 
 Deno.test("beyond their number the least recently used are forgotten, never those under way", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   results.keep(first(results, "a"), answer("a"), 0);
   results.keep(first(results, "b"), answer("b"), 0);
   const running = first(results, "c");
@@ -107,7 +107,7 @@ Deno.test("beyond their number the least recently used are forgotten, never thos
 });
 
 Deno.test("a result is kept for its time after it was last asked for", () => {
-  const results = new Results(() => limits);
+  const results = new ResultCache(() => limits);
   results.keep(first(results, "a"), answer("a"), 0);
   assert.equal(results.claim("a", "d", 99).kind, "done");
   assert.equal(results.claim("a", "d", 198).kind, "done");
@@ -156,7 +156,7 @@ Deno.test("whatever is claimed, kept and dropped, the memory does what its model
   });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
-      const results = new Results(() => limits);
+      const results = new ResultCache(() => limits);
       const model = new Model();
       const running = new Map<string, KeyedEntry>();
       let now = 0;

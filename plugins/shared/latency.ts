@@ -64,7 +64,7 @@ export class RecentDurations {
 
   /** Records a duration `times` times, at the monotonic time `nowMs`. */
   record(ms: number, nowMs: number, times: number): void {
-    if (nowMs >= this.#windowEndMs) this.#turn(nowMs);
+    if (nowMs >= this.#windowEndMs) this.#rotate(nowMs);
     this.#recent.record(ms, times);
   }
 
@@ -73,7 +73,7 @@ export class RecentDurations {
    * recently.
    */
   percentilesMs(shares: readonly number[], nowMs: number): (number | undefined)[] {
-    if (nowMs >= this.#windowEndMs) this.#turn(nowMs);
+    if (nowMs >= this.#windowEndMs) this.#rotate(nowMs);
     const both = new Histogram();
     both.add(this.#before);
     both.add(this.#recent);
@@ -81,7 +81,7 @@ export class RecentDurations {
   }
 
   /** Rotates the windows. */
-  #turn(nowMs: number): void {
+  #rotate(nowMs: number): void {
     const oldest = this.#before;
     this.#before = this.#recent;
     this.#recent = oldest;

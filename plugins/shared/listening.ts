@@ -8,7 +8,7 @@
  * log cannot fill the disk.
  *
  * Other users of the exhausted resource matter more than unauthenticated clients. Every listener of
- * the node is therefore notified (`shortage`), and closes half of its pending handshakes.
+ * the node is therefore notified (`resourcesExhausted`), and closes half of its pending handshakes.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
@@ -22,24 +22,24 @@ import { backoffMs } from "../../core/kit/time.ts";
  * Emitted when a listener cannot accept connections. Subscribers close some unauthenticated
  * connections.
  */
-export const shortage: Topic<void> = topic("net.shortage");
+export const resourcesExhausted: Topic<void> = topic("net.shortage");
 
 const remedy = "; raise the open file limit (ulimit -n, or LimitNOFILE in systemd)";
 
 /** The backoff between attempts to accept. */
 const backoff = { initial: 50, cap: 1000, least: 1 };
 /** The minimum interval between log lines, in ms. */
-const quietMs = 60_000;
+const logIntervalMs = 60_000;
 /**
  * Added to a wait before a listener counts as healthy again, to allow for a busy process, in ms.
  */
 const slackMs = 1500;
 
 /** Handles a listener's accept errors with backoff, health reports and logging. */
-export class Reception {
+export class AcceptBackoff {
   readonly #host: Host;
   readonly #address: () => string;
-  #trouble = "";
+  #lastError = "";
   #untilMs = -Infinity;
   #failures = 0;
   #loggedMs = -Infinity;
@@ -48,13 +48,13 @@ export class Reception {
   constructor(host: Host, address: () => string) {
     this.#host = host;
     this.#address = address;
-    prepareForShortage();
+    prepareForExhaustion();
   }
 
   /** Degraded while connections cannot be accepted. */
   health(): HealthReport {
     if (this.#host.now() >= this.#untilMs) return { status: "healthy" };
-    return { status: "degraded", reason: `cannot accept connections: ${this.#trouble}` };
+    return { status: "degraded", reason: `cannot accept connections: ${this.#lastError}` };
   }
 
   /** Records an accept error, and returns the delay before the next attempt, in ms. */
@@ -63,16 +63,16 @@ export class Reception {
     if (now >= this.#untilMs) this.#failures = 0;
     const waitMs = backoffMs(backoff, this.#failures++, 0);
     this.#untilMs = now + waitMs + slackMs;
-    this.#trouble = textOf(error) +
-      (isWithoutDescriptor(error) ? remedy : "");
-    if (now - this.#loggedMs >= quietMs) {
+    this.#lastError = textOf(error) +
+      (isOutOfDescriptors(error) ? remedy : "");
+    if (now - this.#loggedMs >= logIntervalMs) {
       this.#loggedMs = now;
       this.#host.log.warn("Failed to accept connections; retrying.", {
         address: this.#address(),
         ...errorFields(error),
       });
     }
-    this.#host.emit(shortage, undefined);
+    this.#host.emit(resourcesExhausted, undefined);
     return waitMs;
   }
 
@@ -101,14 +101,14 @@ export class Reception {
 /**
  * True for an error caused by the process or machine running out of descriptors, memory or buffers.
  */
-export function isShort(error: unknown): boolean {
-  return shortages.has(codeOf(error) ?? "") || isWithoutDescriptor(error);
+export function isResourceExhausted(error: unknown): boolean {
+  return exhaustionCodes.has(codeOf(error) ?? "") || isOutOfDescriptors(error);
 }
 
-const shortages: ReadonlySet<string> = new Set(["EMFILE", "ENFILE", "ENOBUFS", "ENOMEM"]);
+const exhaustionCodes: ReadonlySet<string> = new Set(["EMFILE", "ENFILE", "ENOBUFS", "ENOMEM"]);
 
 /** Also matches the message, because errors of Deno.serve have no code. */
-function isWithoutDescriptor(error: unknown): boolean {
+function isOutOfDescriptors(error: unknown): boolean {
   return ["EMFILE", "ENFILE"].includes(codeOf(error) ?? "") ||
     /too many open files/i.test(textOf(error));
 }
@@ -153,14 +153,14 @@ export const maxHeldConnections = 128;
  */
 export class AcceptQueue implements Disposable {
   readonly #host: Host;
-  readonly #held = new Map<Connection, Newcomer>();
-  readonly #newcomers: Newcomers;
+  readonly #held = new Map<Connection, PendingHandshake>();
+  readonly #pending: PendingHandshakes;
   #handler: ((connection: Connection) => void) | undefined;
   #disposed = false;
 
   constructor(host: Host) {
     this.#host = host;
-    this.#newcomers = new Newcomers(host, () => maxHeldConnections);
+    this.#pending = new PendingHandshakes(host, () => maxHeldConnections);
   }
 
   /** The number of held connections. */
@@ -172,15 +172,15 @@ export class AcceptQueue implements Disposable {
   push(connection: Connection): void {
     if (this.#disposed) connection.destroy();
     else if (this.#handler === undefined) this.#hold(connection);
-    else this.#hand(connection, this.#handler);
+    else this.#deliver(connection, this.#handler);
   }
 
   /** Drops a held connection that is gone. */
   forget(connection: Connection): void {
-    const newcomer = this.#held.get(connection);
-    if (newcomer === undefined) return;
+    const handshake = this.#held.get(connection);
+    if (handshake === undefined) return;
     this.#held.delete(connection);
-    this.#newcomers.delete(newcomer);
+    this.#pending.delete(handshake);
   }
 
   /**
@@ -197,7 +197,7 @@ export class AcceptQueue implements Disposable {
     this.#handler = handler;
     for (const connection of [...this.#held.keys()]) {
       this.forget(connection);
-      this.#hand(connection, handler);
+      this.#deliver(connection, handler);
     }
     return {
       [Symbol.dispose]: () => {
@@ -209,12 +209,12 @@ export class AcceptQueue implements Disposable {
   /** Destroys the held connections, and all that are pushed later. */
   [Symbol.dispose](): void {
     this.#disposed = true;
-    this.#newcomers[Symbol.dispose]();
+    this.#pending[Symbol.dispose]();
     this.#handler = undefined;
   }
 
   #hold(connection: Connection): void {
-    const newcomer: Newcomer = {
+    const handshake: PendingHandshake = {
       from: holderOf(connection),
       progress: () => 0, // Nothing is read from a held connection.
       leave: () => {
@@ -222,11 +222,11 @@ export class AcceptQueue implements Disposable {
         connection.destroy();
       },
     };
-    this.#held.set(connection, newcomer);
-    this.#newcomers.enter(newcomer);
+    this.#held.set(connection, handshake);
+    this.#pending.enter(handshake);
   }
 
-  #hand(connection: Connection, handler: (connection: Connection) => void): void {
+  #deliver(connection: Connection, handler: (connection: Connection) => void): void {
     try {
       handler(connection);
     } catch (error) {
@@ -253,22 +253,22 @@ export class AcceptQueue implements Disposable {
 // is delayed briefly, during which the count may reach twice the limit.
 
 /** How long new connections have to send something before eviction, in ms. */
-const momentMs = 50;
+const evictionDelayMs = 50;
 /** How long a connection counts as making progress after it sent something, in ms. */
-const movingMs = 1000;
+const progressWindowMs = 1000;
 
 /**
  * Deno 2.9 panics if an error's stack is read while no descriptor is left: it cannot open the cached
  * source map and parses the module again, and a thread's first parse opens /proc/self/maps. So that
  * first parse is done before any stranger can connect. An executable carries its maps in itself.
  */
-function prepareForShortage(): void {
+function prepareForExhaustion(): void {
   if (Deno.build.standalone) return;
   process.getBuiltinModule("node:module").stripTypeScriptTypes("if (true) {}");
 }
 
 /** A connection that has not authenticated yet. */
-export interface Newcomer {
+export interface PendingHandshake {
   /** The owner of its slot: a network address, or the name in a certificate. */
   readonly from: string;
   /** The amount received so far, in any increasing measure. */
@@ -277,87 +277,87 @@ export interface Newcomer {
   leave(): void;
 }
 
-interface Place {
-  readonly newcomer: Newcomer;
+interface HandshakeSlot {
+  readonly handshake: PendingHandshake;
   progress: number;
   /** When progress was last seen. */
   movedAtMs: number;
 }
 
 /** A bounded set of unauthenticated connections, which evicts the slowest. */
-export class Newcomers implements Disposable {
+export class PendingHandshakes implements Disposable {
   readonly #host: Pick<Host, "now" | "after" | "barrier">;
-  readonly #most: () => number;
-  readonly #places = new Map<Newcomer, Place>();
-  #deciding: Timer | undefined;
+  readonly #limit: () => number;
+  readonly #slots = new Map<PendingHandshake, HandshakeSlot>();
+  #evictionTimer: Timer | undefined;
 
   /** @param most the limit, which may be exceeded briefly. It is read at each use. */
   constructor(host: Pick<Host, "now" | "after" | "barrier">, most: () => number) {
     this.#host = host;
-    this.#most = most;
+    this.#limit = most;
   }
 
   get size(): number {
-    return this.#places.size;
+    return this.#slots.size;
   }
 
   /** Adds a new connection. */
-  enter(newcomer: Newcomer): void {
-    this.#places.set(newcomer, { newcomer, progress: 0, movedAtMs: this.#host.now() });
-    if (this.#places.size > 2 * this.#most()) this.thin(this.#most());
-    else if (this.#places.size > this.#most()) this.#decideSoon();
+  enter(handshake: PendingHandshake): void {
+    this.#slots.set(handshake, { handshake, progress: 0, movedAtMs: this.#host.now() });
+    if (this.#slots.size > 2 * this.#limit()) this.evictTo(this.#limit());
+    else if (this.#slots.size > this.#limit()) this.#scheduleEviction();
   }
 
   /**
    * Removes a connection that has authenticated or closed. Returns false if it was already evicted.
    */
-  delete(newcomer: Newcomer): boolean {
-    return this.#places.delete(newcomer);
+  delete(handshake: PendingHandshake): boolean {
+    return this.#slots.delete(handshake);
   }
 
   /** Evicts connections until at most `most` remain. */
-  thin(most: number): void {
-    const excess = this.#places.size - most;
+  evictTo(most: number): void {
+    const excess = this.#slots.size - most;
     if (excess <= 0) return;
-    for (const { newcomer } of this.#slowest().slice(0, excess)) {
-      this.#places.delete(newcomer);
-      newcomer.leave();
+    for (const { handshake } of this.#evictionOrder().slice(0, excess)) {
+      this.#slots.delete(handshake);
+      handshake.leave();
     }
   }
 
   /** Evicts all connections. */
   [Symbol.dispose](): void {
-    this.#deciding?.[Symbol.dispose]();
-    this.thin(0);
+    this.#evictionTimer?.[Symbol.dispose]();
+    this.evictTo(0);
   }
 
-  #decideSoon(): void {
-    this.#deciding ??= this.#host.after(momentMs, () => {
+  #scheduleEviction(): void {
+    this.#evictionTimer ??= this.#host.after(evictionDelayMs, () => {
       // Read pending input first, however busy this process was.
       this.#host.barrier().then(() => {
-        this.#deciding = undefined;
-        this.thin(this.#most());
+        this.#evictionTimer = undefined;
+        this.evictTo(this.#limit());
       });
     });
   }
 
   /** Returns all connections in eviction order. */
-  #slowest(): Place[] {
+  #evictionOrder(): HandshakeSlot[] {
     const now = this.#host.now();
     const held = new Map<string, number>();
-    const ranked: { place: Place; isMoving: boolean; rank: number }[] = [];
-    for (const place of this.#places.values()) {
-      const progress = place.newcomer.progress();
+    const ranked: { place: HandshakeSlot; isMoving: boolean; rank: number }[] = [];
+    for (const place of this.#slots.values()) {
+      const progress = place.handshake.progress();
       if (progress === place.progress) continue;
       place.progress = progress;
       place.movedAtMs = now;
     }
-    const latestFirst = [...this.#places.values()].reverse().sort((a, b) =>
+    const latestFirst = [...this.#slots.values()].reverse().sort((a, b) =>
       b.movedAtMs - a.movedAtMs
     );
     for (const place of latestFirst) {
-      const isMoving = place.progress > 0 && now - place.movedAtMs < movingMs;
-      const key = `${isMoving} ${place.newcomer.from}`;
+      const isMoving = place.progress > 0 && now - place.movedAtMs < progressWindowMs;
+      const key = `${isMoving} ${place.handshake.from}`;
       const rank = held.get(key) ?? 0;
       held.set(key, rank + 1);
       ranked.push({ place, isMoving, rank });

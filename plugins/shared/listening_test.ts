@@ -3,12 +3,12 @@ import type { Connection } from "../../core/contracts/transport.ts";
 import { FakeHost } from "../../core/kernel/fakes.ts";
 import { attempt } from "./dialling.ts";
 import {
+  AcceptBackoff,
   AcceptQueue,
   maxHeldConnections,
-  type Newcomer,
-  Newcomers,
-  Reception,
-  shortage,
+  type PendingHandshake,
+  PendingHandshakes,
+  resourcesExhausted,
 } from "./listening.ts";
 
 const short = Object.assign(new Error("Too many open files (os error 24)"), { code: "EMFILE" });
@@ -29,9 +29,9 @@ function failing() {
 Deno.test("a listener that cannot accept tries again, health says why as long as it lasts, the log once", async () => {
   const host = new FakeHost();
   const { state, listener } = failing();
-  const reception = new Reception(host, () => "127.0.0.1:1");
+  const reception = new AcceptBackoff(host, () => "127.0.0.1:1");
   let told = 0;
-  using _ = host.on(shortage, () => void told++);
+  using _ = host.on(resourcesExhausted, () => void told++);
   const stop = new AbortController();
   let taken = 0;
   const accepting = reception.accept(listener, stop.signal, () => void taken++);
@@ -147,7 +147,7 @@ Deno.test("after the end everything held and everything new is destroyed", () =>
 function room(most: number) {
   let now = 0;
   let decide = () => {};
-  const newcomers = new Newcomers({
+  const newcomers = new PendingHandshakes({
     now: () => now,
     after(_delayMs, run) {
       decide = run;
@@ -158,7 +158,7 @@ function room(most: number) {
   const left: string[] = [];
   const enter = (name: string, from: string) => {
     const guest = { progress: 0 };
-    const newcomer: Newcomer = {
+    const newcomer: PendingHandshake = {
       from,
       progress: () => guest.progress,
       leave: () => void left.push(name),
@@ -224,7 +224,7 @@ Deno.test("there are never more than twice as many, and nobody after the end", (
 
 Deno.test("a connection that was reset before its turn is no shortage", async () => {
   const host = new FakeHost();
-  const reception = new Reception(host, () => "127.0.0.1:1");
+  const reception = new AcceptBackoff(host, () => "127.0.0.1:1");
   const stop = new AbortController();
   let tries = 0;
   const accept = () =>

@@ -83,13 +83,13 @@ export class NodeSource implements Discovery, AsyncDisposable {
   readonly #stop = new AbortController();
   readonly #following: Promise<void>;
   #nodes: readonly DiscoveredNode[] | undefined;
-  #shown = "";
+  #fingerprint = "";
   readonly #watching = new Condition();
   #latest: readonly Entry[] | undefined;
   #pause: Timer | undefined;
-  #heardMs: number;
-  #blind: Trouble | undefined;
-  readonly #unknown = new Set<{ trouble: Trouble | undefined }>();
+  #lastResponseMs: number;
+  #watchFailure: Trouble | undefined;
+  readonly #registrations = new Set<{ trouble: Trouble | undefined }>();
 
   /** Starts watching the server. @param id the instance id of the plugin. */
   constructor(id: string, host: Host, registry: Registry) {
@@ -97,15 +97,18 @@ export class NodeSource implements Discovery, AsyncDisposable {
     this.#host = host;
     this.#log = new RareLog(host);
     this.#registry = registry;
-    this.#heardMs = host.wallTime();
-    this.#following = this.#keep(
+    this.#lastResponseMs = host.wallTime();
+    this.#following = this.#runWithRetries(
       (well) =>
         registry.follow((entries) => {
           well();
-          this.#heard(entries);
+          this.#onList(entries);
         }, this.#stop.signal),
       (reason) => {
-        this.#blind = { sinceMs: this.#blind?.sinceMs ?? this.#heardMs, reason };
+        this.#watchFailure = {
+          sinceMs: this.#watchFailure?.sinceMs ?? this.#lastResponseMs,
+          reason,
+        };
         this.#log.say("warn", "Discovery source is unreachable; keeping its last known nodes.", {
           source: registry.name,
           reason,
@@ -135,7 +138,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
     const stop = new AbortController();
     const tried = Promise.withResolvers<void>();
     const signal = AbortSignal.any([stop.signal, this.#stop.signal]);
-    const done = this.#keep(
+    const done = this.#runWithRetries(
       (well) =>
         announce.call(this.#registry, self, () => {
           well();
@@ -153,13 +156,13 @@ export class NodeSource implements Discovery, AsyncDisposable {
       },
       signal,
     );
-    this.#unknown.add(state);
+    this.#registrations.add(state);
     await Promise.race([tried.promise, done]);
     return {
       [Symbol.asyncDispose]: async () => {
         stop.abort();
         await done;
-        this.#unknown.delete(state);
+        this.#registrations.delete(state);
       },
     };
   }
@@ -171,12 +174,12 @@ export class NodeSource implements Discovery, AsyncDisposable {
   readonly health = (): HealthReport => {
     const { name } = this.#registry;
     const troubles: string[] = [];
-    if (this.#blind !== undefined) {
-      const { sinceMs, reason } = this.#blind;
+    if (this.#watchFailure !== undefined) {
+      const { sinceMs, reason } = this.#watchFailure;
       const stands = this.#nodes === undefined ? "" : "; using its last known nodes";
       troubles.push(`no response from ${name} since ${time(sinceMs)}${stands}: ${reason}`);
     }
-    for (const { trouble } of this.#unknown) {
+    for (const { trouble } of this.#registrations) {
       if (trouble === undefined) continue;
       const { sinceMs, reason } = trouble;
       troubles.push(
@@ -195,35 +198,35 @@ export class NodeSource implements Discovery, AsyncDisposable {
     this.#pause?.[Symbol.dispose]();
   }
 
-  #heard(entries: readonly Entry[]): void {
-    if (this.#blind !== undefined) {
+  #onList(entries: readonly Entry[]): void {
+    if (this.#watchFailure !== undefined) {
       this.#host.log.info("Discovery source is reachable again.", { source: this.#registry.name });
     }
-    this.#heardMs = this.#host.wallTime();
-    this.#blind = undefined;
+    this.#lastResponseMs = this.#host.wallTime();
+    this.#watchFailure = undefined;
     this.#latest = entries;
-    if (this.#pause === undefined) this.#take();
+    if (this.#pause === undefined) this.#publishLatest();
   }
 
   /**
    * Processes the latest list, and the next only after a pause, because thousands of nodes may
    * change one by one.
    */
-  #take(): void {
+  #publishLatest(): void {
     const entries = this.#latest;
     this.#latest = undefined;
-    this.#pause = entries && this.#host.after(pauseMs, () => this.#take());
+    this.#pause = entries && this.#host.after(pauseMs, () => this.#publishLatest());
     if (entries === undefined) return;
     const nodes = newest(entries);
     const shown = JSON.stringify(nodes.map(({ node }) => JSON.stringify(node)).sort());
-    if (shown === this.#shown) return;
-    this.#shown = shown;
+    if (shown === this.#fingerprint) return;
+    this.#fingerprint = shown;
     this.#nodes = inOrder(nodes, () => this.#host.random()).slice(0, maxNodes);
     this.#watching.changed();
   }
 
   /** Runs a task that should never end, and restarts it with backoff until the signal aborts. */
-  async #keep(
+  async #runWithRetries(
     run: (well: () => void) => Promise<void>,
     failed: (reason: string) => void,
     signal: AbortSignal,

@@ -8,14 +8,14 @@ import { textOf } from "@mycnet/protocols/text";
 import { X509Certificate } from "node:crypto";
 import type { Identity, Proof } from "../../core/contracts/identity.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { privateMode, readIfThere, writeWhole } from "./state_files.ts";
-import { nameByFiat, namesIn } from "./certificates/chain.ts";
+import { privateMode, readTextIfExists, writeFileAtomic } from "./state_files.ts";
+import { namesIn, unauthenticatedName } from "./certificates/chain.ts";
 import { parsePem } from "./certificates/credentials.ts";
 import { checkFormat, formatVersions, isFormatTooNew } from "./formats.ts";
 
 /** Returns the nodes that this node's certificates name, itself first. */
 export function ownNames({ self, credentials }: Identity): readonly CertifiedName[] {
-  if (credentials === undefined) return [nameByFiat(self)];
+  if (credentials === undefined) return [unauthenticatedName(self)];
   return namesIn(parsePem(credentials.certificate, "the certificate"));
 }
 
@@ -23,7 +23,7 @@ export function ownNames({ self, credentials }: Identity): readonly CertifiedNam
  * Compares this node's claim to its id with that of a signer that uses the same id. Returns a
  * negative number for the better claim, and 0 if the signer appears to be this machine.
  */
-export function rankBeside(identity: Identity, { chain }: Proof): number {
+export function compareWithSigner(identity: Identity, { chain }: Proof): number {
   const [signer] = namesIn(chain.map((it) => new X509Certificate(it)));
   return signer === undefined ? 0 : compareClaims(ownNames(identity)[0]!, signer);
 }
@@ -54,7 +54,7 @@ export interface KeptRemovals {
 export async function readRemoved(path: string, host: Pick<Host, "log">): Promise<KeptRemovals> {
   const none: KeptRemovals = { removed: [], keyEpoch: 0 };
   try {
-    const text = await readIfThere(path);
+    const text = await readTextIfExists(path);
     if (text === undefined) return none;
     const { version, removed, signed, keyEpoch, owesKey } = JSON.parse(text);
     checkFormat("removed.json", path, version);
@@ -100,5 +100,5 @@ export async function writeRemoved(
       chain: signed.proof.chain.map(text),
     },
   };
-  await writeWhole(path, `${JSON.stringify(value)}\n`, privateMode, host.id().slice(0, 8));
+  await writeFileAtomic(path, `${JSON.stringify(value)}\n`, privateMode, host.id().slice(0, 8));
 }

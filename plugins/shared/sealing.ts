@@ -39,7 +39,7 @@ const credentialsVariable = "CREDENTIALS_DIRECTORY";
 
 const algorithm = "chacha20-poly1305";
 const version = formatVersions["encrypted data"];
-const leastBytes = 32;
+const minKeyBytes = 32;
 const tagBytes = 16;
 const nonceBytes = 12;
 const saltBytes = 16;
@@ -49,10 +49,10 @@ export const sealBytes: number = tagBytes + nonceBytes + saltBytes + idBytes + 1
 /** The maximum number of uses of one derived key. */
 const usesPerKey = 2 ** 32;
 /** The maximum number of cached derived keys. Data sealed during one process run shares a key. */
-const maxRemembered = 256;
+const maxCachedKeys = 256;
 
 /** A configured state key. */
-export interface NamedKey {
+export interface StateKey {
   /** A hexadecimal identifier that reveals nothing about the key. */
   readonly id: string;
   readonly secret: Uint8Array;
@@ -104,7 +104,7 @@ function findSource(): Source | undefined {
 }
 
 /** Parses a list of keys. @throws `config_invalid`. */
-export function parseKeys({ place, text }: Source): readonly NamedKey[] {
+export function parseKeys({ place, text }: Source): readonly StateKey[] {
   const words = text.split(/\s+/).map((it) => it.replaceAll(/^["']|["']$/g, "")).filter((it) =>
     it !== ""
   );
@@ -115,10 +115,10 @@ export function parseKeys({ place, text }: Source): readonly NamedKey[] {
     } catch {
       // Reported below.
     }
-    if (secret === undefined || secret.length < leastBytes) {
+    if (secret === undefined || secret.length < minKeyBytes) {
       throw new MycnetError(
         "config_invalid",
-        `${place}: key ${at + 1} must be at least ${leastBytes} bytes in base64`,
+        `${place}: key ${at + 1} must be at least ${minKeyBytes} bytes in base64`,
         { remedy: "Generate one with `openssl rand -base64 32`." },
       );
     }
@@ -134,9 +134,9 @@ function derive(secret: Uint8Array, salt: Uint8Array, purpose: string, length: n
 }
 
 /** Caches the parsed keys, which are requested often and rarely change. */
-let latest: (Source & { readonly keys: readonly NamedKey[] }) | undefined;
+let latest: (Source & { readonly keys: readonly StateKey[] }) | undefined;
 
-function namedKeys(): readonly NamedKey[] {
+function stateKeys(): readonly StateKey[] {
   const source = findSource();
   if (source === undefined) return [];
   if (latest?.text !== source.text) latest = { ...source, keys: parseKeys(source) };
@@ -151,12 +151,12 @@ export function sealerFor(
   purpose: string,
   host: Pick<Host, "randomBytes">,
 ): Sealer | undefined {
-  const [first, ...former] = namedKeys();
+  const [first, ...former] = stateKeys();
   return first && new KeySealer(purpose, [first, ...former], host);
 }
 
 /** True if a state key is configured, so that the node's files are encrypted. */
-export function isKeyNamed(): boolean {
+export function hasStateKey(): boolean {
   return findSource() !== undefined;
 }
 
@@ -189,10 +189,10 @@ export function keyMissing(place: string): MycnetError {
 export function checkSealFormat(
   place: string,
   sealed: Uint8Array,
-  keys?: readonly NamedKey[],
+  keys?: readonly StateKey[],
 ): void {
   if (sealed.length < sealBytes || sealed.at(-1) === version) return;
-  const ids = (keys ?? namedKeys()).map(({ id }) => id);
+  const ids = (keys ?? stateKeys()).map(({ id }) => id);
   if (ids.length > 0 && !ids.includes(keyIdOf(sealed))) return;
   checkFormat("encrypted data", place, sealed.at(-1));
 }
@@ -218,11 +218,11 @@ export function keyPermissions(): {
 
 /** Decrypts data that was sealed for one purpose, with any configured key. */
 export class KeyOpener {
-  readonly #keys: readonly NamedKey[];
+  readonly #keys: readonly StateKey[];
   readonly #purpose: string;
-  readonly #remembered = new Map<string, Uint8Array>();
+  readonly #derivedKeys = new Map<string, Uint8Array>();
 
-  constructor(purpose: string, keys: readonly NamedKey[] = namedKeys()) {
+  constructor(purpose: string, keys: readonly StateKey[] = stateKeys()) {
     this.#keys = keys;
     this.#purpose = purpose;
   }
@@ -256,13 +256,13 @@ export class KeyOpener {
   }
 
   /** Derives a key from a configured key and a salt. */
-  protected keyOf({ id, secret }: NamedKey, salt: Uint8Array<ArrayBuffer>): Uint8Array {
+  protected keyOf({ id, secret }: StateKey, salt: Uint8Array<ArrayBuffer>): Uint8Array {
     const name = id + salt.toHex();
-    let key = this.#remembered.get(name);
+    let key = this.#derivedKeys.get(name);
     if (key === undefined) {
-      if (this.#remembered.size >= maxRemembered) this.#remembered.clear();
+      if (this.#derivedKeys.size >= maxCachedKeys) this.#derivedKeys.clear();
       key = derive(secret, salt, this.#purpose, 32);
-      this.#remembered.set(name, key);
+      this.#derivedKeys.set(name, key);
     }
     return key;
   }
@@ -271,18 +271,18 @@ export class KeyOpener {
 /** Encrypts data at rest with the current state key, and decrypts it with any configured key. */
 export class KeySealer extends KeyOpener implements Sealer {
   readonly keyId: string;
-  readonly #first: NamedKey;
+  readonly #first: StateKey;
   readonly #host: Pick<Host, "randomBytes">;
   readonly #usesPerKey: number;
   #key: Uint8Array = new Uint8Array(0);
   /** The trailer after each nonce: the salt, the key id and the version. */
-  #end: Uint8Array = new Uint8Array(0);
+  #trailer: Uint8Array = new Uint8Array(0);
   #uses = Infinity;
 
   /** @param keys the first is used for encryption. */
   constructor(
     purpose: string,
-    keys: readonly [NamedKey, ...NamedKey[]],
+    keys: readonly [StateKey, ...StateKey[]],
     host: Pick<Host, "randomBytes">,
     uses: number = usesPerKey,
   ) {
@@ -304,14 +304,14 @@ export class KeySealer extends KeyOpener implements Sealer {
     cipher.final();
     sealed.set(cipher.getAuthTag(), plain.length);
     sealed.set(nonce, plain.length + tagBytes);
-    sealed.set(this.#end, plain.length + tagBytes + nonceBytes);
+    sealed.set(this.#trailer, plain.length + tagBytes + nonceBytes);
     return sealed;
   }
 
   #drawKey(): void {
     const salt = this.#host.randomBytes(saltBytes);
     this.#key = this.keyOf(this.#first, salt);
-    this.#end = Uint8Array.of(...salt, ...Uint8Array.fromHex(this.keyId), version);
+    this.#trailer = Uint8Array.of(...salt, ...Uint8Array.fromHex(this.keyId), version);
     this.#uses = 0;
   }
 }

@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { MycnetError } from "../../core/kernel/errors.ts";
-import { KeyOpener, KeySealer, type NamedKey, parseKeys, sealBytes } from "./sealing.ts";
+import { KeyOpener, KeySealer, parseKeys, sealBytes, type StateKey } from "./sealing.ts";
 
 const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8Array(length)) };
 const made = (...seeds: number[]) =>
   parseKeys({
     place: "a test",
     text: seeds.map((it) => new Uint8Array(32).fill(it).toBase64()).join("\n"),
-  }) as [NamedKey, ...NamedKey[]];
+  }) as [StateKey, ...StateKey[]];
 const bytes = (text: string) => new TextEncoder().encode(text);
 
 Deno.test("what is sealed opens again, as what it was and as nothing else", () => {

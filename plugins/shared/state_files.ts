@@ -22,7 +22,7 @@ export const folderMode = 0o700;
  * Writes a file atomically: a reader sees the old content or the new, never a part.
  * @param suffix something unique for the temporary name, e.g. `host.id()`.
  */
-export async function writeWhole(
+export async function writeFileAtomic(
   path: string,
   content: string | ReadableStream<Uint8Array>,
   mode: number,
@@ -65,7 +65,7 @@ export async function writeNew(
  * Overwrites a short file of the same length in place. Returns false if there is no such file or
  * the write fails.
  */
-export async function writeOver(path: string, text: string): Promise<boolean> {
+export async function overwriteInPlace(path: string, text: string): Promise<boolean> {
   const bytes = new TextEncoder().encode(text);
   try {
     using file = await Deno.open(path, { write: true });
@@ -101,7 +101,7 @@ export async function writeSecret(
   host: Pick<Host, "randomBytes">,
 ): Promise<void> {
   const suffix = host.randomBytes(4).toHex();
-  await writeWhole(path, sealed(path, text, host), privateMode, suffix);
+  await writeFileAtomic(path, sealed(path, text, host), privateMode, suffix);
 }
 
 /**
@@ -109,7 +109,7 @@ export async function writeSecret(
  * @throws `state_key_missing` if its key is not configured, `corrupted`.
  */
 export async function readSecret(path: string): Promise<string | undefined> {
-  const text = await readIfThere(path);
+  const text = await readTextIfExists(path);
   return text === undefined ? undefined : opened(path, text);
 }
 
@@ -150,7 +150,7 @@ export async function sealSecrets(
   const keyId = sealerFor("files", host)?.keyId;
   if (keyId === undefined) return;
   for (const path of paths) {
-    const text = await readIfThere(path);
+    const text = await readTextIfExists(path);
     if (text === undefined) continue;
     for await (const { name } of Deno.readDir(dirname(path))) {
       const isLeft = name.startsWith(`${basename(path)}.`) && name.endsWith(".tmp");
@@ -175,7 +175,7 @@ export function secretPaths(stateDir: string, id: string): readonly string[] {
 /** Keeps a state folder's keys and tokens out of version control, whatever the project's own rules say. */
 export async function ignoreFolder(stateDir: string): Promise<void> {
   const path = join(stateDir, ".gitignore");
-  if (!await readIfThere(path)) await Deno.writeTextFile(path, "*\n"); // A full disk leaves it empty.
+  if (!await readTextIfExists(path)) await Deno.writeTextFile(path, "*\n"); // A full disk leaves it empty.
 }
 
 /** True for a folder that exists and may be read and written. Never prompts for a permission. */
@@ -192,25 +192,25 @@ export function isUsableFolder(path: string): boolean {
 }
 
 /** The text of a state file, or undefined if there is none. The caller validates the content. */
-export async function readIfThere(path: string): Promise<string | undefined> {
-  return await readText(path, { lossy: true }).catch(unlessMissing);
+export async function readTextIfExists(path: string): Promise<string | undefined> {
+  return await readText(path, { lossy: true }).catch(ignoreNotFound);
 }
 
 /**
  * Returns a path's metadata without following a symlink, or undefined if the path does not exist.
  */
-export function look(path: string): Promise<Deno.FileInfo | undefined> {
-  return Deno.lstat(path).catch(unlessMissing);
+export function lstatIfExists(path: string): Promise<Deno.FileInfo | undefined> {
+  return Deno.lstat(path).catch(ignoreNotFound);
 }
 
 /** The entries of a folder, by name; none if there is no such folder. */
 export async function entriesIn(folder: string): Promise<Deno.DirEntry[]> {
-  const entries = await Array.fromAsync(Deno.readDir(folder)).catch(unlessMissing) ?? [];
+  const entries = await Array.fromAsync(Deno.readDir(folder)).catch(ignoreNotFound) ?? [];
   return entries.sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
 /** For `catch`: rethrows every error except "not found". */
-export function unlessMissing(error: unknown): undefined {
+export function ignoreNotFound(error: unknown): undefined {
   if (!(error instanceof Deno.errors.NotFound)) throw error;
 }
 

@@ -1,16 +1,16 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { tempFolder } from "../../tests/harness/processes.ts";
-import { ignoreFolder, writeWhole } from "./state_files.ts";
+import { ignoreFolder, writeFileAtomic } from "./state_files.ts";
 
 Deno.test("a disk that is full is told of with the file, and leaves the old one whole", async () => {
   await using folder = await tempFolder();
   const path = join(folder.path, "node.json");
-  await writeWhole(path, "old", 0o600, "1");
+  await writeFileAtomic(path, "old", 0o600, "1");
   const { write } = Deno.FsFile.prototype;
   try {
     Deno.FsFile.prototype.write = () => Promise.reject(new Error("No space left on device"));
-    const writing = writeWhole(path, "new", 0o600, "2");
+    const writing = writeFileAtomic(path, "new", 0o600, "2");
     await assert.rejects(writing, { message: `No space left on device: write '${path}'` });
   } finally {
     Deno.FsFile.prototype.write = write;

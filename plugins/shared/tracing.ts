@@ -43,7 +43,7 @@ export class Tracing {
    */
   begin(work: TracedWork, trace?: TraceContext): Span | undefined {
     if (this.#tracer === undefined) return undefined;
-    return this.#tracer.begin(work, work.kind === "client" ? carriedTrace() : sound(trace));
+    return this.#tracer.begin(work, work.kind === "client" ? carriedTrace() : validTrace(trace));
   }
 
   /** Returns the context to send with a message: its span's, or else the current one. */
@@ -54,14 +54,14 @@ export class Tracing {
   /** Runs a handler inside its span, or else inside the incoming trace. */
   run(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
     if (span !== undefined) return span.run(work);
-    const carry = () => carryTrace(sound(trace), work);
+    const carry = () => carryTrace(validTrace(trace), work);
     if (this.#tracer === undefined) carry();
     else this.#tracer.apart(carry);
   }
 }
 
 /** The context, unless it names no trace. */
-function sound(trace: TraceContext | undefined): TraceContext | undefined {
+function validTrace(trace: TraceContext | undefined): TraceContext | undefined {
   return trace !== undefined && isTraced(trace) ? trace : undefined;
 }
 

@@ -47,7 +47,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { freeMethods } from "../../core/kit/free_methods.ts";
 import { RareLog } from "../../core/kit/rare_log.ts";
-import { ownNames, rankBeside } from "../shared/removed_nodes.ts";
+import { compareWithSigner, ownNames } from "../shared/removed_nodes.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs } from "../shared/coordination/latent_tables.ts";
 
@@ -348,7 +348,7 @@ export class NodeSpores implements Spores, Disposable {
     const { host, identity, sequences } = this.#parts;
     const generation = Math.ceil(clock / 1000);
     if (generation < identity.self.generation || sequence > highestSequence) return;
-    const rank = rankBeside(identity, { signature, chain });
+    const rank = compareWithSigner(identity, { signature, chain });
     if (generation === identity.self.generation && rank === 0) {
       // It has this node's signature, so continue from its sequence.
       sequences.set(kind, Math.max(sequence, sequences.get(kind) ?? 0));

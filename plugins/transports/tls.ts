@@ -44,7 +44,7 @@ import {
   parseHostPort,
 } from "../../core/kit/address.ts";
 import { resolveHostPort } from "../shared/dialling.ts";
-import { AcceptQueue, asListenError, Reception } from "../shared/listening.ts";
+import { AcceptBackoff, AcceptQueue, asListenError } from "../shared/listening.ts";
 import { clusterPaths, nodePaths } from "../shared/state_files.ts";
 import { watchCredentials } from "../shared/certificates/watcher.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
@@ -173,7 +173,7 @@ async function credentialsOf(
 class TlsTransport implements Transport, AsyncDisposable {
   readonly id: string;
   readonly scheme = "tls";
-  readonly reception: Reception;
+  readonly reception: AcceptBackoff;
   readonly #config: Config;
   readonly #policy: TlsPolicy;
   readonly #host: Host;
@@ -205,7 +205,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#policy = config;
     this.#host = host;
     this.#queue = new AcceptQueue(host);
-    this.reception = new Reception(host, () => this.addresses.join(" "));
+    this.reception = new AcceptBackoff(host, () => this.addresses.join(" "));
     this.#context = makeContext(credentials, this.#policy);
   }
 

@@ -9,7 +9,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { basename, join } from "node:path";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { unlessMissing } from "../../../plugins/shared/state_files.ts";
+import { ignoreNotFound } from "../../../plugins/shared/state_files.ts";
 import {
   type CopiedTree,
   type CopyContext,
@@ -208,7 +208,7 @@ export async function downloadTree(
     probe: () => copying.client.get(routeOf(from, { op: "stat" })),
   });
   if (note !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {
-    await Deno.remove(note).catch(unlessMissing);
+    await Deno.remove(note).catch(ignoreNotFound);
   }
   return copied;
 }
@@ -221,14 +221,14 @@ async function rootOf(
   mode: number,
 ): Promise<string> {
   try {
-    const there = await Deno.stat(to).catch(unlessMissing);
+    const there = await Deno.stat(to).catch(ignoreNotFound);
     if (there === undefined) {
       if (note !== undefined) await Deno.writeFile(note, new Uint8Array(), { mode: 0o600 });
       await Deno.mkdir(to, { mode: mode | ownersMode });
       return to;
     }
     if (there.isDirectory && keep === undefined) return to;
-    if (there.isDirectory && await Deno.lstat(note!).catch(unlessMissing) !== undefined) return to;
+    if (there.isDirectory && await Deno.lstat(note!).catch(ignoreNotFound) !== undefined) return to;
   } catch (error) {
     throw unwritableError(to, error);
   }

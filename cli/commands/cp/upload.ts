@@ -14,7 +14,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { look } from "../../../plugins/shared/state_files.ts";
+import { lstatIfExists } from "../../../plugins/shared/state_files.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import {
   type CopiedTree,
@@ -322,7 +322,7 @@ async function pageOf(dir: string, names: readonly string[]): Promise<Page> {
   const entries: Entry[] = [];
   const unfit: string[] = [];
   const skipped = { links: 0, special: 0 };
-  const infos = await Promise.all(names.map((name) => look(join(dir, name))));
+  const infos = await Promise.all(names.map((name) => lstatIfExists(join(dir, name))));
   for (const [at, info] of infos.entries()) {
     if (info === undefined) {
       // Otherwise the entry was deleted after it was listed.

@@ -17,7 +17,7 @@ import type { FailoversView } from "../../shared/failover_views.ts";
 import type { JsonRecord, RecordPage } from "../../shared/store_routes/messages.ts";
 import type { ClusterHistory } from "../history.ts";
 import type { NetworkHealth } from "../summaries.ts";
-import type { LockSummary, StoreCount } from "../views/own.ts";
+import type { LockSummary, StoreCount } from "../views/local_node.ts";
 
 export type { MethodDescription, ServiceListing } from "../../../core/contracts/services.ts";
 export type {

@@ -58,14 +58,14 @@ const timeout = z.union([z.string().max(20), z.number()]).optional();
 const turn = z.string().min(1).max(64);
 const ms = z.int().min(0).max(longestTurnMs);
 /** A maintenance request between nodes. */
-const askedSchema = z.discriminatedUnion("do", [
+const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("report") }),
   z.object({ do: z.literal("drain"), timeout }),
   z.object({ do: z.literal("restart"), turn: turn.optional() }),
   z.object({ do: z.literal("leave"), force: z.boolean() }),
   z.object({ do: z.literal("hold"), turn, ms }),
 ]);
-type UpkeepRequest = z.infer<typeof askedSchema>;
+type UpkeepRequest = z.infer<typeof requestSchema>;
 
 const texts = z.array(z.string().max(4096)).max(1024);
 const reportSchema = z.object({
@@ -131,7 +131,7 @@ const plugin: Plugin<Upkeep> = definePlugin({
 
 export default plugin;
 
-interface Parts {
+interface MaintenanceDependencies {
   readonly host: Host;
   readonly control: NodeControl;
   readonly self: Principal & { readonly generation: number };
@@ -150,16 +150,16 @@ class NodeUpkeep implements Upkeep {
   /** The number of rolling restarts that were run through this node. */
   rollingRestarts = 0;
   #countedTurn: string | undefined;
-  readonly #parts: Parts;
+  readonly #deps: MaintenanceDependencies;
   /** The current rolling restart lease. */
   #turn = { id: "", untilMs: 0 };
 
-  constructor(parts: Parts) {
-    this.#parts = parts;
+  constructor(deps: MaintenanceDependencies) {
+    this.#deps = deps;
   }
 
   async nodes(): ReturnType<Upkeep["nodes"]> {
-    const { messenger, peers } = this.#parts;
+    const { messenger, peers } = this.#deps;
     const nodes = [this.#report()];
     const silent: string[] = [];
     const question = encode({ do: "report" } satisfies UpkeepRequest);
@@ -172,23 +172,23 @@ class NodeUpkeep implements Upkeep {
   }
 
   async report(id: string): Promise<NodeReport> {
-    if (id === this.#parts.self.id) return this.#report();
+    if (id === this.#deps.self.id) return this.#report();
     return readReport(await this.#ask(id, { do: "report" }));
   }
 
   async drain(id: string, { timeout }: DrainOptions = {}): Promise<void> {
     if (timeout !== undefined) parseDuration(timeout, "timeout");
-    await this.#have(id, { do: "drain", timeout });
+    await this.#dispatch(id, { do: "drain", timeout });
   }
 
   async restart(id: string, turn?: string): Promise<void> {
-    await this.#have(id, { do: "restart", turn });
+    await this.#dispatch(id, { do: "restart", turn });
   }
 
   /** Makes a node leave. Resolves after its handover, before it has stopped. */
   async leave(id: string, force: boolean): Promise<void> {
     const asked = { do: "leave", force } as const;
-    if (id === this.#parts.self.id) return void await this.#leave(force, id);
+    if (id === this.#deps.self.id) return void await this.#leave(force, id);
     await this.#ask(id, asked, answerMs + leaveHandoverMs).catch((cause) => {
       if (codeOf(cause) !== "invalid_argument") throw cause;
       throw new MycnetError(
@@ -204,7 +204,7 @@ class NodeUpkeep implements Upkeep {
 
   async hold(turn: string, ms: number): Promise<void> {
     this.#hold(turn, ms);
-    const { messenger, peers } = this.#parts;
+    const { messenger, peers } = this.#deps;
     const linked = peers.links().map(({ peer }) => peer).filter(({ type }) => type !== "hyphae");
     const nodes = [...new Set(linked.map(({ id }) => id))];
     const word = encode({ do: "hold", turn, ms } satisfies UpkeepRequest);
@@ -220,10 +220,10 @@ class NodeUpkeep implements Upkeep {
   async answer(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
     try {
       this.#allow(exchange.link.peer);
-      const [asked, by] = [readAsked(body), exchange.link.peer.id];
+      const [asked, by] = [readRequest(body), exchange.link.peer.id];
       const report = asked.do === "leave"
         ? await this.#leave(asked.force, by)
-        : this.#do(asked, by);
+        : this.#execute(asked, by);
       exchange.respond(encode(defined(report)));
     } catch (error) {
       exchange.fail(encodeFailure(failureOf(error, "the maintenance request failed")));
@@ -235,22 +235,22 @@ class NodeUpkeep implements Upkeep {
     const reason =
       `"${from.id}" is a ${from.type}, and only full nodes may send maintenance requests`;
     const remedy = "Send the request from a full node (sclerotia).";
-    this.#parts.policy.refused(from, "send", name, reason, remedy);
+    this.#deps.policy.refused(from, "send", name, reason, remedy);
     throw new MycnetError("permission_denied", reason, { remedy });
   }
 
-  async #have(id: string, asked: UpkeepRequest): Promise<void> {
-    if (id === this.#parts.self.id) this.#do(asked, id);
+  async #dispatch(id: string, asked: UpkeepRequest): Promise<void> {
+    if (id === this.#deps.self.id) this.#execute(asked, id);
     else await this.#ask(id, asked);
   }
 
   async #ask(id: string, asked: UpkeepRequest, timeout = answerMs): Promise<Uint8Array> {
-    return await this.#parts.messenger.request(id, name, encode(defined(asked)), { timeout });
+    return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout });
   }
 
   /** @throws `no_quorum`, and the node stays, if the handover fails and `force` is false. */
   async #leave(force: boolean, by: string): Promise<NodeReport> {
-    const { host, hooks, blockers, self: { id } } = this.#parts;
+    const { host, hooks, blockers, self: { id } } = this.#deps;
     const blocker = force ? undefined : firstBlocker(blockers);
     if (blocker !== undefined) {
       throw new MycnetError("unavailable", `"${id}" cannot leave: ${blocker}`, {
@@ -258,7 +258,7 @@ class NodeUpkeep implements Upkeep {
       });
     }
     const reason = force ? undefined : await handOver(host, hooks, id, leaveHandoverMs);
-    if (reason === undefined) return this.#do({ do: "leave", force }, by);
+    if (reason === undefined) return this.#execute({ do: "leave", force }, by);
     throw new MycnetError(
       "no_quorum",
       `"${id}" cannot leave without losing the quorum: ${reason}`,
@@ -269,8 +269,8 @@ class NodeUpkeep implements Upkeep {
   }
 
   /** Carries out a request on this node. */
-  #do(asked: UpkeepRequest, by: string): NodeReport {
-    const { control, host } = this.#parts;
+  #execute(asked: UpkeepRequest, by: string): NodeReport {
+    const { control, host } = this.#deps;
     const begin = (what: string, run: () => Promise<void>) => {
       host.log.info(`Received a request to ${what}`, { by });
       // Not awaited: the action closes the connection that carries the response.
@@ -286,7 +286,7 @@ class NodeUpkeep implements Upkeep {
       if (!control.supervised) {
         throw new MycnetError(
           "unsupervised",
-          `"${this.#parts.self.id}" has no supervisor to start it again`,
+          `"${this.#deps.self.id}" has no supervisor to start it again`,
         );
       }
       begin("restart", () => control.restart(`restarting, requested by ${by}`));
@@ -296,20 +296,20 @@ class NodeUpkeep implements Upkeep {
 
   /** @throws `restart_running` if another rolling restart holds the lease. */
   #check(turn: string | undefined): void {
-    const leftMs = this.#turn.untilMs - this.#parts.host.now();
+    const leftMs = this.#turn.untilMs - this.#deps.host.now();
     if (leftMs <= 0 || this.#turn.id === turn) return;
     const message =
-      `a rolling restart is already in progress, according to "${this.#parts.self.id}"`;
+      `a rolling restart is already in progress, according to "${this.#deps.self.id}"`;
     throw new MycnetError("restart_running", message);
   }
 
   #hold(turn: string, ms: number): void {
     this.#check(turn);
-    this.#turn = { id: turn, untilMs: this.#parts.host.now() + ms };
+    this.#turn = { id: turn, untilMs: this.#deps.host.now() + ms };
   }
 
   #report(): NodeReport {
-    const { control, services, self: { id, type, generation } } = this.#parts;
+    const { control, services, self: { id, type, generation } } = this.#deps;
     const { status, reasons } = control.health();
     const state = isReady(control)
       ? "ready"
@@ -331,7 +331,7 @@ class NodeUpkeep implements Upkeep {
       reasons,
       services: names,
     };
-    const { duties, blockers } = this.#parts;
+    const { duties, blockers } = this.#deps;
     return defined({ ...report, owes: firstBlocker(duties), stopBlocker: firstBlocker(blockers) });
   }
 }
@@ -340,9 +340,9 @@ function firstBlocker(blockers: Iterable<() => string | undefined>): string | un
   return [...blockers].map((blocker) => blocker()).find((it) => it !== undefined);
 }
 
-function readAsked(bytes: Uint8Array): UpkeepRequest {
+function readRequest(bytes: Uint8Array): UpkeepRequest {
   try {
-    return askedSchema.parse(decode(bytes));
+    return requestSchema.parse(decode(bytes));
   } catch (cause) {
     throw new MycnetError("invalid_argument", "the maintenance request is malformed", { cause });
   }

@@ -32,10 +32,10 @@ export interface RestartChannel extends Pick<Upkeep, "report" | "restart" | "hol
 const holdMs = 30_000;
 const renewHoldMs = 10_000;
 /** The interval between polls of a restarting node, in ms. */
-const lookMs = 200;
+const pollIntervalMs = 200;
 
 /** Errors that a retry does not fix. */
-const final = ["unsupervised", "restart_running", "permission_denied", "unauthenticated"];
+const fatalCodes = ["unsupervised", "restart_running", "permission_denied", "unauthenticated"];
 const severity = ["healthy", "degraded", "unhealthy"];
 
 /**
@@ -92,7 +92,7 @@ export class RollingRestart {
   #self = "";
   #plan: readonly NodeReport[] = [];
   /** What the current node has yet to do. */
-  #lacks: string | undefined;
+  #waitingFor: string | undefined;
   /** How many nodes offered each service at the start. */
   #offers: ReadonlyMap<string, number> = new Map();
 
@@ -144,8 +144,8 @@ export class RollingRestart {
       using _holding = regularly(this.#host, () => renewHoldMs, () => void hold(holdMs));
       for (const [at, before] of this.#plan.entries()) {
         const isSelf = restartsSelf && before.id === this.#self;
-        const isDone = isSelf ? await this.#untilFree(before) : await this.#restart(before);
-        if (!isDone) throw this.#notBack(before.id, ids.slice(at));
+        const isDone = isSelf ? await this.#untilUnblocked(before) : await this.#restart(before);
+        if (!isDone) throw this.#timeoutError(before.id, ids.slice(at));
       }
     } finally {
       await hold(0);
@@ -156,11 +156,11 @@ export class RollingRestart {
   }
 
   /** Waits until nothing blocks a node's restart. Returns false on timeout. */
-  async #untilFree({ id }: NodeReport): Promise<boolean> {
+  async #untilUnblocked({ id }: NodeReport): Promise<boolean> {
     const untilMs = this.#host.now() + this.#timeoutMs;
-    while ((this.#lacks = (await this.#channel.report(id)).owes) !== undefined) {
+    while ((this.#waitingFor = (await this.#channel.report(id)).owes) !== undefined) {
       if (this.#host.now() > untilMs) return false;
-      await this.#host.sleep(lookMs, this.#options.signal);
+      await this.#host.sleep(pollIntervalMs, this.#options.signal);
     }
     this.#options.signal?.throwIfAborted();
     return true;
@@ -170,20 +170,22 @@ export class RollingRestart {
   async #restart(before: NodeReport): Promise<boolean> {
     const host = this.#host;
     const untilMs = host.now() + this.#timeoutMs;
-    let back = await this.#back(before, untilMs);
+    let back = await this.#restartAndWait(before, untilMs);
     while (back !== undefined) {
       await host.sleep(this.#delayMs, this.#options.signal);
       // New code may start and crash a moment later. That must stop the rollout.
       const now = await this.#ask(() => this.#channel.report(before.id));
       const lacks = await this.#missing(before, now);
       if (now?.generation === back.generation && lacks === undefined) return true;
-      back = host.now() > untilMs + this.#delayMs ? undefined : await this.#back(before, untilMs);
+      back = host.now() > untilMs + this.#delayMs
+        ? undefined
+        : await this.#restartAndWait(before, untilMs);
     }
     return false;
   }
 
   /** Restarts a node unless it has already restarted, and waits until it is back. */
-  async #back(before: NodeReport, untilMs: number): Promise<NodeReport | undefined> {
+  async #restartAndWait(before: NodeReport, untilMs: number): Promise<NodeReport | undefined> {
     const host = this.#host;
     const { signal, onProgress } = this.#options;
     const { id, generation } = before;
@@ -200,14 +202,14 @@ export class RollingRestart {
           return await this.#channel.report(id);
         });
       }
-      const waitingFor = this.#lacks = await this.#missing(before, now);
+      const waitingFor = this.#waitingFor = await this.#missing(before, now);
       if (waitingFor === undefined || waitingFor !== told) {
         onProgress?.({ id, waitingFor, tookMs: host.now() - sinceMs });
       }
       told = waitingFor;
       if (told === undefined) return now;
       if (host.now() > untilMs) return undefined;
-      await host.sleep(lookMs, signal);
+      await host.sleep(pollIntervalMs, signal);
     }
   }
 
@@ -231,8 +233,8 @@ export class RollingRestart {
   }
 
   /** @param left the node and those after it. */
-  #notBack(id: string, left: readonly string[]): MycnetError {
-    const lacks = this.#lacks?.replace(/\.$/, "") ?? "to stay up";
+  #timeoutError(id: string, left: readonly string[]): MycnetError {
+    const lacks = this.#waitingFor?.replace(/\.$/, "") ?? "to stay up";
     const message =
       `timed out waiting for "${id}" ${lacks}. The remaining nodes were not restarted`;
     return new MycnetError("timeout", message, {
@@ -249,7 +251,7 @@ export class RollingRestart {
     } catch (error) {
       this.#options.signal?.throwIfAborted();
       const code = codeOf(error) ?? "internal";
-      if (final.includes(code)) throw error;
+      if (fatalCodes.includes(code)) throw error;
       if (code === "node_unreachable") await this.#channel.reconnect?.(this.#self);
       return undefined;
     }

@@ -1,7 +1,7 @@
 /**
  * The `views` plugin: lets any node inspect and operate the whole cluster.
  *
- * A node answers four kinds of request (wire.ts) about itself (own.ts), and sends them to other
+ * A node answers four kinds of request (wire.ts) about itself (local_node.ts), and sends them to other
  * nodes on behalf of its own clients (survey.ts). Local requests are encoded and decoded too, so a
  * node's data is the same wherever it is requested. Requests bypass the messenger and the services,
  * which are paused on a draining node, and are not listed in the service directory.
@@ -16,7 +16,7 @@ import type { Principal } from "@mycnet/protocols/identity";
 import { privateViews } from "@mycnet/protocols/policy";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { isHearsay } from "../summaries.ts";
+import { isKnownOnlyIndirectly } from "../summaries.ts";
 import { tableUsed } from "../../../core/contracts/coordination.ts";
 import { dialUnanswered, type IncomingExchange, linkUp } from "../../../core/contracts/peers.ts";
 import { type LogLine, type Views, views } from "../../../core/contracts/views.ts";
@@ -25,14 +25,14 @@ import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { anySignal } from "../../../core/kit/within.ts";
-import { act, counters, digest, needs, type Parts, viewsOf } from "./own.ts";
-import type { NodeFacts } from "./picture.ts";
+import { act, counters, digest, needs, type ViewsDependencies, viewsOf } from "./local_node.ts";
+import type { NodeFacts } from "./cluster_view.ts";
 import { kept, levels } from "../../../core/node/recorder.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
-import { askedInRound, digestMs, roundMs, Survey, tells } from "./survey.ts";
+import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
 import {
   digestSchema,
-  fitting,
+  latestThatFit,
   linesSchema,
   maxAnswerBytes,
   maxListed,
@@ -113,12 +113,12 @@ function decode<T>(bytes: Uint8Array, schema: z.ZodType<T>, what: string): T {
 }
 
 class NodeViews implements Views {
-  readonly #parts: Parts;
+  readonly #deps: ViewsDependencies;
   readonly #survey: Survey;
   readonly #rate = new RateLimiter({ perSecond: 200, burst: 400 });
 
-  constructor(parts: Parts) {
-    const { host, peers, settings } = this.#parts = parts;
+  constructor(deps: ViewsDependencies) {
+    const { host, peers, settings } = this.#deps = deps;
     let hasRoom = true;
     this.#survey = new Survey({
       host,
@@ -134,22 +134,22 @@ class NodeViews implements Views {
 
   cluster: Views["cluster"] = () => this.#survey.cluster();
 
-  watch: Views["watch"] = (signal) => this.#survey.watch(anySignal(signal, this.#parts.signal));
+  watch: Views["watch"] = (signal) => this.#survey.watch(anySignal(signal, this.#deps.signal));
 
   events: Views["events"] = ({ follow, ...rest } = {}) =>
-    this.#survey.events({ ...rest, follow: follow && anySignal(follow, this.#parts.signal) });
+    this.#survey.events({ ...rest, follow: follow && anySignal(follow, this.#deps.signal) });
 
   read: Views["read"] = (node, view) => this.#ask(node, { ask: "view", view }, z.unknown());
 
   act: Views["act"] = async (node, action, by) => {
-    if (action.do === "remove") return await act(this.#parts, node, action, by);
+    if (action.do === "remove") return await act(this.#deps, node, action, by);
     const ask = () => this.#ask(node, { ask: "action", action, by }, z.unknown());
     try {
       await ask();
     } catch (error) {
       if (action.do !== "config" || codeOf(error) !== "link_lost") throw error;
       // A change that restarts the links loses its response. Repeating it restarts nothing.
-      const { host, signal } = this.#parts;
+      const { host, signal } = this.#deps;
       const untilMs = host.now() + timeouts.view;
       do await host.sleep(roundMs, signal); while (
         !await this.read(node, "views").catch(() => false) && host.now() < untilMs
@@ -163,16 +163,18 @@ class NodeViews implements Views {
   async *#logs(
     { node, level = "debug", tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
   ): AsyncIterable<LogLine> {
-    const { host, signal } = this.#parts;
+    const { host, signal } = this.#deps;
     const ends = anySignal(follow, signal);
     const places = new Map<string, string>();
     const refusing = new Set<string>();
     for (let isFirst = true; !ends.aborted; isFirst = false) {
       const known = this.#members().filter((it) =>
-        (isFirst || !it.isHearsay) && !refusing.has(it.id)
+        (isFirst || !it.isIndirect) && !refusing.has(it.id)
       );
       for (const id of places.keys()) if (!known.some((it) => it.id === id)) places.delete(id);
-      const ids = node ? [node] : known.filter(tells).slice(0, askedInRound).map(({ id }) => id);
+      const ids = node
+        ? [node]
+        : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
       const most = isFirst ? tail : kept;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
         const question = { ask: "lines", after: places.get(node), most, level } as const;
@@ -210,10 +212,10 @@ class NodeViews implements Views {
     const { peer } = exchange.link;
     try {
       if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
-      if (this.#parts.settings.type === "hyphae") {
+      if (this.#deps.settings.type === "hyphae") {
         throw new MycnetError("not_found", "a hyphae has no views; query one of its peers instead");
       }
-      if (this.#rate.take(peer.id, this.#parts.host.now()) > 0) {
+      if (this.#rate.take(peer.id, this.#deps.host.now()) > 0) {
         throw new MycnetError(
           "rate_limited",
           `"${peer.id}" exceeded the rate limit for view requests`,
@@ -225,7 +227,7 @@ class NodeViews implements Views {
         question.by += ` at ${peer.id}`;
       }
       const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
-      if (privateViews.includes(view)) this.#parts.policy.demand(peer, "read", view);
+      if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
       exchange.respond(encode(await this.#answer(question)));
     } catch (error) {
       exchange.fail(encodeFailure(failureOf(error, "the view request failed")));
@@ -235,13 +237,13 @@ class NodeViews implements Views {
   #refuse(from: Principal, what: string): never {
     const reason = `"${from.id}" is a ${from.type}, which ${what}`;
     const remedy = "Send the request from a full node (sclerotia).";
-    this.#parts.policy.refused(from, "send", name, reason, remedy);
+    this.#deps.policy.refused(from, "send", name, reason, remedy);
     throw new MycnetError("permission_denied", reason, { remedy });
   }
 
   #members(): NodeFacts[] {
-    const { identity: { self }, peers } = this.#parts;
-    const others = peers.list().map((it) => ({ ...it, isHearsay: isHearsay(it) }));
+    const { identity: { self }, peers } = this.#deps;
+    const others = peers.list().map((it) => ({ ...it, isIndirect: isKnownOnlyIndirectly(it) }));
     return [
       { ...self, release: currentRelease, state: "alive", addresses: peers.addresses },
       ...others,
@@ -249,7 +251,7 @@ class NodeViews implements Views {
   }
 
   async #ask<T>(node: string, question: Question, schema: z.ZodType<T>): Promise<T> {
-    const { settings, messenger, peers, signal } = this.#parts;
+    const { settings, messenger, peers, signal } = this.#deps;
     if (node !== settings.id && peers.get(node) === undefined) {
       const hint = didYouMean(node, [settings.id, ...peers.ids()]);
       throw new MycnetError("unknown_peer", `unknown node ${JSON.stringify(node)}${hint}`);
@@ -262,27 +264,27 @@ class NodeViews implements Views {
   }
 
   #answer(question: Question): unknown {
-    const parts = this.#parts;
+    const deps = this.#deps;
     switch (question.ask) {
       case "digest":
-        return digest(parts, question.after);
+        return digest(deps, question.after);
       case "action":
-        return act(parts, parts.settings.id, question.action, question.by);
+        return act(deps, deps.settings.id, question.action, question.by);
       case "lines": {
-        const all = parts.recorder.lines.after(question.after);
+        const all = deps.recorder.lines.after(question.after);
         const lowest = levels.indexOf(question.level);
         const items = all.items.filter(({ level }) => levels.indexOf(level) >= lowest);
         const asked = items.slice(Math.max(0, items.length - question.most));
-        const sent = fitting(asked);
+        const sent = latestThatFit(asked);
         return { ...all, items: sent, dropped: all.dropped + asked.length - sent.length };
       }
       case "view": {
-        const all = viewsOf(parts, () => this.cluster().then(() => this.#survey.tables()));
+        const all = viewsOf(deps, () => this.cluster().then(() => this.#survey.tables()));
         const read = all.get(question.view);
         if (read !== undefined) return read();
         throw new MycnetError(
           "not_found",
-          `"${parts.settings.id}" has no view "${question.view}"`,
+          `"${deps.settings.id}" has no view "${question.view}"`,
           {
             remedy: `Available views: ${[...all.keys()].sort().join(", ")}.`,
           },

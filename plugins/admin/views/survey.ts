@@ -17,21 +17,21 @@ import type { ClusterEvent, ClusterView, Views } from "../../../core/contracts/v
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { atMost, type Host } from "../../../core/kernel/host.ts";
 import { History } from "../../../core/node/history.ts";
-import { type NodeAnswers, type NodeFacts, picture } from "./picture.ts";
+import { buildClusterView, type NodeAnswers, type NodeFacts } from "./cluster_view.ts";
 import type { OwnEvent } from "../../../core/node/recorder.ts";
 import type { Digest } from "./wire.ts";
 
 /** The interval between rounds, in ms. */
 export const roundMs = 1000;
 /** The maximum number of nodes polled in one round. */
-export const askedInRound = 64;
+export const maxPolledPerRound = 64;
 /** The timeout of a digest request, in ms. The next round sees the outcome. */
 export const digestMs = 1400;
-const patienceMs = 500;
+const roundWaitMs = 500;
 const keptEvents = 2000;
 
 /** The dependencies of {@linkcode Survey}. */
-export interface SurveyParts {
+export interface SurveyDependencies {
   readonly host: Host;
   readonly cluster: string;
   /** Returns all known nodes, this node first. */
@@ -42,47 +42,47 @@ export interface SurveyParts {
   digest(id: string, after: string | undefined): Promise<Digest>;
 }
 
-interface Inquiry extends NodeAnswers {
+interface NodePoll extends NodeAnswers {
   askedMs: number;
   pending?: Promise<void> | undefined;
 }
 
 /** Whether a node serves views. */
-export function tells({ type, state }: NodeFacts): boolean {
+export function servesViews({ type, state }: NodeFacts): boolean {
   return type !== "hyphae" && state !== "dead" && state !== "left";
 }
 
 /** Polls the nodes for their digests while a client is watching, and builds the cluster view. */
 export class Survey {
-  readonly #parts: SurveyParts;
-  readonly #asked = new Map<string, Inquiry>();
+  readonly #deps: SurveyDependencies;
+  readonly #polls = new Map<string, NodePoll>();
   readonly #history: History<ClusterEvent>;
   readonly #arrived: (OwnEvent & { readonly seenBy: string })[] = [];
   readonly #rate = new RateLimiter({ perSecond: 5, burst: 500 });
   #round: Promise<ClusterView> | undefined;
   #dueMs = -Infinity;
 
-  constructor(parts: SurveyParts) {
-    this.#parts = parts;
-    this.#history = new History(parts.host.wallTime(), keptEvents);
+  constructor(deps: SurveyDependencies) {
+    this.#deps = deps;
+    this.#history = new History(deps.host.wallTime(), keptEvents);
   }
 
   /** Returns the coordination tables that nodes have reported using. */
   tables(): string[] {
-    return [...new Set([...this.#asked.values()].flatMap((it) => it.latest?.tables ?? []))].sort();
+    return [...new Set([...this.#polls.values()].flatMap((it) => it.latest?.tables ?? []))].sort();
   }
 
   cluster(): Promise<ClusterView> {
-    const nowMs = this.#parts.host.now();
+    const nowMs = this.#deps.host.now();
     if (nowMs >= this.#dueMs) {
       this.#dueMs = nowMs + roundMs;
-      this.#round = this.#goRound();
+      this.#round = this.#runRound();
     }
     return this.#round!;
   }
 
   async *watch(signal: AbortSignal): AsyncIterable<ClusterView> {
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     while (!signal.aborted) {
       const round = this.cluster();
       const dueMs = this.#dueMs;
@@ -105,46 +105,46 @@ export class Survey {
     }
   }
 
-  async #goRound(): Promise<ClusterView> {
-    const { host, cluster, members, canAsk } = this.#parts;
+  async #runRound(): Promise<ClusterView> {
+    const { host, cluster, members, canAsk } = this.#deps;
     const [self, ...others] = members();
-    const askedMs = (id: string) => this.#asked.get(id)?.askedMs ?? -1;
-    const due = others.filter(tells).map(({ id }) => id)
-      .filter((id) => !this.#asked.get(id)?.pending && canAsk(id))
-      .sort((a, b) => askedMs(a) - askedMs(b)).slice(0, askedInRound);
+    const askedMs = (id: string) => this.#polls.get(id)?.askedMs ?? -1;
+    const due = others.filter(servesViews).map(({ id }) => id)
+      .filter((id) => !this.#polls.get(id)?.pending && canAsk(id))
+      .sort((a, b) => askedMs(a) - askedMs(b)).slice(0, maxPolledPerRound);
     for (const id of [self.id, ...due]) {
-      const asked = this.#asked.get(id) ?? { askedMs: 0 };
-      this.#asked.set(id, asked);
+      const asked = this.#polls.get(id) ?? { askedMs: 0 };
+      this.#polls.set(id, asked);
       asked.askedMs = host.now();
       asked.pending = this.#ask(id, asked).finally(() => asked.pending = undefined);
     }
     // Do not wait for nodes whose last poll failed.
-    const awaited = [...this.#asked.values()].filter((it) => it.silence === undefined);
+    const awaited = [...this.#polls.values()].filter((it) => it.silence === undefined);
     const answers = Promise.all(awaited.map((it) => it.pending));
-    await atMost<unknown>(host, patienceMs, answers, () => {});
+    await atMost<unknown>(host, roundWaitMs, answers, () => {});
 
     for (const event of this.#arrived.splice(0).sort((a, b) => a.at - b.at)) {
       this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);
     }
     const known = new Map(members().map((it) => [it.id, it]));
     const told = new Map<string, NodeAnswers>();
-    for (const [id, asked] of this.#asked) {
+    for (const [id, asked] of this.#polls) {
       const member = known.get(id);
-      if (member === undefined) this.#asked.delete(id);
-      else if (id === self.id || (tells(member) && canAsk(id))) told.set(id, asked);
+      if (member === undefined) this.#polls.delete(id);
+      else if (id === self.id || (servesViews(member) && canAsk(id))) told.set(id, asked);
     }
     return {
       at: host.wallTime(),
       cluster,
       seenFrom: self.id,
-      ...picture([...known.values()], told),
+      ...buildClusterView([...known.values()], told),
     };
   }
 
-  async #ask(id: string, asked: Inquiry): Promise<void> {
+  async #ask(id: string, asked: NodePoll): Promise<void> {
     try {
-      const { events, ...digest } = await this.#parts.digest(id, asked.latest?.events.last);
-      const items = events.items.filter(() => this.#rate.take(id, this.#parts.host.now()) === 0);
+      const { events, ...digest } = await this.#deps.digest(id, asked.latest?.events.last);
+      const items = events.items.filter(() => this.#rate.take(id, this.#deps.host.now()) === 0);
       const dropped = events.dropped + events.items.length - items.length;
       if (dropped > 0) this.#arrived.push({ seenBy: id, at: digest.at, type: "lagged", dropped });
       for (const event of items) this.#arrived.push({ ...event, seenBy: id });
@@ -153,8 +153,8 @@ export class Survey {
       asked.silence = undefined;
     } catch (error) {
       // A timeout that fires late means that this node stalled, and says nothing about the peer.
-      const lateMs = this.#parts.host.now() - asked.askedMs - digestMs;
-      if (codeOf(error) === "timeout" && lateMs > patienceMs / 2) return;
+      const lateMs = this.#deps.host.now() - asked.askedMs - digestMs;
+      if (codeOf(error) === "timeout" && lateMs > roundWaitMs / 2) return;
       // A node of an older release responds that it has no views, which is not a failure.
       asked.silence = codeOf(error) === "unhandled" ? undefined : textOf(error).slice(0, 300);
     }

@@ -14,9 +14,9 @@ export const maxTables = 64;
 
 const name = z.string().max(255);
 /** A truncated string. It is cloned, because a slice would keep the whole string in memory. */
-const cutTo = (most: number) =>
+const truncatedString = (most: number) =>
   z.string().transform((it) => it.length > most ? structuredClone(it.slice(0, most)) : it);
-const text = cutTo(1001);
+const text = truncatedString(1001);
 const time = z.number().min(0).max(8e15).transform(Math.floor);
 const health = z.enum(["healthy", "degraded", "unhealthy"]);
 const level = z.enum(levels);
@@ -26,7 +26,7 @@ const figure = z.number().min(-1e18).max(1e18);
  * Truncated rather than rejected, like events, because untrusted peers can influence what an honest
  * node reports.
  */
-const label = cutTo(255);
+const label = truncatedString(255);
 const event = z.looseObject({
   at: time,
   type: label,
@@ -67,12 +67,12 @@ export const questionSchema = z.discriminatedUnion("ask", [
 /** A view request. */
 export type Question = z.infer<typeof questionSchema>;
 
-function stretchOf<T>(item: z.ZodType<T>, most: number) {
+function historyPageOf<T>(item: z.ZodType<T>, most: number) {
   return z.object({ items: z.array(item).max(most).readonly(), last: name, dropped: z.number() });
 }
 
 /** The response to `lines`. */
-export const linesSchema = stretchOf(
+export const linesSchema = historyPageOf(
   z.object({ at: time, level, message: text, fields: z.record(z.string(), z.unknown()) }),
   kept,
 );
@@ -115,7 +115,7 @@ export const digestSchema = z.lazy(() =>
     ).max(maxListed),
     misses: z.array(label).max(maxListed),
     tables: z.array(label).max(maxTables),
-    events: stretchOf(
+    events: historyPageOf(
       event,
       maxEvents,
     ),
@@ -128,7 +128,7 @@ export type Digest = z.infer<typeof digestSchema>;
  * Returns the latest items that fit in half a response. An oversized response would fail on every
  * retry.
  */
-export function fitting<T>(items: readonly T[]): T[] {
+export function latestThatFit<T>(items: readonly T[]): T[] {
   let bytes = 0;
   const isBeyond = (it: T) => (bytes += Buffer.byteLength(JSON.stringify(it))) > maxAnswerBytes / 2;
   return items.slice(items.findLastIndex(isBeyond) + 1);

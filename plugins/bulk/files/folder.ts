@@ -16,7 +16,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { look } from "../../shared/state_files.ts";
+import { lstatIfExists } from "../../shared/state_files.ts";
 
 /** The suffix of partial files. */
 export const partSuffix = ".mycnet-part";
@@ -130,11 +130,11 @@ export class Folder {
     if (await this.isPrivate(dir)) throw isOwn(path);
     for (const next of names) {
       dir = join(dir, next);
-      let info = await look(dir);
+      let info = await lstatIfExists(dir);
       if (await this.isPrivate(dir, info)) throw isOwn(path);
       if (info === undefined && make) {
         await Deno.mkdir(dir, { mode: 0o755 }).catch(unless("EEXIST"));
-        info = await look(dir);
+        info = await lstatIfExists(dir);
       }
       if (info === undefined) throw missing(path);
       if (info.isSymlink) throw symlink(path);
@@ -162,7 +162,7 @@ export class Folder {
       const { dir, name } = await this.place(path, false);
       at = join(dir, name);
     } else if (await this.isPrivate(at)) throw isOwn(path);
-    const info = await look(at);
+    const info = await lstatIfExists(at);
     if (info === undefined) throw missing(path);
     if (info.isSymlink) throw symlink(path);
     if (!info.isFile && !info.isDirectory) throw bad(path, "is neither a file nor a folder");
@@ -185,7 +185,7 @@ export class Folder {
    * {@linkcode Folder.read}.
    */
   async replaceable(path: string, dir: string, name: string): Promise<Deno.FileInfo | undefined> {
-    const info = await look(join(dir, name));
+    const info = await lstatIfExists(join(dir, name));
     if (info?.isSymlink) throw symlink(path);
     if (info !== undefined && !info.isFile) throw bad(path, "already exists and is not a file");
     return info;

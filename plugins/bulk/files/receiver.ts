@@ -16,7 +16,7 @@ import { join } from "node:path";
 import type { IncomingBulk } from "../../../core/contracts/bulk.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { look } from "../../shared/state_files.ts";
+import { lstatIfExists } from "../../shared/state_files.ts";
 import {
   diskError,
   type Folder,
@@ -86,7 +86,7 @@ export class Receiver {
     await this.#sweep(dir);
     const inPlace = size === undefined ? {} : { inPlace: size };
     const at = partOf(dir, name, transfer);
-    if (this.#writing.has(at)) return { bytes: (await look(at))?.size ?? 0, ...inPlace };
+    if (this.#writing.has(at)) return { bytes: (await lstatIfExists(at))?.size ?? 0, ...inPlace };
     using part = await this.#open(at, path, false);
     if (part === undefined) return { bytes: 0, ...inPlace };
     // Hash before the transfer starts, because this can be slow.
@@ -253,12 +253,12 @@ export class Receiver {
   }
 
   async #open(at: string, path: string, create: boolean): Promise<Part | undefined> {
-    if (await look(at) === undefined) {
+    if (await lstatIfExists(at) === undefined) {
       if (!create) return undefined;
       const made = await Deno.open(at, { write: true, createNew: true, mode: partMode });
       made.close();
     }
-    const before = await look(at);
+    const before = await lstatIfExists(at);
     if (before === undefined || !before.isFile) {
       throw new MycnetError(
         "permission_denied",
@@ -290,7 +290,7 @@ export class Receiver {
       if (++seen > maxSwept) break;
       if (!isFile || !name.endsWith(partSuffix)) continue;
       const at = join(dir, name);
-      const changed = (await look(at))?.mtime?.getTime();
+      const changed = (await lstatIfExists(at))?.mtime?.getTime();
       if (changed === undefined || host.wallTime() - changed < partTtlMs) continue;
       if (this.#writing.has(at)) continue;
       this.#hashes.delete(at);
@@ -335,7 +335,7 @@ export class FolderMaker {
       const at = join(dir, name);
       const part = transfer === undefined ? undefined : partOf(dir, name, transfer);
       let made = false;
-      if (await look(at) === undefined) {
+      if (await lstatIfExists(at) === undefined) {
         const isNew = part !== undefined && await touch(part);
         made = await makeFolder(at, mode | ownersMode);
         // Lost a race to create the folder, so it counts as pre-existing.
@@ -349,7 +349,7 @@ export class FolderMaker {
           `path: ${JSON.stringify(path)} already exists and is not a folder`,
         );
       }
-      return { made: made || (part !== undefined && await look(part) !== undefined) };
+      return { made: made || (part !== undefined && await lstatIfExists(part) !== undefined) };
     } catch (error) {
       throw diskError(error, path);
     }

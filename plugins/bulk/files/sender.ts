@@ -11,7 +11,7 @@ import { join } from "node:path";
 import type { Bulk } from "../../../core/contracts/bulk.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { look } from "../../shared/state_files.ts";
+import { lstatIfExists } from "../../shared/state_files.ts";
 import {
   diskError,
   type Folder,
@@ -252,7 +252,7 @@ async function pageOf(
   const unfit: string[] = [];
   const skipped = { links: 0, special: 0 };
   const infos = await Promise.all(
-    names.map((name) => isName(name) ? look(join(at, name)) : undefined),
+    names.map((name) => isName(name) ? lstatIfExists(join(at, name)) : undefined),
   );
   for (const [index, name] of names.entries()) {
     const info = infos[index];

@@ -34,7 +34,7 @@ import type { CallOptions, Client, Services } from "../../../core/contracts/serv
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Bag } from "../../shared/bag.ts";
+import { IntrusiveSet } from "../../shared/intrusive_set.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/within.ts";
@@ -94,7 +94,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   readonly #client: Client<typeof coordinationService>;
   readonly #closing = new AbortController();
   readonly #deadlines: Deadlines;
-  readonly #waits = new Bag<AnyWait>();
+  readonly #waits = new IntrusiveSet<AnyWait>();
   /** The reads requested in this turn of the event loop. */
   #reads: Read[] = [];
   /** The last known leader. */

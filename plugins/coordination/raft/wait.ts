@@ -5,7 +5,7 @@
  * AbortSignal, because creating and aborting a signal costs many times the rest of a write.
  */
 export class Wait<T> {
-  place = -1;
+  setIndex = -1;
   readonly promise: Promise<T>;
   /** Called on failure. The wait's current holder sets it in order to drop its reference. */
   failed: ((reason: unknown) => void) | undefined;
@@ -22,7 +22,7 @@ export class Wait<T> {
   }
 
   get isOver(): boolean {
-    return this.place < 0;
+    return this.setIndex < 0;
   }
 
   answer(value: T): void {
@@ -37,7 +37,7 @@ export class Wait<T> {
   }
 }
 
-export type AnyWait = Pick<Wait<unknown>, "place" | "fail" | "failed">;
+export type AnyWait = Pick<Wait<unknown>, "setIndex" | "fail" | "failed">;
 
 /** Returns true while the caller of a request still waits for it. */
 export function isAwaited({ wait }: { readonly wait: { readonly isOver: boolean } }): boolean {

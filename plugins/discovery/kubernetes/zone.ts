@@ -18,7 +18,12 @@ import { KubeClient } from "../../shared/kubernetes/client.ts";
 import { Informer } from "../../shared/kubernetes/informer.ts";
 import { type EndpointSlice, endpointSlicesPath } from "../../shared/kubernetes/types.ts";
 import type { PrepareContext, PrepareStep } from "../../shared/prepare_step.ts";
-import { folderMode, publicMode, readIfThere, writeWhole } from "../../shared/state_files.ts";
+import {
+  folderMode,
+  publicMode,
+  readTextIfExists,
+  writeFileAtomic,
+} from "../../shared/state_files.ts";
 import { config as schema, type KubernetesConfig, zoneVariable } from "./config.ts";
 import { endpointOf } from "./endpoints.ts";
 
@@ -40,7 +45,7 @@ async function findZone(
   const pod = config.pod ?? (readEnvIfGranted("KUBERNETES_SERVICE_HOST") && Deno.hostname());
   if (!pod) return undefined;
   const path = resolve(baseDir, String(context.config.node?.stateDir ?? ".mycnet"), "zone.json");
-  const { version, zone } = jsonFields(await readIfThere(path) ?? "{}");
+  const { version, zone } = jsonFields(await readTextIfExists(path) ?? "{}");
   checkFormat("zone.json", path, version);
   const stored = typeof zone === "string" ? zone : undefined;
   try {
@@ -83,7 +88,7 @@ async function awaitZone(
 async function store(host: Host, path: string, zone: string): Promise<void> {
   try {
     await Deno.mkdir(dirname(path), { recursive: true, mode: folderMode });
-    await writeWhole(path, `${JSON.stringify({ version: 1, zone })}\n`, publicMode, host.id());
+    await writeFileAtomic(path, `${JSON.stringify({ version: 1, zone })}\n`, publicMode, host.id());
   } catch (error) {
     host.log.warn("Failed to store the pod's zone.", { path, reason: textOf(error) });
   }

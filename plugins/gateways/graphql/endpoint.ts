@@ -19,7 +19,7 @@ const maxBodyBytes = 64 * 1024;
 const cache = { max: 32 };
 
 /** Passes errors in the document through, and reports other errors as the REST routes do. */
-function shown(error: unknown, log: RareLog): GraphQLError {
+function maskError(error: unknown, log: RareLog): GraphQLError {
   let cause = error;
   while (cause instanceof GraphQLError && cause.originalError) cause = cause.originalError;
   if (cause instanceof GraphQLError) return error as GraphQLError;
@@ -124,7 +124,7 @@ export function endpoint(
   const yoga = createYoga<Context>({
     schema,
     plugins: [guard, streamHeaders],
-    maskedErrors: { maskError: (error) => shown(error, log) },
+    maskedErrors: { maskError: (error) => maskError(error, log) },
     parserAndValidationCache: {
       documentCache: createLRUCache(cache),
       errorCache: createLRUCache(cache),

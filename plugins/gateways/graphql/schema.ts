@@ -33,7 +33,7 @@ export interface Context {
 type OfNode = { readonly nodeId?: string | null };
 
 /** A resolver that may query other nodes, and so has a high cost. */
-function asking<A>(resolve: (args: A, context: Context) => unknown) {
+function remoteField<A>(resolve: (args: A, context: Context) => unknown) {
   return {
     extensions: { cost: 100 },
     resolve: (_: unknown, args: A, context: Context) => resolve(args, context),
@@ -80,9 +80,11 @@ function queries(sources: Sources) {
         reasons: all.flatMap(({ id, failing }) => failing.map((it) => `${id}: ${it.reason}`)),
       };
     },
-    networkStats: asking((args: OfNode) => networkStats(sources, args)),
-    view: asking(({ nodeId, name }: OfNode & { name: string }) => views.read(nodeId ?? self, name)),
-    events: asking(({ tail }: { tail: number }) => {
+    networkStats: remoteField((args: OfNode) => networkStats(sources, args)),
+    view: remoteField(({ nodeId, name }: OfNode & { name: string }) =>
+      views.read(nodeId ?? self, name)
+    ),
+    events: remoteField(({ tail }: { tail: number }) => {
       checkRange("tail", tail, 1000);
       return Array.fromAsync(views.events({ tail }));
     }),
@@ -91,7 +93,7 @@ function queries(sources: Sources) {
 
 function mutations({ host, views, control, self }: Sources) {
   const action = (what: NodeAction["do"]) =>
-    asking(async ({ nodeId, ...args }: OfNode, { visitor }) => {
+    remoteField(async ({ nodeId, ...args }: OfNode, { visitor }) => {
       const given = Object.fromEntries(Object.entries(args).filter(([, it]) => it !== null));
       // The copy gives GraphQL's objects a prototype.
       await views.act(
@@ -102,7 +104,7 @@ function mutations({ host, views, control, self }: Sources) {
       return true;
     });
   return {
-    joinCluster: asking(async ({ seedNodes }: { seedNodes: string[] }) => {
+    joinCluster: remoteField(async ({ seedNodes }: { seedNodes: string[] }) => {
       checkRange("seedNodes.length", seedNodes.length, 64);
       const seeds = await control.join(seedNodes);
       const { peers } = await views.read(self, "peers") as { peers: { state: string }[] };
@@ -113,7 +115,7 @@ function mutations({ host, views, control, self }: Sources) {
         clusterSize: 1 + countRunning(peers),
       };
     }),
-    leaveCluster: asking((_, { visitor }) => {
+    leaveCluster: remoteField((_, { visitor }) => {
       // Not awaited: leaving stops the endpoint, which waits for this response.
       control.leave(`asked to leave by ${visitor.name}`)
         .catch((error) => host.log.error("Failed to leave the cluster", errorFields(error)));

@@ -18,7 +18,7 @@
  * call part of a trace.
  *
  * A disconnect cancels the call, unless it has an idempotency key with which the client may fetch
- * the result later. A stopping gateway waits for in-flight calls (under_way.ts).
+ * the result later. A stopping gateway waits for in-flight calls (in_flight.ts).
  */
 import { z } from "zod";
 import {
@@ -61,7 +61,7 @@ import {
 } from "../../shared/http/json_values.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { positionEvent, sessionEvent, sessionKey, subscribeInput } from "./sessions.ts";
-import { CallsUnderWay, type CallUnderWay, type UnderWayLimits } from "./under_way.ts";
+import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
 import { replayedResponse, scopedKey } from "./idempotency.ts";
 import { inputBytes, type KeyedRequest, type KeyedRequests } from "../../shared/keyed.ts";
 import { errorReason } from "../../../core/kit/error_reason.ts";
@@ -78,7 +78,7 @@ export const limitsConfig = {
     .describe("How long to wait for in-flight calls when the gateway stops."),
 };
 
-type Limits = UnderWayLimits & { readonly maxBodyBytes: number };
+type Limits = InFlightLimits & { readonly maxBodyBytes: number };
 
 /** The authenticated client of a request. */
 export interface Caller {
@@ -154,7 +154,7 @@ interface CallInput {
 type Listing = Pick<ServiceListing, "service"> & Partial<ServiceListing>;
 
 /** The dependencies of {@linkcode HttpCalls}. */
-interface GatewayParts {
+interface HttpCallsDependencies {
   readonly host: Host;
   readonly services: Services;
   readonly limits: Limits;
@@ -169,26 +169,26 @@ export class HttpCalls implements AsyncDisposable {
   readonly #host: Host;
   readonly #log: RareLog;
   readonly #services: Services;
-  readonly #underWay: CallsUnderWay;
-  readonly #once: KeyedRequests;
+  readonly #inFlight: InFlightCalls;
+  readonly #idempotencyCache: KeyedRequests;
   readonly #namesNodes: boolean;
   readonly #catalog: Catalog;
   #maxBodyBytes: number;
 
-  constructor({ host, services, limits, once, namesNodes }: GatewayParts) {
+  constructor({ host, services, limits, once, namesNodes }: HttpCallsDependencies) {
     this.#host = host;
     this.#log = new RareLog(host);
     this.#services = services;
-    this.#underWay = new CallsUnderWay(host, limits);
+    this.#inFlight = new InFlightCalls(host, limits);
     this.#catalog = new Catalog(services);
-    this.#once = once;
+    this.#idempotencyCache = once;
     this.#namesNodes = namesNodes;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: Limits) {
-    this.#underWay.limits = limits;
+    this.#inFlight.limits = limits;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
@@ -196,7 +196,7 @@ export class HttpCalls implements AsyncDisposable {
    * Stops accepting calls, waits for in-flight calls until the drain timeout, and ends the rest.
    */
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#underWay[Symbol.asyncDispose]();
+    return this.#inFlight[Symbol.asyncDispose]();
   }
 
   /**
@@ -204,7 +204,7 @@ export class HttpCalls implements AsyncDisposable {
    * arrived.
    */
   drain(idle: Promise<void>): Promise<void> {
-    return this.#underWay.drain(idle);
+    return this.#inFlight.drain(idle);
   }
 
   /** Answers a request. Never rejects. */
@@ -308,7 +308,7 @@ export class HttpCalls implements AsyncDisposable {
   async #answerOnce(
     keyed: KeyedRequest,
     client: AbortSignal,
-    call: CallUnderWay,
+    call: InFlightCall,
     waitMs: number,
     format: AnswerFormat,
     answer: () => Promise<unknown>,
@@ -335,7 +335,7 @@ export class HttpCalls implements AsyncDisposable {
     const options = caller.options(request.headers);
     const { timeout, idempotencyKey: key } = options;
     const subject = `${service}/${name}`;
-    const call = this.#underWay.begin(caller.name);
+    const call = this.#inFlight.begin(caller.name);
     const encoding = request.headers.get("mycnet-encoding") === "2" ? 2 : 1;
     const format: AnswerFormat = { encoding };
     let isSent = false;
@@ -381,7 +381,7 @@ export class HttpCalls implements AsyncDisposable {
       }
       all.idempotencyKey = scopedKey(caller.name, key);
       const answer = await this.#answerOnce(
-        this.#once.enter(caller.name, subject, key, inputBytes(toJsonValue(input, 2))),
+        this.#idempotencyCache.enter(caller.name, subject, key, inputBytes(toJsonValue(input, 2))),
         request.signal,
         call,
         left(),
@@ -406,7 +406,7 @@ export class HttpCalls implements AsyncDisposable {
     method: string,
     input: unknown,
     options: NamedCallOptions,
-    call: CallUnderWay,
+    call: InFlightCall,
     format: AnswerFormat,
   ): Promise<Response> {
     const { promise: accepted, resolve } = Promise.withResolvers<void>();

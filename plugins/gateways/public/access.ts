@@ -57,11 +57,11 @@ export class Access {
   readonly #host: Host;
   readonly #config: Config;
   readonly #jwt: readonly Authenticate[];
-  readonly #own: ReadonlySet<Authenticate>;
+  readonly #authenticators: ReadonlySet<Authenticate>;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
   /** Requests that are being authenticated, by client address. */
-  readonly #unknown: Shares;
+  readonly #authenticating: Shares;
 
   /** @param own the application's authentication functions, which can change at any time. */
   constructor(host: Host, baseDir: string, config: Config, own: ReadonlySet<Authenticate>) {
@@ -69,10 +69,10 @@ export class Access {
     this.#host = host;
     this.#config = config;
     this.#jwt = config.jwt === undefined ? [] : [jwtClients(host, config.jwt)];
-    this.#own = own;
+    this.#authenticators = own;
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
     this.#rate = new RateLimiter(config.rate);
-    this.#unknown = new Shares(config.maxCalls);
+    this.#authenticating = new Shares(config.maxCalls);
   }
 
   /** True if the listed origins may send cookies. */
@@ -96,7 +96,8 @@ export class Access {
   /** A function may read cookies even without `credentials`, for pages of the gateway's origin. */
   #refuseForgery(request: Request): void {
     const { credentials, origins } = this.#config;
-    const isAtRisk = credentials || (this.#own.size > 0 && request.headers.has("cookie"));
+    const isAtRisk = credentials ||
+      (this.#authenticators.size > 0 && request.headers.has("cookie"));
     if (!isAtRisk || !isFromForeignPage(request, origins)) return;
     throw new MycnetError(
       "permission_denied",
@@ -170,7 +171,7 @@ export class Access {
     let client: GatewayClient | undefined = known.client;
     if (by === "token") client = await this.tokens.clientOf(request, this.#host.now());
     else if (by === "nobody") client = { name, services: this.#config.anonymous };
-    else if (by !== "jwt") client = this.#own.has(by) ? client : undefined;
+    else if (by !== "jwt") client = this.#authenticators.has(by) ? client : undefined;
     else if (!isDeepStrictEqual(was.jwt, this.#config.jwt)) client = await this.#jwt[0]?.(request);
     if (client?.name !== name) throw unauthenticated("the credentials were revoked");
     return this.#caller({ client, by }, request);
@@ -181,13 +182,13 @@ export class Access {
    * such calls.
    */
   async #ask(request: Request, peer: Peer): Promise<Authentication | undefined> {
-    if (this.#jwt.length + this.#own.size === 0) return undefined;
+    if (this.#jwt.length + this.#authenticators.size === 0) return undefined;
     const address = this.#addressOf(request, peer);
-    if (!this.#unknown.take(address)) {
+    if (!this.#authenticating.take(address)) {
       throw new MycnetError("overloaded", "too many requests are waiting for authentication");
     }
     const first = async (): Promise<Authentication | undefined> => {
-      for (const authenticate of [...this.#jwt, ...this.#own]) {
+      for (const authenticate of [...this.#jwt, ...this.#authenticators]) {
         const client = await authenticate(request);
         const by = this.#jwt.includes(authenticate) ? "jwt" : authenticate;
         if (typeof client?.name === "string") return { client, by };
@@ -197,7 +198,7 @@ export class Access {
     using _limit = this.#host.after(authenticationMs, () => {
       reject(new MycnetError("timeout", "authentication timed out"));
     });
-    first().finally(() => this.#unknown.give(address)).then(resolve, reject);
+    first().finally(() => this.#authenticating.give(address)).then(resolve, reject);
     return await promise;
   }
 

@@ -40,7 +40,11 @@ export function preflight({ headers }: Request): Response {
  * Adds the CORS headers that let a page read a response, with `credentials` also for requests with
  * cookies.
  */
-export function showTo(origin: string, response: Response, credentials: boolean): Response {
+export function withCorsHeaders(
+  origin: string,
+  response: Response,
+  credentials: boolean,
+): Response {
   const { headers } = response;
   headers.set("vary", "origin");
   headers.set("access-control-allow-origin", origin);

@@ -10,17 +10,17 @@
  */
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, networkOf } from "../../../core/kit/address.ts";
-import { asListenError, Reception, shortage } from "../../shared/listening.ts";
+import { AcceptBackoff, asListenError, resourcesExhausted } from "../../shared/listening.ts";
 import { Shares } from "../../../core/kit/shares.ts";
 import type { Peer } from "./access.ts";
 
 /** The address of the HTTP server behind the proxy. */
-export const behind = { host: "127.0.0.1", port: 0 } as const;
+export const backendAddress = { host: "127.0.0.1", port: 0 } as const;
 
-interface Place extends Peer {
+interface ConnectionSlot extends Peer {
   readonly from: string;
   readonly sockets: DisposableStack;
-  underWay: number;
+  inFlight: number;
 }
 
 /** Copies until either end is gone. Never rejects. */
@@ -39,13 +39,13 @@ async function copy(from: Deno.Conn, to: Deno.Conn): Promise<void> {
 /** A TCP proxy in front of the gateway's HTTP server that limits open connections. */
 export class Front implements AsyncDisposable {
   readonly port: number;
-  readonly reception: Reception;
+  readonly acceptBackoff: AcceptBackoff;
   readonly #owned = new DisposableStack();
   readonly #accepting: Promise<void>;
   /** Least recently used first. */
-  readonly #places = new Set<Place>();
+  readonly #slots = new Set<ConnectionSlot>();
   /** By the port that the server sees. */
-  readonly #byPort = new Map<number, Place>();
+  readonly #byPort = new Map<number, ConnectionSlot>();
   readonly #held = new Shares(Infinity);
 
   /** Listens. @throws `address_in_use` or `address_invalid`. */
@@ -57,12 +57,12 @@ export class Front implements AsyncDisposable {
       throw asListenError(error, formatHostPort(bind.host, bind.port));
     }
     const { signal } = this.#owned.adopt(new AbortController(), (it) => it.abort());
-    this.#owned.use(host.on(shortage, () => this.#cut()));
+    this.#owned.use(host.on(resourcesExhausted, () => this.#closeAll()));
     this.port = listener.addr.port;
-    this.reception = new Reception(host, () => formatHostPort(bind.host, this.port));
-    this.#accepting = this.reception.accept(listener, signal, (socket) => {
-      this.#pass(socket, serverPort()).catch(() => {}); // The client sees its connection close.
-      this.#thin(most);
+    this.acceptBackoff = new AcceptBackoff(host, () => formatHostPort(bind.host, this.port));
+    this.#accepting = this.acceptBackoff.accept(listener, signal, (socket) => {
+      this.#forward(socket, serverPort()).catch(() => {}); // The client sees its connection close.
+      this.#evictExcess(most);
     });
   }
 
@@ -70,12 +70,12 @@ export class Front implements AsyncDisposable {
    * Records a request that has reached the server.
    * @returns its real peer, or undefined if it did not come through this proxy.
    */
-  asked(info: Deno.ServeHandlerInfo<Deno.NetAddr>): Peer | undefined {
+  trackRequest(info: Deno.ServeHandlerInfo<Deno.NetAddr>): Peer | undefined {
     const place = this.#byPort.get(info.remoteAddr.port);
     if (place === undefined) return undefined;
-    if (this.#places.delete(place)) this.#places.add(place);
-    const done = () => void place.underWay--;
-    place.underWay++;
+    if (this.#slots.delete(place)) this.#slots.add(place);
+    const done = () => void place.inFlight--;
+    place.inFlight++;
     info.completed.then(done, done);
     return place;
   }
@@ -88,20 +88,25 @@ export class Front implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#owned.dispose();
     await this.#accepting;
-    this.#cut();
+    this.#closeAll();
   }
 
-  async #pass(outer: Deno.TcpConn, port: number): Promise<void> {
+  async #forward(outer: Deno.TcpConn, port: number): Promise<void> {
     using sockets = new DisposableStack();
     const { remoteAddr } = sockets.use(outer);
-    const place: Place = { remoteAddr, from: networkOf(remoteAddr.hostname), sockets, underWay: 0 };
-    this.#places.add(place);
+    const place: ConnectionSlot = {
+      remoteAddr,
+      from: networkOf(remoteAddr.hostname),
+      sockets,
+      inFlight: 0,
+    };
+    this.#slots.add(place);
     this.#held.hold(place.from);
     sockets.defer(() => {
-      this.#places.delete(place);
+      this.#slots.delete(place);
       this.#held.give(place.from);
     });
-    using inner = await Deno.connect({ hostname: behind.host, port });
+    using inner = await Deno.connect({ hostname: backendAddress.host, port });
     // Throws if the connection was evicted meanwhile.
     const own = sockets.use(inner).localAddr.port;
     this.#byPort.set(own, place);
@@ -111,14 +116,14 @@ export class Front implements AsyncDisposable {
     await copy(inner, outer);
   }
 
-  #cut(): void {
-    for (const { sockets } of this.#places) sockets.dispose();
+  #closeAll(): void {
+    for (const { sockets } of this.#slots) sockets.dispose();
   }
 
-  #thin(most: number): void {
-    const rank = (it: Place) => 2 * this.#held.of(it.from) + Number(it.underWay === 0);
-    while (this.#places.size > most) {
-      this.#places.keys().reduce((first, it) => rank(it) > rank(first) ? it : first).sockets
+  #evictExcess(most: number): void {
+    const rank = (it: ConnectionSlot) => 2 * this.#held.of(it.from) + Number(it.inFlight === 0);
+    while (this.#slots.size > most) {
+      this.#slots.keys().reduce((first, it) => rank(it) > rank(first) ? it : first).sockets
         .dispose();
     }
   }

@@ -21,7 +21,7 @@ import { formatHostPort, type HostPort, parseHostPort } from "../../../core/kit/
 import { asListenError } from "../../shared/listening.ts";
 import type { Peer } from "./access.ts";
 import type { Config } from "./config.ts";
-import { behind, Front } from "./front.ts";
+import { backendAddress, Front } from "./front.ts";
 import { keyPairIn } from "../../shared/certificates/pem.ts";
 import { readTextSync } from "../../../core/kit/text_input.ts";
 
@@ -29,7 +29,7 @@ import { readTextSync } from "../../../core/kit/text_input.ts";
 export type Answer = (request: Request, peer: Peer) => Promise<Response>;
 
 /** How often the certificate's files are checked, and a port that was taken is tried, in ms. */
-const lookMs = 2000;
+const pollIntervalMs = 2000;
 /** How long the last responses may take to be sent once the calls have ended, in ms. */
 const lastAnswersMs = 1000;
 /** A gateway that has had a request within this time counts as busy, in ms. */
@@ -45,7 +45,7 @@ const quietTurns = 3;
  * Returns the connection limit. Plain HTTP is on loopback or behind a proxy, so by default it
  * avoids the cost of front.ts.
  */
-export function mostConnections({ maxConnections, tls }: Config): number | false {
+export function connectionLimit({ maxConnections, tls }: Config): number | false {
   return maxConnections ?? (tls !== undefined && 4096);
 }
 
@@ -73,7 +73,7 @@ function checkFree({ host: hostname, port }: HostPort): void {
 }
 
 /** The dependencies of {@linkcode Listener}. */
-interface ListenerParts {
+interface ListenerDependencies {
   readonly host: Host;
   readonly config: Config;
   readonly baseDir: string;
@@ -84,7 +84,7 @@ interface ListenerParts {
 
 /** Opens and closes the gateway's port. */
 export class Listener implements AsyncDisposable {
-  readonly #parts: ListenerParts;
+  readonly #deps: ListenerDependencies;
   readonly #bind: HostPort;
   readonly #timers = new DisposableStack();
   readonly #stopped = this.#timers.adopt(new AbortController(), (it) => it.abort());
@@ -98,9 +98,9 @@ export class Listener implements AsyncDisposable {
   #isClosing = false;
 
   /** @throws `config_invalid`, `address_in_use` or `address_invalid`. */
-  constructor(parts: ListenerParts) {
-    this.#parts = parts;
-    const { host, config, baseDir, starting } = parts;
+  constructor(deps: ListenerDependencies) {
+    this.#deps = deps;
+    const { host, config, baseDir, starting } = deps;
     const { host: named, port } = parseHostPort(config.bindAddress);
     this.#bind = { host: named || "0.0.0.0", port };
     this.#tls = config.tls && readKeyPair(baseDir, config.tls);
@@ -110,7 +110,7 @@ export class Listener implements AsyncDisposable {
       checkFree(this.#bind);
       void starting.then(() => this.#openLate());
     }
-    if (config.tls !== undefined) this.#timers.use(host.every(lookMs, () => this.#renew()));
+    if (config.tls !== undefined) this.#timers.use(host.every(pollIntervalMs, () => this.#renew()));
   }
 
   /** Where it listens, as a URL. */
@@ -121,13 +121,13 @@ export class Listener implements AsyncDisposable {
 
   /** Returns the first problem with the port, the certificate or the server. */
   health(): HealthReport {
-    const reports = [this.#trouble, this.#front?.reception.health(), this.#server?.health()];
+    const reports = [this.#trouble, this.#front?.acceptBackoff.health(), this.#server?.health()];
     return reports.find((it) => it && it.status !== "healthy") ?? { status: "healthy" };
   }
 
   /** Closes the port. Requests that have arrived are still answered. */
   async close(): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     this.#isClosing = true;
     this.#timers.dispose();
     const sinceMs = host.now();
@@ -162,7 +162,7 @@ export class Listener implements AsyncDisposable {
 
   /** Waits until the event loop has run briskly without a request, so that none waits to be read. */
   async #caughtUp(): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#deps;
     const untilMs = host.now() + longestHoldMs;
     for (let quiet = 0; quiet < quietTurns && host.now() < untilMs;) {
       const sinceMs = host.now();
@@ -172,9 +172,9 @@ export class Listener implements AsyncDisposable {
   }
 
   #open(): void {
-    const { host, config } = this.#parts;
-    const most = mostConnections(config);
-    const bind = most ? behind : this.#bind;
+    const { host, config } = this.#deps;
+    const most = connectionLimit(config);
+    const bind = most ? backendAddress : this.#bind;
     const options = { name: "the gateway", tls: this.#tls, isPublic: true };
     const server = this.#server = new AdminServer(
       host,
@@ -199,16 +199,16 @@ export class Listener implements AsyncDisposable {
       this.#open();
       this.#trouble = undefined;
     } catch (error) {
-      const { host } = this.#parts;
+      const { host } = this.#deps;
       const reason = textOf(error);
       if (this.#trouble?.reason !== reason) host.log.error("The gateway cannot listen", { reason });
       this.#trouble = { status: "unhealthy", reason };
-      host.sleep(lookMs, this.#stopped.signal).then(() => this.#openLate(), () => {});
+      host.sleep(pollIntervalMs, this.#stopped.signal).then(() => this.#openLate(), () => {});
     }
   }
 
   #renew(): void {
-    const { baseDir, config } = this.#parts;
+    const { baseDir, config } = this.#deps;
     if (this.#server === undefined) return;
     try {
       this.#server.renew(this.#tls = readKeyPair(baseDir, config.tls!));
@@ -219,10 +219,10 @@ export class Listener implements AsyncDisposable {
   }
 
   async #answer(request: Request, info: Deno.ServeHandlerInfo<Deno.NetAddr>): Promise<Response> {
-    const peer = this.#front ? this.#front.asked(info) : info;
+    const peer = this.#front ? this.#front.trackRequest(info) : info;
     if (peer === undefined) return new Response(null, { status: 421 });
-    this.#lastActiveMs = this.#parts.host.now();
-    const response = await this.#parts.answer(request, peer);
+    this.#lastActiveMs = this.#deps.host.now();
+    const response = await this.#deps.answer(request, peer);
     if (!this.#isClosing) return response;
     response.headers.set("connection", "close");
     await this.#hold;

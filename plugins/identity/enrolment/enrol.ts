@@ -24,12 +24,12 @@ import { readRemoved } from "../../shared/removed_nodes.ts";
 import {
   clusterPaths,
   folderMode,
+  ignoreNotFound,
   nodePaths,
   publicMode,
-  readIfThere,
   readSecret,
-  unlessMissing,
-  writeWhole,
+  readTextIfExists,
+  writeFileAtomic,
 } from "../../shared/state_files.ts";
 import { lockFolder, readClusterId, sweep } from "../authority.ts";
 import { checkFolderFormats } from "../folder_formats.ts";
@@ -107,7 +107,7 @@ export async function enrol(options: EnrolOptions): Promise<string> {
   const folder = {
     cluster,
     privateKey: await readSecret(nodePaths(stateDir, id).privateKey) ?? generatePrivateKey(),
-    trusted: cluster === undefined ? undefined : await readIfThere(paths.authority),
+    trusted: cluster === undefined ? undefined : await readTextIfExists(paths.authority),
     volume: isContender ? await keepVolumeId(volumePath, host) : undefined,
   };
   const obtain = type === "sclerotia" ? enrolSclerotium : enrolWorker;
@@ -121,9 +121,9 @@ export async function enrol(options: EnrolOptions): Promise<string> {
     throw new MycnetError("config_invalid", message, { remedy: "Correct node.cluster." });
   }
   // The mark is never written again once `cluster.json` exists, and Raft clears it.
-  if (grant.bootstraps) await writeWhole(paths.founder, id, publicMode, suffix(host));
+  if (grant.bootstraps) await writeFileAtomic(paths.founder, id, publicMode, suffix(host));
   await storeGrant(stateDir, grant, host);
-  if (isContender) await Deno.remove(volumePath).catch(unlessMissing);
+  if (isContender) await Deno.remove(volumePath).catch(ignoreNotFound);
   host.log.info("Enrolled this node", { node: id, type, bootstraps: grant.bootstraps === true });
   return id;
 }
@@ -132,10 +132,10 @@ const suffix = (host: Host) => host.randomBytes(4).toHex();
 
 /** Reads or creates the random id of this volume. It is on disk before any root can name it. */
 async function keepVolumeId(path: string, host: Host): Promise<string> {
-  const kept = await readIfThere(path);
+  const kept = await readTextIfExists(path);
   if (kept) return kept;
   const id = host.randomBytes(16).toHex();
-  await writeWhole(path, id, publicMode, suffix(host));
+  await writeFileAtomic(path, id, publicMode, suffix(host));
   return id;
 }
 
@@ -146,9 +146,9 @@ async function hasUsableKeys(stateDir: string, id: string, host: Host): Promise<
   const files = nodePaths(stateDir, id);
   const paths = clusterPaths(stateDir);
   const [certificate, roots, gossipKeys, { removed }] = await Promise.all([
-    readIfThere(files.certificate),
-    readIfThere(paths.authority),
-    readIfThere(paths.gossipKeyring),
+    readTextIfExists(files.certificate),
+    readTextIfExists(paths.authority),
+    readTextIfExists(paths.gossipKeyring),
     readRemoved(files.removed, host),
   ]);
   if (certificate === undefined || roots === undefined) return false;
@@ -261,7 +261,7 @@ async function issueFromRoot(
   grant: JoinGrant | undefined,
 ): Promise<StoredGrant> {
   const { issueNode } = await import("../certificates.ts");
-  const known = grant?.certificate ?? await readIfThere(nodePaths(stateDir, id).certificate);
+  const known = grant?.certificate ?? await readTextIfExists(nodePaths(stateDir, id).certificate);
   const node = {
     principal: { cluster, type, id },
     removals: known === undefined ? 0 : removalsOf(parsePem(known, "the certificate")[0]),

@@ -4,7 +4,7 @@ import { tempFolder } from "../../../tests/harness/processes.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { checkCredentials, readCredentials } from "../../shared/certificates/credentials.ts";
-import { clusterPaths, nodePaths, readIfThere } from "../../shared/state_files.ts";
+import { clusterPaths, nodePaths, readTextIfExists } from "../../shared/state_files.ts";
 import { enrol, type EnrolOptions } from "./enrol.ts";
 import type { RootFiles, TrustSource, Versioned } from "./trust_source.ts";
 
@@ -63,7 +63,7 @@ class Platform {
   }
 }
 
-const founderOf = (stateDir: string) => readIfThere(clusterPaths(stateDir).founder);
+const founderOf = (stateDir: string) => readTextIfExists(clusterPaths(stateDir).founder);
 
 /** Checks that the folder has credentials that a node can start with. Returns its CA. */
 async function checkedCa(stateDir: string, id: string): Promise<string> {

@@ -12,10 +12,10 @@ import { parsePem } from "../../shared/certificates/credentials.ts";
 import {
   type NodePaths,
   publicMode,
-  readIfThere,
   readSecret,
+  readTextIfExists,
+  writeFileAtomic,
   writeSecret,
-  writeWhole,
 } from "../../shared/state_files.ts";
 import { json } from "../authority.ts";
 import { generatePrivateKey } from "../keys.ts";
@@ -97,7 +97,7 @@ export class RootKeeper {
 
   async #renewIntermediate(root: Root): Promise<void> {
     const { host, identity: { self, credentials }, files } = this.#parts;
-    const text = await readIfThere(files.intermediate);
+    const text = await readTextIfExists(files.intermediate);
     if (text !== undefined) {
       const [present] = parsePem(text, files.intermediate);
       const [from, until] = [validFrom(present), validUntil(present)];
@@ -116,7 +116,7 @@ export class RootKeeper {
       privateKey,
       host,
     );
-    await writeWhole(files.intermediate, issued, publicMode, host.id());
+    await writeFileAtomic(files.intermediate, issued, publicMode, host.id());
     host.log.info("Renewed this node's intermediate CA with the stored root key");
   }
 }

@@ -33,7 +33,11 @@ import { Turns } from "../../../core/kernel/turns.ts";
 import { formatHostPort, holderOf, networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { Conversation } from "../../shared/conversation.ts";
 import { attempt } from "../../shared/dialling.ts";
-import { type Newcomer, Newcomers, shortage } from "../../shared/listening.ts";
+import {
+  type PendingHandshake,
+  PendingHandshakes,
+  resourcesExhausted,
+} from "../../shared/listening.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
 import { namesIn } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
@@ -66,7 +70,7 @@ type Certified = Pick<JoinGrant, "id" | "certificate" | "authorities">;
 /** Accepts join requests from new machines and issues their certificates. */
 export class Desk implements Disposable {
   readonly #parts: DeskParts;
-  readonly #joiners: Newcomers;
+  readonly #joiners: PendingHandshakes;
   readonly #guesses = new Guesses();
   readonly #turns = new Turns(maxJoiners, "machines are already waiting for certificates");
   readonly #log: RareLog;
@@ -75,15 +79,18 @@ export class Desk implements Disposable {
   constructor(parts: DeskParts) {
     const { host } = this.#parts = parts;
     this.#log = new RareLog(host);
-    this.#joiners = new Newcomers(host, () => maxJoiners);
-    this.#shortage = host.on(shortage, () => this.#joiners.thin(this.#joiners.size >> 1));
+    this.#joiners = new PendingHandshakes(host, () => maxJoiners);
+    this.#shortage = host.on(
+      resourcesExhausted,
+      () => this.#joiners.evictTo(this.#joiners.size >> 1),
+    );
   }
 
   /** Serves a join connection. */
   accept(connection: Connection): void {
     const talk = new Conversation(connection, joinLimits.frameBytes);
     const end = () => talk[Symbol.dispose]();
-    const joiner: Newcomer = {
+    const joiner: PendingHandshake = {
       from: holderOf(connection),
       progress: () => talk.bytesReceived,
       leave: end,
@@ -108,8 +115,8 @@ export class Desk implements Disposable {
     const { host, identity } = this.#parts;
     const { authorities } = identity.credentials!;
     const challenge = host.randomBytes(joinLimits.challengeBytes);
-    await talk.say(encodeJoin({ authorities, challenge }));
-    const payload = await talk.hear();
+    await talk.send(encodeJoin({ authorities, challenge }));
+    const payload = await talk.receive();
     const request = readEnrolRequest(payload) ?? readRequest(payload);
     const from = parseHostPort(remoteAddress).host;
     let grant: JoinGrant;
@@ -123,16 +130,16 @@ export class Desk implements Disposable {
         as: request.id,
         reason: message,
       }, from);
-      return await talk.say(encodeJoin({
+      return await talk.send(encodeJoin({
         refused: codeOf(error) ?? "internal",
         message,
         remedy: typeof remedy === "string" ? remedy.slice(0, joinLimits.messageLength) : "",
       }));
     }
-    await talk.say(encodeJoin(grant));
+    await talk.send(encodeJoin(grant));
     if ("method" in request) return;
-    const called = await this.#call(readReachRequest(await talk.hear()), from);
-    await talk.say(encodeJoin(called === undefined ? {} : { reached: called }));
+    const called = await this.#call(readReachRequest(await talk.receive()), from);
+    await talk.send(encodeJoin(called === undefined ? {} : { reached: called }));
   }
 
   /** @throws the reason for a refusal, which is sent to the joiner. */

@@ -20,7 +20,7 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { freeMethods } from "../../../core/kit/free_methods.ts";
-import { type ClusterPaths, type NodePaths, readIfThere } from "../../shared/state_files.ts";
+import { type ClusterPaths, type NodePaths, readTextIfExists } from "../../shared/state_files.ts";
 import {
   idProblem,
   isNodeId,
@@ -115,7 +115,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
 
   /** Whether this node has the root CA's key, which issues intermediate CAs. */
   async hasRoot(): Promise<boolean> {
-    return await readIfThere(this.#parts.root.authorityKey) !== undefined;
+    return await readTextIfExists(this.#parts.root.authorityKey) !== undefined;
   }
 
   /**

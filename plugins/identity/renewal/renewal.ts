@@ -28,10 +28,10 @@ import {
   clusterPaths,
   nodePaths,
   publicMode,
-  readIfThere,
   readSecret,
+  readTextIfExists,
+  writeFileAtomic,
   writeSecret,
-  writeWhole,
 } from "../../shared/state_files.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import {
@@ -262,7 +262,7 @@ export class Renewer implements AsyncDisposable {
     const { credentials, self } = identity;
     const path = nodePaths(stateDir, self.id).certificate;
     if (!config.renew || credentials === undefined) return undefined;
-    if (!haveSameCertificates(await readIfThere(path) ?? "", credentials.certificate)) {
+    if (!haveSameCertificates(await readTextIfExists(path) ?? "", credentials.certificate)) {
       return undefined;
     }
     const chain = parsePem(credentials.certificate, path);
@@ -299,7 +299,7 @@ export class Renewer implements AsyncDisposable {
         throw new Error(`${from}: the certificate is for another node`);
       }
       if (!isEnding && next.expiresAt <= before) throw new Error(`${from}: ${noLonger}`);
-      await writeWhole(files.certificate, certificate, publicMode, host.id());
+      await writeFileAtomic(files.certificate, certificate, publicMode, host.id());
     });
   }
 
@@ -307,12 +307,12 @@ export class Renewer implements AsyncDisposable {
     const { identity, stateDir, config } = this.#parts;
     if (!config.renew || identity.self.type !== "sclerotia") return undefined;
     // An intermediate CA is useless if the node trusts other roots than those in the state folder.
-    const roots = await readIfThere(clusterPaths(stateDir).authority);
+    const roots = await readTextIfExists(clusterPaths(stateDir).authority);
     if (
       roots === undefined || !haveSameCertificates(roots, identity.credentials?.authorities ?? "")
     ) return undefined;
     const path = nodePaths(stateDir, identity.self.id).intermediate;
-    const text = await readIfThere(path);
+    const text = await readTextIfExists(path);
     if (text === undefined) return { from: 0, until: 0 };
     const [certificate] = parsePem(text, path);
     return { from: validFrom(certificate!) + clockToleranceMs, until: validUntil(certificate!) };
@@ -340,7 +340,7 @@ export class Renewer implements AsyncDisposable {
       if (validUntil(certificate) <= (this.authority.span?.until ?? 0)) {
         throw new Error(`${from}: ${noLonger}`);
       }
-      await writeWhole(paths.intermediate, text, publicMode, host.id());
+      await writeFileAtomic(paths.intermediate, text, publicMode, host.id());
     };
     if (await issuer.hasRoot()) {
       await accept(await issuer.issueAuthority(self, publicKey), "the root CA");

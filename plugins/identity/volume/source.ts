@@ -12,7 +12,12 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
-import { privateMode, publicMode, readIfThere, writeWhole } from "../../shared/state_files.ts";
+import {
+  privateMode,
+  publicMode,
+  readTextIfExists,
+  writeFileAtomic,
+} from "../../shared/state_files.ts";
 import { json, lockFolder } from "../authority.ts";
 import {
   rootEntries,
@@ -116,7 +121,7 @@ export class VolumeSource implements TrustSource {
 
   /** Reads a file, which counts as empty if it is missing. */
   async #read(path: string, mode: number): Promise<Versioned<string>> {
-    const read = async () => await readIfThere(path) ?? "";
+    const read = async () => await readTextIfExists(path) ?? "";
     const fail = (cause: unknown): never => {
       throw new MycnetError("unavailable", `cannot use ${path}: ${textOf(cause)}`, {
         cause,
@@ -128,7 +133,7 @@ export class VolumeSource implements TrustSource {
     const swap = async (next: string) => {
       using _lock = await lockFolder(this.#lock);
       if (await read() !== value) return false;
-      await writeWhole(path, next, mode, this.#host.randomBytes(4).toHex());
+      await writeFileAtomic(path, next, mode, this.#host.randomBytes(4).toHex());
       return true;
     };
     return { value, replace: (next) => swap(next).catch(fail) };

@@ -16,7 +16,7 @@ import type { Connection, Port } from "../../../core/contracts/transport.ts";
 import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Timer } from "../../../core/kernel/host.ts";
 import { holderOf } from "../../../core/kit/address.ts";
-import { Newcomers, shortage } from "../../shared/listening.ts";
+import { PendingHandshakes, resourcesExhausted } from "../../shared/listening.ts";
 import { LoopStalls } from "../../shared/loop_stalls.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
 import type { GossipPort } from "./failover_port.ts";
@@ -204,14 +204,17 @@ export interface StreamParts {
 export class StreamDriver implements Disposable {
   readonly #parts: StreamParts;
   readonly #running = new Set<RunningStream>();
-  readonly #newcomers: Newcomers;
+  readonly #newcomers: PendingHandshakes;
   readonly #shortage: Disposable;
   #ended = false;
 
   constructor(parts: StreamParts) {
     this.#parts = parts;
-    const newcomers = this.#newcomers = new Newcomers(parts.host, () => maxAccepted);
-    this.#shortage = parts.host.on(shortage, () => newcomers.thin(newcomers.size >> 1));
+    const newcomers = this.#newcomers = new PendingHandshakes(parts.host, () => maxAccepted);
+    this.#shortage = parts.host.on(
+      resourcesExhausted,
+      () => newcomers.evictTo(newcomers.size >> 1),
+    );
   }
 
   /** Dials and drives an outbound stream. */

@@ -115,10 +115,10 @@ export class FailoverPort implements GossipPort {
     const signal = AbortSignal.any([options.signal, decided.signal]);
     return await firstOf({
       host: this.#host,
-      ways: [...new Set([this.#current(route), route.advertised, ...route.alternatives])],
+      paths: [...new Set([this.#current(route), route.advertised, ...route.alternatives])],
       timeoutMs: options.timeoutMs,
-      leastMs: 1,
-      patienceMs: staggerMs,
+      minTimeoutMs: 1,
+      attemptDelayMs: staggerMs,
       try: async (address, timeoutMs) => {
         const connection = await this.#port.dial(address, { signal, timeoutMs });
         if (decided.signal.aborted) connection.destroy();

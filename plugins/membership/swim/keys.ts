@@ -20,8 +20,8 @@ import {
   clusterPaths,
   privateMode,
   readSecret,
+  writeFileAtomic,
   writeSecret,
-  writeWhole,
 } from "../../shared/state_files.ts";
 import { createCipheriv, createDecipheriv, timingSafeEqual } from "node:crypto";
 import { ghash } from "@noble/ciphers/_polyval.js";
@@ -93,7 +93,7 @@ export async function loadKeys(
   // A file at a configured path is not encrypted, because Serf agents may read it too.
   const write = config.keyringPath === undefined
     ? (text: string) => writeSecret(path, text, host)
-    : (text: string) => writeWhole(path, text, privateMode, host.id().slice(0, 8));
+    : (text: string) => writeFileAtomic(path, text, privateMode, host.id().slice(0, 8));
   return new KeyringFile(path, await readKeys(path), write, host);
 }
 

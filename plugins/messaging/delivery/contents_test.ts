@@ -1,7 +1,7 @@
 import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../../core/contracts/messenger.ts";
-import { KeySealer, type NamedKey, parseKeys } from "../../shared/sealing.ts";
+import { KeySealer, parseKeys, type StateKey } from "../../shared/sealing.ts";
 import { bytes, text } from "../../shared/fakes.ts";
 import { FakeNet } from "../../shared/net_fakes.ts";
 import { DeliveryNode, MemoryDatabases, outcome } from "./fakes.ts";
@@ -10,7 +10,7 @@ const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8
 /** What seals with the first of these keys. */
 function sealer(...seeds: number[]): KeySealer {
   const words = seeds.map((it) => new Uint8Array(32).fill(it).toBase64()).join(" ");
-  const keys = parseKeys({ place: "a test", text: words }) as [NamedKey, ...NamedKey[]];
+  const keys = parseKeys({ place: "a test", text: words }) as [StateKey, ...StateKey[]];
   return new KeySealer("databases", keys, host);
 }
 

@@ -206,7 +206,7 @@ export class DeadLetters {
         : "no handler is registered for the message";
       return { id, ok: false, error };
     } catch (error) {
-      if (letter.from !== undefined) this.#failedAgain(letter, error, !momentary(error));
+      if (letter.from !== undefined) this.#failedAgain(letter, error, !isTransient(error));
       return { id, ok: false, error: textOf(error) };
     }
   }
@@ -248,9 +248,9 @@ export class DeadLetters {
         if (taken === "busy") waitMs = busyMs;
         else tries = failures = 0;
       } catch (error) {
-        if (!momentary(error)) failures++;
+        if (!isTransient(error)) failures++;
         const givenUp = failures >= config.attempts || codeOf(error) === "invalid_argument";
-        if (!momentary(error)) this.#failedAgain(letter, error, givenUp);
+        if (!isTransient(error)) this.#failedAgain(letter, error, givenUp);
         if (givenUp) tries = failures = 0;
         else {
           const backoff = { initial: firstRetryMs, cap: config.maxBackoff, least: 1 };
@@ -377,6 +377,6 @@ const codes: ReadonlySet<string | undefined> = new Set([
 ]);
 
 /** Returns true if the error is transient. Such failures do not count as attempts. */
-export function momentary(error: unknown): boolean {
+export function isTransient(error: unknown): boolean {
   return codes.has(codeOf(error));
 }

@@ -54,14 +54,14 @@ import {
   type OutgoingMessage,
 } from "./outgoing_channel.ts";
 import { DeliveryStore, fileName } from "./store.ts";
-import { OutboxRoom, UnheardNodes } from "./waiting.ts";
+import { OutboxCapacity, UnknownNodeWaiters } from "./waiting.ts";
 
 /** How often the outbox is checked for messages older than `maxAge`. */
 const expiryMs = 60_000;
 /** How often a draining node checks whether all of its messages are delivered. */
-const lookMs = 20;
+const pollIntervalMs = 20;
 /** The maximum number of nodes listed in a health reason. */
-const mostNamed = 3;
+const maxListedNodes = 3;
 /** The delay before another attempt to open the database. */
 const reopenMs = 10_000;
 /** Above this number of destinations, the state of idle ones is dropped. */
@@ -91,8 +91,8 @@ export class NodeDelivery implements Delivery, Disposable {
   readonly #counters: Counters = new Counters();
   readonly #outgoing = new Map<string, OutgoingPeer>();
   readonly #incoming: IncomingMessages;
-  readonly #room: OutboxRoom;
-  readonly #unheard: UnheardNodes;
+  readonly #outboxCapacity: OutboxCapacity;
+  readonly #unknownNodes: UnknownNodeWaiters;
   readonly #stop = new AbortController();
   readonly #registrations = new DisposableStack();
   #receiver: ((message: ArrivedMessage) => MessageVerdict) | undefined;
@@ -111,8 +111,8 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#setup = setup;
     const { host, peers, config, databases } = setup;
     this.#clock = new TurnClock(host);
-    this.#room = new OutboxRoom(config);
-    this.#unheard = new UnheardNodes(host, peers, this.#stop.signal);
+    this.#outboxCapacity = new OutboxCapacity(config);
+    this.#unknownNodes = new UnknownNodeWaiters(host, peers, this.#stop.signal);
     this.#incoming = new IncomingMessages({
       host,
       peers,
@@ -242,7 +242,7 @@ export class NodeDelivery implements Delivery, Disposable {
     const { host, peers } = this.#setup;
     const untilMs = host.now() + limitMs;
     const isLinked = ({ node }: WaitingMessages) => peers.link(node)?.usable === true;
-    while (this.waiting().some(isLinked) && host.now() < untilMs) await host.sleep(lookMs);
+    while (this.waiting().some(isLinked) && host.now() < untilMs) await host.sleep(pollIntervalMs);
   }
 
   /** The number of guaranteed messages that were received and are not handled yet. */
@@ -318,7 +318,7 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#stop.abort(closed);
     this.#reopen?.[Symbol.dispose]();
     this.#expiry?.[Symbol.dispose]();
-    this.#room.close(closed);
+    this.#outboxCapacity.close(closed);
     for (const peer of this.#outgoing.values()) peer.close(closed);
     this.#outgoing.clear();
     this.#store?.[Symbol.dispose]();
@@ -336,19 +336,19 @@ export class NodeDelivery implements Delivery, Disposable {
     if (problem !== undefined) return Promise.reject(problem);
     const store = this.#store!;
     if (options.toUnknown !== true) {
-      const heard = this.#unheard.of(node, store);
+      const heard = this.#unknownNodes.of(node, store);
       if (heard !== undefined) {
         return heard.then(() => this.#sendGuaranteed(node, index, message, options));
       }
     }
     if (options.signal?.aborted) return Promise.reject(abortedError(options.signal));
-    if (!this.#room.has(store, node, length)) {
-      if (options.wait === false || !this.#room.mayWait(length)) {
+    if (!this.#outboxCapacity.has(store, node, length)) {
+      if (options.wait === false || !this.#outboxCapacity.mayWait(length)) {
         const waiting = `${store.rows.of(node)} messages (${store.bytes.of(node)} bytes)`;
         const why = `the outbox is full for node "${node}": ${waiting} are pending`;
         return Promise.reject(new MycnetError("overloaded", why));
       }
-      return this.#room.wait(
+      return this.#outboxCapacity.wait(
         node,
         length,
         options.signal,
@@ -426,7 +426,12 @@ export class NodeDelivery implements Delivery, Disposable {
     const { host, databases, config } = this.#setup;
     if (databases.unavailable !== undefined || this.#stop.signal.aborted) return undefined;
     try {
-      const store = new DeliveryStore(databases, host, config.outbox, () => this.#room.made(store));
+      const store = new DeliveryStore(
+        databases,
+        host,
+        config.outbox,
+        () => this.#outboxCapacity.made(store),
+      );
       this.#store = store;
       this.#storeError = undefined;
       this.#dead = this.#deadLetters(store);
@@ -544,6 +549,6 @@ export class NodeDelivery implements Delivery, Disposable {
 }
 
 function named(ids: readonly string[]): string {
-  const more = ids.length - mostNamed;
-  return ids.slice(0, mostNamed).join(", ") + (more > 0 ? ` and ${more} more` : "");
+  const more = ids.length - maxListedNodes;
+  return ids.slice(0, maxListedNodes).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }

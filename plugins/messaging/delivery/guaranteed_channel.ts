@@ -36,7 +36,7 @@ import type { Shares } from "../../../core/kit/shares.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
-import { type DeadLetters, firstRetryMs, momentary } from "./dead_letters.ts";
+import { type DeadLetters, firstRetryMs, isTransient } from "./dead_letters.ts";
 import type { DeliveryStore } from "./store.ts";
 
 /** Limits on the messages that one channel buffers. */
@@ -289,7 +289,7 @@ export class GuaranteedChannel {
     if (why === "busy") return undefined;
     if (why === "unhandled" && this.#queues(waiting)) return "unhandled";
     if (why === "unhandled" && this.#prompted) return undefined;
-    if (momentary(why)) return undefined;
+    if (isTransient(why)) return undefined;
     this.#failures++;
     if (codeOf(why) === "invalid_argument") return "invalid";
     if (this.#failures < this.#setup.config.attempts) return undefined;

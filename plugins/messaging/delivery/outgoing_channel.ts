@@ -113,14 +113,14 @@ export interface OutgoingChannel {
 }
 
 /** The queue's array is compacted only after at least this many messages have left it. */
-const goneTogether = 1024;
+const minCompaction = 1024;
 
 /**
  * A FIFO queue of `high` messages that wait for space in the window.
  *
  * Waiting blocks a sender only if it awaits its sends, so the queue's total size is bounded too.
  */
-export class WaitingLine<T extends { readonly body: Uint8Array }> {
+export class WindowQueue<T extends { readonly body: Uint8Array }> {
   readonly #maxBytes: () => number;
   #messages: T[] = [];
   /** The index of the first message. Earlier entries have left the queue. */
@@ -154,7 +154,7 @@ export class WaitingLine<T extends { readonly body: Uint8Array }> {
   shift(): void {
     this.#bytes -= this.first!.body.length + waiterBytes;
     this.#head++;
-    if (this.#head < Math.max(goneTogether, this.#messages.length / 2) && !this.empty) return;
+    if (this.#head < Math.max(minCompaction, this.#messages.length / 2) && !this.empty) return;
     this.#messages = this.#messages.slice(this.#head);
     this.#head = 0;
   }
@@ -183,14 +183,14 @@ export class VolatileChannel implements OutgoingChannel {
   readonly priority: Priority;
   readonly window: SendChannel<OutgoingMessage>;
   readonly #setup: ChannelSetup;
-  readonly #line: WaitingLine<OutgoingMessage>;
+  readonly #line: WindowQueue<OutgoingMessage>;
 
   /** @param epoch Identifies this series of sequence numbers. */
   constructor(setup: ChannelSetup, readonly index: number, readonly epoch: bigint) {
     this.#setup = setup;
     this.priority = lanes[index];
     const { host, config, counters, node } = setup;
-    this.#line = new WaitingLine(() => config.waitingBytes);
+    this.#line = new WindowQueue(() => config.waitingBytes);
     this.window = new SendChannel({
       // Start at random, so that frames of an earlier epoch that are still on a link do not match
       // this one.

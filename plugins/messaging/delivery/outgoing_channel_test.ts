@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { WaitingLine } from "./outgoing_channel.ts";
+import { WindowQueue } from "./outgoing_channel.ts";
 import { waiterBytes } from "./waiting.ts";
 
 const message = (length: number) => ({ body: new Uint8Array(length) });
@@ -15,7 +15,7 @@ Deno.test("a line that is never empty keeps nobody who has gone, and its order, 
     { maxLength: 200 },
   );
   fc.assert(fc.property(steps, (all) => {
-    const line = new WaitingLine<{ readonly body: Uint8Array }>(() => 20 * waiterBytes);
+    const line = new WindowQueue<{ readonly body: Uint8Array }>(() => 20 * waiterBytes);
     let model: { readonly body: Uint8Array }[] = [];
     for (const step of all) {
       assert.equal(line.first, model[0]);
@@ -43,7 +43,7 @@ Deno.test("a line that is never empty keeps nobody who has gone, and its order, 
 });
 
 Deno.test("a line that never empties keeps its order for thousands", () => {
-  const line = new WaitingLine<{ readonly body: Uint8Array; readonly number: number }>(() =>
+  const line = new WindowQueue<{ readonly body: Uint8Array; readonly number: number }>(() =>
     Infinity
   );
   const push = (number: number) => line.push({ ...message(1), number });

@@ -34,7 +34,7 @@ interface Waiter {
 }
 
 /** Queues senders until the outbox has space for their messages. */
-export class OutboxRoom {
+export class OutboxCapacity {
   readonly #config: Pick<DeliveryConfig, "waitingBytes">;
   /** By destination. */
   readonly #waiters = new Map<string, Set<Waiter>>();
@@ -119,10 +119,10 @@ function fits({ rows, bytes }: OutboxSize, node: string, more: number): boolean 
 }
 
 /** How long a sender waits for an unknown node id to become known. */
-const patienceMs = 3000;
-const lookMs = 100;
+const unknownNodeTimeoutMs = 3000;
+const pollIntervalMs = 100;
 /** The maximum number of messages that wait for unknown nodes. */
-const mostWaiting = 1000;
+const maxWaiting = 1000;
 
 /**
  * Holds guaranteed messages to unknown node ids.
@@ -132,7 +132,7 @@ const mostWaiting = 1000;
  * waits briefly, and then gets an error. A node without any link cannot check, and accepts every
  * id.
  */
-export class UnheardNodes {
+export class UnknownNodeWaiters {
   readonly #host: Host;
   readonly #peers: Peers;
   readonly #stop: AbortSignal;
@@ -158,8 +158,8 @@ export class UnheardNodes {
       wait = this.#look(node, store).finally(() => this.#waits.delete(node));
       this.#waits.set(node, wait);
     }
-    if (this.#waiting >= mostWaiting) {
-      const message = `${mostWaiting} messages are already waiting for unknown nodes`;
+    if (this.#waiting >= maxWaiting) {
+      const message = `${maxWaiting} messages are already waiting for unknown nodes`;
       return Promise.reject(new MycnetError("overloaded", message));
     }
     this.#waiting++;
@@ -173,9 +173,9 @@ export class UnheardNodes {
   }
 
   async #look(node: string, store: DeliveryStore): Promise<void> {
-    const endMs = this.#host.now() + patienceMs;
+    const endMs = this.#host.now() + unknownNodeTimeoutMs;
     while (this.#host.now() < endMs) {
-      await this.#host.sleep(lookMs, this.#stop);
+      await this.#host.sleep(pollIntervalMs, this.#stop);
       if (this.#heardOf(node, store)) return;
     }
     const hint = didYouMean(node, this.#peers.list().map(({ id }) => id));

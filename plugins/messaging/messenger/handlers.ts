@@ -26,7 +26,7 @@ import type {
 } from "../../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Bag } from "../../shared/bag.ts";
+import { IntrusiveSet } from "../../shared/intrusive_set.ts";
 import type { KeyedRequests } from "../../shared/keyed.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
 import { Shares } from "../../../core/kit/shares.ts";
@@ -48,7 +48,7 @@ const maxHandled = 10_000;
  * A message takes one slot of the quota per this many bytes, because a small compressed frame can
  * expand to a large body.
  */
-const placeBytes = 32 * 1024;
+const slotBytes = 32 * 1024;
 
 /** Raft goes on during a pause: a draining voter still counts for the quorum, and hands over. */
 function isRaft(entry: HandlerEntry | undefined): boolean {
@@ -75,7 +75,7 @@ export class Handlers implements Disposable {
   readonly #peers: Peers;
   readonly #host: Pick<Host, "now">;
   readonly #types = new Map<number, TypeHandlers>();
-  readonly #invocations = new Bag<Invocation>();
+  readonly #invocations = new IntrusiveSet<Invocation>();
   readonly #setup: InvocationSetup;
   readonly #delivery: Delivery;
   readonly #keyed: KeyedRequests;
@@ -198,7 +198,7 @@ export class Handlers implements Disposable {
     fields: MessageFields,
     body: Uint8Array,
   ): void {
-    const places = placesOf(body);
+    const places = slotsOf(body);
     if (
       known === undefined || (this.#begins === "nothing" && !isRaft(known)) ||
       !this.#handled.take(link.peer.id, places)
@@ -229,7 +229,7 @@ export class Handlers implements Disposable {
       this.dropped++;
       return "unhandled";
     }
-    const places = placesOf(body);
+    const places = slotsOf(body);
     if (!this.#handled.take(from.id, places)) return "busy";
     const invocation = new Invocation(this.#setup, from, known.name, fields, undefined, message);
     invocation.places = places;
@@ -250,7 +250,7 @@ export class Handlers implements Disposable {
     body: Uint8Array,
   ): IncomingHandlers | undefined {
     const { peer } = exchange.link;
-    const places = placesOf(body);
+    const places = slotsOf(body);
     if (!this.#handled.take(peer.id, places)) {
       const message = `node "${peer.id}" has too many messages in flight on this node`;
       exchange.reset("overloaded", `${message}; wait for responses`);
@@ -271,7 +271,7 @@ export class Handlers implements Disposable {
     body: Uint8Array,
   ): IncomingHandlers {
     const { peer } = exchange.link;
-    const places = placesOf(body);
+    const places = slotsOf(body);
     const arrivedMs = this.#host.now();
     return holdRequest(caughtUp, (isClosed) => {
       const deadlineMs = fields.deadlineMs &&
@@ -312,6 +312,6 @@ export class Handlers implements Disposable {
   }
 }
 
-function placesOf(body: Uint8Array): number {
-  return Math.max(1, Math.ceil(body.length / placeBytes));
+function slotsOf(body: Uint8Array): number {
+  return Math.max(1, Math.ceil(body.length / slotBytes));
 }

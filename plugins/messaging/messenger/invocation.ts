@@ -18,7 +18,7 @@ import type { Span } from "../../../core/contracts/telemetry.ts";
 import { abortFor, eventual } from "../../../core/kernel/callback.ts";
 import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Logger } from "../../../core/kernel/host.ts";
-import type { Member } from "../../shared/bag.ts";
+import type { IntrusiveSetMember } from "../../shared/intrusive_set.ts";
 import {
   codeOfReset,
   encodeFailure,
@@ -53,12 +53,12 @@ export interface InvocationSetup {
  * The handling of one message or request. Code paths that need closures are separate methods,
  * because V8 allocates a closure's context on entering the function, whichever path is taken.
  */
-export class Invocation implements MessageContext, IncomingHandlers, Member {
+export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSetMember {
   static {
     freeMethods(this, "transaction");
   }
 
-  place = -1;
+  setIndex = -1;
   /** The slots of its sender's quota that it holds until the handler returns. */
   places = 1;
   readonly from: Principal;

@@ -431,7 +431,7 @@ function checkBytes(bytes: Uint8Array): void {
   throw new MycnetError("invalid_argument", `bytes: must be a Uint8Array, got ${typeof bytes}`);
 }
 
-const handlerSaysSo = "The remote handler returned this error; see its message for the cause.";
+const handlerErrorRemedy = "The remote handler returned this error; see its message for the cause.";
 
 /** An in-flight request. Settles its promise exactly once. */
 class PendingRequest implements ExchangeHandlers {
@@ -510,7 +510,7 @@ class PendingRequest implements ExchangeHandlers {
     if (!this.#settle()) return;
     const { code, message, details } = decodeFailure(body);
     // A code's default remedy is about the runtime, and does not apply to a handler's own error.
-    const remedy = code === "internal" ? undefined : handlerSaysSo;
+    const remedy = code === "internal" ? undefined : handlerErrorRemedy;
     this.#fail(new MycnetError(code, `${this.#what} failed: ${message}`, { remedy, details }));
   }
 

@@ -39,7 +39,7 @@ const windowLog = 18;
 /** Above this size, level 9 takes milliseconds, and would delay critical messages. */
 const bestEffortBytes = 64 * 1024;
 /** A body must shrink below this fraction of its size, as blocks must in ZFS and RocksDB. */
-const worthwhile = 7 / 8;
+const maxRatio = 7 / 8;
 /**
  * Shard batches below this size are compressed only between datacenters or at the highest level,
  * where the network is the bottleneck. They are frequent and delay every commit, and setting zstd up costs more than it saves.
@@ -47,12 +47,12 @@ const worthwhile = 7 / 8;
 const smallBatchBytes = 32 * 1024;
 const shardBatch = messageTypes["shards.batch"];
 /** Consecutive failures to shrink after which a message type is skipped. */
-const patience = 4;
+const maxFailures = 4;
 /** A body above this size, one default slice, is charged to the input budget as expensive. */
 const largeBytes = 64 * 1024;
 /** The initial and the maximum number of bodies that are skipped. */
-const firstRest = 16;
-const longestRest = 1024;
+const initialSkip = 16;
+const maxSkip = 1024;
 /** The size of the sample on which a large body is tried after a failure. */
 const sampleBytes = 4096;
 /** The number of message types tracked separately. Further types share one entry. */
@@ -104,7 +104,7 @@ export interface CompressionLoad {
 }
 
 /** The recent compression results for one message type. */
-interface Experience {
+interface CompressionHistory {
   /** Consecutive bodies that did not shrink. */
   failures: number;
   /** The number of bodies still to skip. */
@@ -114,7 +114,7 @@ interface Experience {
 }
 
 /** The zstd level of one link, fixed or adapted to the link's backlog. */
-class Effort {
+class AdaptiveLevel {
   #step: number;
   readonly #highest: number;
   readonly #load: CompressionLoad | undefined;
@@ -166,9 +166,9 @@ export class LinkCompressor implements LinkCompression {
   isWan = false;
   #clock: CompressionLoad | undefined;
   #algorithm: string;
-  #effort: Effort;
+  #adaptiveLevel: AdaptiveLevel;
   readonly #shared: CompressionCounters;
-  readonly #types = new Map<number, Experience>();
+  readonly #types = new Map<number, CompressionHistory>();
   readonly #load: CompressionLoad | undefined;
 
   /**
@@ -184,23 +184,25 @@ export class LinkCompressor implements LinkCompression {
   ) {
     this.#algorithm = algorithm;
     const step = stepOf[level];
-    this.#effort = highest === undefined
-      ? new Effort(step, step, undefined)
-      : new Effort(step, stepOf[highest], load);
+    this.#adaptiveLevel = highest === undefined
+      ? new AdaptiveLevel(step, step, undefined)
+      : new AdaptiveLevel(step, stepOf[highest], load);
     this.#load = load;
     this.#shared = shared;
   }
 
   /** The current zstd level; 0 for another algorithm. */
   get level(): number {
-    return this.#algorithm === "zstd" ? this.#effort.level : 0;
+    return this.#algorithm === "zstd" ? this.#adaptiveLevel.level : 0;
   }
 
   /** Applies a renegotiated algorithm and level to outgoing bodies. */
   use(algorithm: string, level: CompressionLevel): void {
     this.#clock = this.#load;
     this.#algorithm = algorithm;
-    if (level !== "none") this.#effort = new Effort(stepOf[level], stepOf[level], undefined);
+    if (level !== "none") {
+      this.#adaptiveLevel = new AdaptiveLevel(stepOf[level], stepOf[level], undefined);
+    }
   }
 
   /** The statistics shown in the link's info. */
@@ -215,23 +217,23 @@ export class LinkCompressor implements LinkCompression {
 
   /** Returns the compressed body, or undefined if compression is not worthwhile. */
   compress(bytes: Uint8Array, type: number = 0): Uint8Array | undefined {
-    const known = this.#experience(type);
+    const known = this.#historyOf(type);
     if (known.resting > 0) {
       known.resting--;
       return this.#leave();
     }
-    const level = this.#effort.levelFor(bytes.length);
+    const level = this.#adaptiveLevel.levelFor(bytes.length);
     const isSmallBatch = type === shardBatch && bytes.length < smallBatchBytes;
     if (isSmallBatch && !this.isWan && level < steps[2]) return this.#leave();
     // After a failure, try a sample first.
     if (known.failures > 0 && bytes.length > 4 * sampleBytes) {
       const sample = bytes.subarray(0, sampleBytes);
-      if (!pays(this.#deflate(sample, steps[0]), sample)) return this.#failed(known);
+      if (!isWorthCompressing(this.#deflate(sample, steps[0]), sample)) return this.#failed(known);
     }
     const smaller = this.#deflate(bytes, level);
-    if (!pays(smaller, bytes)) return this.#failed(known);
+    if (!isWorthCompressing(smaller, bytes)) return this.#failed(known);
     known.failures = 0;
-    known.rest = firstRest;
+    known.rest = initialSkip;
     for (const counters of [this.counters, this.#shared]) {
       counters.bytesBefore += bytes.length;
       counters.bytesAfter += smaller.length;
@@ -266,23 +268,23 @@ export class LinkCompressor implements LinkCompression {
     return smaller;
   }
 
-  #experience(type: number): Experience {
+  #historyOf(type: number): CompressionHistory {
     const key = this.#types.has(type) || this.#types.size < maxTypes ? type : -1;
     let known = this.#types.get(key);
     if (known === undefined) {
-      known = { failures: 0, resting: 0, rest: firstRest };
+      known = { failures: 0, resting: 0, rest: initialSkip };
       this.#types.set(key, known);
     }
     return known;
   }
 
-  #failed(known: Experience): undefined {
+  #failed(known: CompressionHistory): undefined {
     known.failures++;
-    if (known.failures >= patience) {
+    if (known.failures >= maxFailures) {
       // A single further failure starts the next skip period.
-      known.failures = patience - 1;
+      known.failures = maxFailures - 1;
       known.resting = known.rest;
-      known.rest = Math.min(longestRest, known.rest * 2);
+      known.rest = Math.min(maxSkip, known.rest * 2);
     }
     return this.#leave();
   }
@@ -351,6 +353,6 @@ function plain({ buffer, byteOffset, length }: Uint8Array): Uint8Array {
   return new Uint8Array(buffer, byteOffset, length);
 }
 
-function pays(smaller: Uint8Array, bytes: Uint8Array): boolean {
-  return smaller.length < bytes.length * worthwhile;
+function isWorthCompressing(smaller: Uint8Array, bytes: Uint8Array): boolean {
+  return smaller.length < bytes.length * maxRatio;
 }

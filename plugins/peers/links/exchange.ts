@@ -20,7 +20,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 
 /** The part of a link that its exchanges use. */
-export interface Carrier extends PeerLink {
+export interface ExchangeLink extends PeerLink {
   /** The sending half of the link machine. */
   readonly streams: Streams<LinkExchange>;
   /** Schedules a write of the queued output. Returns false if the link is full. */
@@ -29,7 +29,7 @@ export interface Carrier extends PeerLink {
 
 /** One exchange, opened by either side. */
 export class LinkExchange implements IncomingExchange {
-  readonly link: Carrier;
+  readonly link: ExchangeLink;
   /** The stream number within the link. */
   stream = 0;
   handlers: ExchangeHandlers | IncomingHandlers | undefined;
@@ -40,7 +40,7 @@ export class LinkExchange implements IncomingExchange {
   over = false;
 
   /** Only the link creates exchanges. */
-  constructor(link: Carrier, handlers?: ExchangeHandlers, type = 0, askedMs = -1) {
+  constructor(link: ExchangeLink, handlers?: ExchangeHandlers, type = 0, askedMs = -1) {
     this.link = link;
     this.handlers = handlers;
     this.type = type;
@@ -129,7 +129,7 @@ export class LinkExchange implements IncomingExchange {
 export function kept(
   body: Uint8Array,
   given: boolean,
-  { referencedBytes }: Pick<Carrier["streams"], "referencedBytes">,
+  { referencedBytes }: Pick<ExchangeLink["streams"], "referencedBytes">,
 ): Uint8Array {
   return given || body.length < referencedBytes ? body : copyOf(body);
 }

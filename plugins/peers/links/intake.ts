@@ -124,7 +124,7 @@ function peerOf({ authentication, remoteAddress }: Connection): string {
 // A short chunk, such as the tail of a large message, does not predict a much longer one.
 
 /** A chunk predicts only chunks of up to this many times its length. */
-const tellsOf = 16;
+const predictionFactor = 16;
 
 /** Decides which input chunks of one link are staged. */
 export class Stage {
@@ -142,7 +142,7 @@ export class Stage {
   place(chunk: Uint8Array): Uint8Array {
     const { messagesReceived } = this.#counters;
     const small = this.#bytes <= longest * Math.max(1, messagesReceived - this.#messages) &&
-      chunk.length <= tellsOf * this.#bytes;
+      chunk.length <= predictionFactor * this.#bytes;
     this.#messages = messagesReceived;
     this.#bytes = chunk.length;
     return small ? stagedOf(chunk) : chunk;

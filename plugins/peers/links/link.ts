@@ -36,10 +36,10 @@ import { InputBudget } from "../../shared/input_budget.ts";
 import { LazyTimer, TurnClock } from "../../../core/kit/time.ts";
 import { isBackground, sporeGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
-import { type Carrier, kept, LinkExchange, translate } from "./exchange.ts";
+import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
 import { offeredCapabilities, signerOf } from "./features.ts";
 import { Intake } from "./intake.ts";
-import { type Batch, LinkWriter, Room } from "./writer.ts";
+import { type Batch, LinkWriter, WriteWaiters } from "./writer.ts";
 import { privateSlot, Receiver, type ReceiverSetup } from "./receiver.ts";
 
 /** The lifecycle events of a link. None of these callbacks may throw. */
@@ -91,7 +91,7 @@ const exchangeLoad = 256;
 const heardEveryMs = 500;
 
 /** One link. Create it with {@linkcode Link.start}. */
-export class Link implements Carrier {
+export class Link implements ExchangeLink {
   readonly id: string;
   readonly connection: Connection;
   readonly direction: "dialled" | "accepted";
@@ -115,7 +115,7 @@ export class Link implements Carrier {
   /** The longest gap between two reads since the link was last up to date. */
   #silenceMs = 0;
   #caughtUp: PromiseWithResolvers<void> | undefined;
-  readonly streams: Carrier["streams"];
+  readonly streams: ExchangeLink["streams"];
 
   readonly #host: Host;
   readonly #machine: LinkMachine<LinkExchange>;
@@ -123,7 +123,7 @@ export class Link implements Carrier {
   readonly #receiver: Receiver;
   readonly #writer: LinkWriter;
   readonly #timer: LazyTimer;
-  readonly #room: Room;
+  readonly #writeWaiters: WriteWaiters;
   readonly #intake: Intake;
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
@@ -184,7 +184,7 @@ export class Link implements Carrier {
       connection,
       host,
       batch: setup.batch,
-      took: () => this.#room.made(),
+      took: () => this.#writeWaiters.made(),
     });
     this.#intake = new Intake({
       connection,
@@ -196,7 +196,7 @@ export class Link implements Carrier {
     });
     this.#timer = new LazyTimer(host, () => this.#tick());
     const { maxOutputBytes } = { ...defaultLimits, ...options.limits };
-    this.#room = new Room(() => this.streams.full, maxOutputBytes);
+    this.#writeWaiters = new WriteWaiters(() => this.streams.full, maxOutputBytes);
   }
 
   /** Takes over a connection and starts the handshake. */
@@ -327,7 +327,7 @@ export class Link implements Carrier {
   }
 
   writable(signal?: AbortSignal, heldBytes?: number): Promise<void> {
-    return this.#room.wait(signal, heldBytes);
+    return this.#writeWaiters.wait(signal, heldBytes);
   }
 
   ack(payload: Uint8Array): void {
@@ -526,7 +526,7 @@ export class Link implements Carrier {
     this.ended = reason;
     this.#timer[Symbol.dispose]();
     this.#caughtUp?.resolve();
-    this.#room.close(`the link closed: ${reason.message}`);
+    this.#writeWaiters.close(`the link closed: ${reason.message}`);
     this.#events.down(this, reason);
     // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());

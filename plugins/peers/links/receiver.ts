@@ -13,7 +13,7 @@ import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
 import { errorFields, type Logger } from "../../../core/kernel/host.ts";
 import type { LatencyMeter } from "../../shared/latency.ts";
 import { sporeGossip } from "./background.ts";
-import { type Carrier, LinkExchange } from "./exchange.ts";
+import { type ExchangeLink, LinkExchange } from "./exchange.ts";
 
 /** The slot of private links. A node may have many, and they are not in the peer table. */
 export const privateSlot = 63;
@@ -28,7 +28,7 @@ export interface ReceiverSetup {
 }
 
 /** The part of a link that its receiver uses. */
-interface ReceivingLink extends Carrier {
+interface ReceivingLink extends ExchangeLink {
   readonly slot: number;
   readonly heardAtMs: number;
   readonly log: Logger;
@@ -160,7 +160,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
   ): void {
     this.#answered(exchange);
     try {
-      asker(exchange).response(fields, body);
+      requesterHandlers(exchange).response(fields, body);
     } catch (error) {
       this.#threw(exchange, error);
     }
@@ -169,7 +169,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
   failure(_stream: number, fields: MessageFields, body: Uint8Array, exchange: LinkExchange): void {
     this.#answered(exchange);
     try {
-      asker(exchange).failure(fields, body);
+      requesterHandlers(exchange).failure(fields, body);
     } catch (error) {
       this.#threw(exchange, error);
     }
@@ -202,7 +202,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
 
   accepted(_stream: number, exchange: LinkExchange): void {
     try {
-      asker(exchange).accepted?.();
+      requesterHandlers(exchange).accepted?.();
     } catch (error) {
       this.#threw(exchange, error);
     }
@@ -238,7 +238,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     if (status !== "unhealthy") return;
     for (const exchange of this.#link.streams.asked()) {
       try {
-        if (!exchange.over) asker(exchange).silent?.();
+        if (!exchange.over) requesterHandlers(exchange).silent?.();
       } catch (error) {
         this.#threw(exchange, error);
       }
@@ -333,6 +333,6 @@ export class Receiver implements LinkHandler<LinkExchange> {
  * Returns the handlers of an exchange that this side opened. The machine reports responses only for
  * those.
  */
-function asker(exchange: LinkExchange): ExchangeHandlers {
+function requesterHandlers(exchange: LinkExchange): ExchangeHandlers {
   return exchange.handlers as ExchangeHandlers;
 }

@@ -231,7 +231,7 @@ interface Waiter {
  * message. If all were resumed at once, a thousand senders would see space for one message and
  * queue a thousand.
  */
-export class Room {
+export class WriteWaiters {
   readonly #full: () => boolean;
   readonly #maxHeldBytes: number;
   #heldBytes = 0;

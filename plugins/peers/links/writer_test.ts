@@ -5,7 +5,7 @@ import type { Connection } from "../../../core/contracts/transport.ts";
 import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { bytes } from "../../shared/fakes.ts";
 import { linked, type } from "./fakes.ts";
-import { type Batch, LinkWriter, type OutputSource, Room } from "./writer.ts";
+import { type Batch, LinkWriter, type OutputSource, WriteWaiters } from "./writer.ts";
 
 /** Microtasks have run; no turn of the event loop has. */
 async function settled(): Promise<void> {
@@ -277,7 +277,7 @@ const hasCode = (code: string) => (error: unknown) => (error as { code?: string 
 
 Deno.test("who waits is let go in order as there is room, and what all hold is bounded", async () => {
   let full = true;
-  const room = new Room(() => full, 100);
+  const room = new WriteWaiters(() => full, 100);
   const gone: number[] = [];
   const waits = [60, 40, 0].map((bytes, at) =>
     room.wait(undefined, bytes).then(() => {
@@ -299,7 +299,7 @@ Deno.test("who waits is let go in order as there is room, and what all hold is b
 
 Deno.test("so many may wait who hold nothing; one more is refused, and there is room again", async () => {
   let full = true;
-  const room = new Room(() => full, 100);
+  const room = new WriteWaiters(() => full, 100);
   const waits = Array.from({ length: 65_536 }, () => room.wait());
   await assert.rejects(room.wait(), hasCode("overloaded"));
   full = false;

@@ -1,7 +1,7 @@
 /** A path channel: the standby connection of a path, which carries probes and acknowledgements. */
 import { type ChannelMessage, ChannelReader, encodeChannelMessage } from "@mycnet/protocols/resume";
 import { textOf } from "@mycnet/protocols/text";
-import type { Carrier } from "./carrier.ts";
+import type { SwitchableConnection } from "./switchable_connection.ts";
 
 /** A peer that leaves this much unread loses the channel. */
 const maxQueuedBytes = 512 * 1024;
@@ -16,13 +16,13 @@ export interface ChannelEvents {
 
 /** Sends and receives channel messages over a carrier. */
 export class Channel {
-  readonly carrier: Carrier;
+  readonly carrier: SwitchableConnection;
   events: ChannelEvents;
   readonly #reader = new ChannelReader();
   #over = false;
 
   /** Takes over an open carrier. */
-  constructor(carrier: Carrier, events: ChannelEvents) {
+  constructor(carrier: SwitchableConnection, events: ChannelEvents) {
     this.carrier = carrier;
     this.events = events;
     carrier.user = {

@@ -4,7 +4,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import type { Link } from "../links/link.ts";
 import type { Channel } from "./channel.ts";
 import type { PathsConfig } from "./config.ts";
-import type { Guardian, ResumableConnection } from "./resumable.ts";
+import type { ConnectionSupervisor, ResumableConnection } from "./resumable.ts";
 
 /** Without a message on any channel for this long, or three checks, links stop waiting, in ms. */
 const silenceMs = 1000;
@@ -34,7 +34,7 @@ export interface RouteChange {
 }
 
 /** Acknowledges received bytes over the path channels, and decides how long links wait. */
-export class LinkGroup implements Guardian {
+export class LinkGroup implements ConnectionSupervisor {
   /** The links by token. */
   readonly links: Map<string, ResumableLink> = new Map();
   protecting = false;

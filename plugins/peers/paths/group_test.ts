@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { connectionPair } from "../../shared/fakes.ts";
 import { FakeNet } from "../../shared/net_fakes.ts";
-import { Carrier } from "./carrier.ts";
+import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
 import { pathsConfig } from "./config.ts";
 import { LinkGroup } from "./group.ts";
@@ -14,7 +14,7 @@ Deno.test("written bytes are kept for a while after the last path channel is los
   const connection = new ResumableConnection(dialer);
   for (const end of [connection, acceptor]) end.open({ data: () => {}, closed: () => {} });
   connection.guardian = group;
-  const carrier = new Carrier(connectionPair(host).dialer);
+  const carrier = new SwitchableConnection(connectionPair(host).dialer);
   const channel = new Channel(carrier, { message: () => {}, closed: () => {} });
   group.joined(channel, 0);
   group.left(channel, false);

@@ -10,7 +10,7 @@ import { decodeHello, type Hello } from "@mycnet/protocols/negotiation";
 import { parseAddress, transportsFor } from "../../../core/kit/address.ts";
 import { orAborted, within } from "../../../core/kit/within.ts";
 import { mismatch } from "./admission.ts";
-import { Carrier } from "./carrier.ts";
+import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
 import type { LinkGroup, ResumableLink } from "./group.ts";
@@ -31,7 +31,7 @@ export function openChannel(
     if (transport === undefined) throw new Error(`no transport is running for ${address}`);
     let connection = await transport.dial(parsed.target, { signal, timeoutMs });
     for (const fault of context.faults()) connection = fault.connection(connection);
-    const carrier = new Carrier(connection);
+    const carrier = new SwitchableConnection(connection);
     try {
       const hello = await orAborted(readHello(carrier), signal);
       const { token } = admit(context, group, hello, carrier);
@@ -63,7 +63,7 @@ function admit(
   context: PathsContext,
   group: LinkGroup,
   { node, proofs }: Hello,
-  { connection }: Carrier,
+  { connection }: SwitchableConnection,
 ): ResumableLink {
   const member = [...group.links.values()].find((it) => it.connection.resumable);
   if (member === undefined) throw new Error("the links to the peer have closed");
@@ -77,7 +77,7 @@ function admit(
   return member;
 }
 
-function readHello(carrier: Carrier): Promise<Hello> {
+function readHello(carrier: SwitchableConnection): Promise<Hello> {
   const { promise, resolve, reject } = Promise.withResolvers<Hello>();
   let bytes: Uint8Array = new Uint8Array(0);
   const parse = (): void => {

@@ -13,7 +13,7 @@ import { parseAddress } from "../../../core/kit/address.ts";
 import type { Link } from "../links/link.ts";
 import { AcceptedPaths } from "./accepted.ts";
 import { mismatch } from "./admission.ts";
-import type { Carrier } from "./carrier.ts";
+import type { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
 import { DialledPaths } from "./dialled.ts";
@@ -206,7 +206,7 @@ export class Paths implements Disposable {
   }
 
   /** Reads the first message of an inbound channel, and admits or refuses it. */
-  readonly #divert = (carrier: Carrier, bytes: Uint8Array): Promise<void> => {
+  readonly #divert = (carrier: SwitchableConnection, bytes: Uint8Array): Promise<void> => {
     const { promise, resolve } = Promise.withResolvers<void>();
     const channel = new Channel(carrier, {
       message: (message) => {

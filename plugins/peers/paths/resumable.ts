@@ -1,12 +1,12 @@
 /** The connection beneath a link, which outlives the transport connections that carry it. */
 import { channelMagic, ResumableStream } from "@mycnet/protocols/resume";
 import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
-import { Carrier, type CarrierUser } from "./carrier.ts";
+import { type ConnectionConsumer, SwitchableConnection } from "./switchable_connection.ts";
 
 const replayBytes = 256 * 1024;
 
 /** Supervises a connection while its peer has path channels. */
-export interface Guardian {
+export interface ConnectionSupervisor {
   /** True while there are path channels, or they may return, so that written bytes are kept. */
   readonly protecting: boolean;
   /** True while they answer. Otherwise a full buffer is dropped, rather than block the link. */
@@ -28,14 +28,14 @@ export interface Guardian {
  */
 export class ResumableConnection implements Connection {
   readonly stream: ResumableStream = new ResumableStream();
-  guardian: Guardian | undefined;
+  guardian: ConnectionSupervisor | undefined;
   /** The count of received bytes that the peer was last told. */
   acknowledged = 0;
   /** True once the peer has said that it closed the link. */
   peerEnded = false;
   /** True if the connection turned out to be a path channel, and was never a link. */
   diverted = false;
-  #carrier: Carrier | undefined;
+  #carrier: SwitchableConnection | undefined;
   #current: Connection;
   #handlers: ConnectionHandlers | undefined;
   #written: (() => void) | undefined;
@@ -44,10 +44,10 @@ export class ResumableConnection implements Connection {
   #paused = false;
   #closing: "wanted" | "started" | undefined;
   #over = false;
-  #divert: ((carrier: Carrier, bytes: Uint8Array) => Promise<void>) | undefined;
+  #divert: ((carrier: SwitchableConnection, bytes: Uint8Array) => Promise<void>) | undefined;
   /** How many bytes of the channel magic number have arrived. */
   #matched = 0;
-  readonly #user: CarrierUser = {
+  readonly #user: ConnectionConsumer = {
     data: (bytes) => this.#divert === undefined ? this.#data(bytes) : this.#sniff(bytes),
     closed: (error) => this.#lost(error),
     drained: () => this.pump(),
@@ -59,10 +59,10 @@ export class ResumableConnection implements Connection {
    */
   constructor(
     connection: Connection,
-    divert?: (carrier: Carrier, bytes: Uint8Array) => Promise<void>,
+    divert?: (carrier: SwitchableConnection, bytes: Uint8Array) => Promise<void>,
   ) {
     this.#current = connection;
-    this.#carrier = new Carrier(connection);
+    this.#carrier = new SwitchableConnection(connection);
     this.#divert = divert;
   }
 
@@ -151,7 +151,7 @@ export class ResumableConnection implements Connection {
   }
 
   /** Continues on another carrier, after the stream has switched. `rest` has arrived on it. */
-  attach(carrier: Carrier, rest: Uint8Array): void {
+  attach(carrier: SwitchableConnection, rest: Uint8Array): void {
     this.#carrier?.discard();
     this.#carrier = carrier;
     this.#current = carrier.connection;

@@ -28,7 +28,7 @@ const prefix = `${kind}/${store}/`;
 const format = formatVersions["routing rules"];
 const stored = z.object({ format: z.literal(format), rules: jsonRules.nullable() });
 
-interface Parts {
+interface ClusterRulesDependencies {
   readonly host: Host;
   readonly spores: Spores;
   readonly self: Principal;
@@ -39,12 +39,12 @@ interface Parts {
 
 /** Publishes the cluster's rules, and applies those that arrive. */
 export class ClusterRules implements Disposable {
-  readonly #parts: Parts;
+  readonly #deps: ClusterRulesDependencies;
   readonly #log: RareLog;
   readonly #stop = new DisposableStack();
 
-  constructor(parts: Parts) {
-    const { host, spores } = this.#parts = parts;
+  constructor(deps: ClusterRulesDependencies) {
+    const { host, spores } = this.#deps = deps;
     this.#log = new RareLog(host);
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => this.#arrived(held.spore, gone)));
     for (const { spore } of spores.table.tier("latent").values()) this.#arrived(spore, false);
@@ -56,7 +56,7 @@ export class ClusterRules implements Disposable {
    * `too_large` or `overloaded` for rules that cannot be stored.
    */
   async set(service: string, list: readonly RoutingRule[]): Promise<void> {
-    const { self, spores, rules } = this.#parts;
+    const { self, spores, rules } = this.#deps;
     const problem = serviceProblem(service);
     if (problem !== undefined) throw new MycnetError("invalid_argument", problem);
     if (self.type !== "sclerotia") {
@@ -79,14 +79,14 @@ export class ClusterRules implements Disposable {
 
   #publish(service: string, rules: readonly RoutingRule[] | null): void {
     const body = encode({ format, rules });
-    this.#parts.spores.publish({ kind, subject: `${store}/${service}`, body });
+    this.#deps.spores.publish({ kind, subject: `${store}/${service}`, body });
   }
 
   #arrived(spore: Spore, gone: boolean): void {
     if (!spore.key.startsWith(prefix)) return;
     const service = spore.key.slice(prefix.length);
     if (serviceProblem(service) !== undefined) return;
-    const { rules, changed } = this.#parts;
+    const { rules, changed } = this.#deps;
     const fields = { service, writer: spore.origin };
     if (gone) {
       if (rules.cluster.get(service)?.length) this.#restore(service, undefined);
@@ -111,7 +111,7 @@ export class ClusterRules implements Disposable {
 
   /** Writes the last valid rules over a spore, once the table has finished its change. */
   #restore(service: string, over: Spore | undefined): void {
-    const { self, spores, rules } = this.#parts;
+    const { self, spores, rules } = this.#deps;
     if (self.type !== "sclerotia") return;
     spores.loaded.then(() => {
       const held = spores.table.tier("latent").get(prefix + service);

@@ -47,7 +47,7 @@ export interface RoutedMethod extends RuledMethod {
   rulesRevision: number;
 }
 
-interface RouterParts {
+interface RuleRouterDependencies {
   readonly host: Host;
   readonly routing: Routing;
   readonly rules: RouteRules;
@@ -63,7 +63,7 @@ export class MethodRoutes {
   /** By the index of the group, once a call was assigned to it. */
   readonly #routes: (Route | undefined)[];
 
-  constructor(table: RuleTable, method: RuledMethod, { host, counts }: RouterParts) {
+  constructor(table: RuleTable, method: RuledMethod, { host, counts }: RuleRouterDependencies) {
     this.table = table;
     this.#method = method;
     this.#counts = counts;
@@ -109,14 +109,14 @@ function preferring(version: number, able: RankedNode[]): RankedNode[] {
 
 /** Finds the routes of methods, and the nodes on a route. */
 export class RuleRouter {
-  readonly #parts: RouterParts;
+  readonly #deps: RuleRouterDependencies;
   readonly #rules: RouteRules;
   readonly #routing: Routing;
 
-  constructor(parts: RouterParts) {
-    this.#parts = parts;
-    this.#rules = parts.rules;
-    this.#routing = parts.routing;
+  constructor(deps: RuleRouterDependencies) {
+    this.#deps = deps;
+    this.#rules = deps.rules;
+    this.#routing = deps.routing;
   }
 
   /** Returns the routes of a method, cached in its target; undefined without rules. */
@@ -130,7 +130,7 @@ export class RuleRouter {
   /** Like `routesOf`, without the cache. */
   newRoutes(method: RuledMethod): MethodRoutes | undefined {
     const table = this.#rules.table(method.routing.service);
-    return table && new MethodRoutes(table, method, this.#parts);
+    return table && new MethodRoutes(table, method, this.#deps);
   }
 
   /** Returns the part of a route whose pool takes the next attempt. */

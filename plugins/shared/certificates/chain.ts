@@ -109,14 +109,14 @@ export function checkChain(
 }
 
 /** The maximum number of cached valid chains. The oldest is evicted first. */
-const maxRemembered = 256;
+const maxCachedChains = 256;
 
 /**
  * Returns a caching {@linkcode checkChain}, for callers that see the same signers repeatedly: a
  * chain costs ten times as much as a signature. A valid chain stays cached until it expires, the
  * clock goes back, or the CAs change.
  */
-export function rememberingChains(): typeof checkChain {
+export function cachingChainCheck(): typeof checkChain {
   const good = new Map<
     string,
     { verdict: ChainVerdict & { ok: true }; authorities: unknown; sinceMs: number }
@@ -130,7 +130,7 @@ export function rememberingChains(): typeof checkChain {
     ) return known.verdict;
     const verdict = checkChain(chain, authorities, nowMs);
     if (verdict.ok) good.set(name, { verdict, authorities, sinceMs: nowMs });
-    if (good.size > maxRemembered) good.delete(good.keys().next().value!);
+    if (good.size > maxCachedChains) good.delete(good.keys().next().value!);
     return verdict;
   };
 }
@@ -191,7 +191,7 @@ export function claimIn({ subject }: X509Certificate): number | undefined {
 }
 
 /** Returns the name of an unauthenticated node, which has no certificate. */
-export function nameByFiat({ id, type }: Pick<Principal, "id" | "type">): CertifiedName {
+export function unauthenticatedName({ id, type }: Pick<Principal, "id" | "type">): CertifiedName {
   return { id, type, key: "", removals: 0 };
 }
 

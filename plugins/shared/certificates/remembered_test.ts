@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
-import { rememberingChains } from "./chain.ts";
+import { cachingChainCheck } from "./chain.ts";
 import { parsePem } from "./credentials.ts";
 
 Deno.test("a chain that was good counts only within its dates and under the same authorities", async () => {
@@ -8,7 +8,7 @@ Deno.test("a chain that was good counts only within its dates and under the same
   const { certificate, authorities } = await authority.credentials("a");
   const chain = parsePem(certificate, "chain").map(({ raw }) => raw);
   const roots = parsePem(authorities, "roots");
-  const check = rememberingChains();
+  const check = cachingChainCheck();
   const nowMs = Date.now();
   const first = check(chain, roots, nowMs);
   assert.ok(first.ok);

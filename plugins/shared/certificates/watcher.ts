@@ -71,12 +71,12 @@ class Watcher implements CredentialWatcher {
   current: LoadedCredentials;
   readonly #options: WatcherOptions;
   readonly #subscribers = new Set<(loaded: LoadedCredentials) => void>();
-  readonly #beat: Timer;
+  readonly #pollTimer: Timer;
   readonly #events: Deno.FsWatcher | undefined;
   readonly #following: Promise<void>;
   #settling: Timer | undefined;
-  #looking: Promise<void> | undefined;
-  #complaint = "";
+  #checking: Promise<void> | undefined;
+  #problem = "";
   /** The files' metadata at the last two polls. */
   #stamps: readonly string[] = [];
   #disposed = false;
@@ -84,13 +84,13 @@ class Watcher implements CredentialWatcher {
   constructor(options: WatcherOptions, loaded: LoadedCredentials) {
     this.#options = options;
     this.current = loaded;
-    this.#beat = options.host.every(rereadPeriodMs, () => void this.#look(true));
+    this.#pollTimer = options.host.every(rereadPeriodMs, () => void this.#check(true));
     this.#events = this.#watchFolders();
     this.#following = this.#follow();
   }
 
   get problem(): string | undefined {
-    return this.#complaint || undefined;
+    return this.#problem || undefined;
   }
 
   onChange(changed: (loaded: LoadedCredentials) => void): Disposable {
@@ -102,12 +102,12 @@ class Watcher implements CredentialWatcher {
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#disposed) return;
     this.#disposed = true;
-    this.#beat[Symbol.dispose]();
+    this.#pollTimer[Symbol.dispose]();
     this.#settling?.[Symbol.dispose]();
     this.#subscribers.clear();
     this.#events?.close();
     await this.#following;
-    await this.#looking;
+    await this.#checking;
   }
 
   #watchFolders(): Deno.FsWatcher | undefined {
@@ -131,7 +131,7 @@ class Watcher implements CredentialWatcher {
         if (kind === "access" || this.#settling !== undefined || this.#disposed) continue;
         this.#settling = this.#options.host.after(settleMs, () => {
           this.#settling = undefined;
-          void this.#look(false);
+          void this.#check(false);
         });
       }
     } catch (error) {
@@ -145,9 +145,9 @@ class Watcher implements CredentialWatcher {
    * Runs one check at a time; the next poll sees what it misses.
    * @param patient true if writers have had time to finish, so that invalid files are logged.
    */
-  #look(patient: boolean): Promise<void> {
+  #check(patient: boolean): Promise<void> {
     if (this.#disposed) return Promise.resolve();
-    return this.#looking ??= this.#read(patient).finally(() => this.#looking = undefined);
+    return this.#checking ??= this.#read(patient).finally(() => this.#checking = undefined);
   }
 
   async #read(patient: boolean): Promise<void> {
@@ -156,20 +156,20 @@ class Watcher implements CredentialWatcher {
     try {
       const credentials: Credentials = await readCredentials(paths);
       if (this.#disposed || sameCredentials(credentials, this.current.credentials)) {
-        this.#complaint = "";
+        this.#problem = "";
         return;
       }
       const loaded = checkCredentials(credentials, paths, host.wallTime());
       const refusal = refuse?.(loaded);
-      if (refusal !== undefined) return this.#complain(refusal);
-      this.#complaint = "";
+      if (refusal !== undefined) return this.#logProblem(refusal);
+      this.#problem = "";
       this.current = loaded;
       host.log.info("Loaded new credentials", {
         expiresAt: new Date(loaded.expiresAt).toISOString(),
       });
-      for (const subscriber of [...this.#subscribers]) this.#tell(subscriber, loaded);
+      for (const subscriber of [...this.#subscribers]) this.#notify(subscriber, loaded);
     } catch (error) {
-      if (patient) this.#complain(textOf(error));
+      if (patient) this.#logProblem(textOf(error));
     }
   }
 
@@ -179,10 +179,10 @@ class Watcher implements CredentialWatcher {
     const [last, before] = this.#stamps;
     this.#stamps = [stamp, last];
     // Rejected files are read again: a certificate that is not valid yet becomes valid with time.
-    return stamp === last && stamp === before && this.#complaint === "";
+    return stamp === last && stamp === before && this.#problem === "";
   }
 
-  #tell(subscriber: (loaded: LoadedCredentials) => void, loaded: LoadedCredentials): void {
+  #notify(subscriber: (loaded: LoadedCredentials) => void, loaded: LoadedCredentials): void {
     try {
       subscriber(loaded);
     } catch (error) {
@@ -193,9 +193,9 @@ class Watcher implements CredentialWatcher {
   }
 
   /** Logs each distinct problem once, not at every poll. */
-  #complain(problem: string): void {
-    if (problem === this.#complaint) return;
-    this.#complaint = problem;
+  #logProblem(problem: string): void {
+    if (problem === this.#problem) return;
+    this.#problem = problem;
     this.#options.host.log.warn("New credentials are invalid; keeping the old ones", {
       problem,
     });

@@ -23,7 +23,7 @@ import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { atMost, type Host, topic } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, isLoopback } from "../../../core/kit/address.ts";
-import { Reception, shortage } from "../listening.ts";
+import { AcceptBackoff, resourcesExhausted } from "../listening.ts";
 import { problem, problemResponse } from "./problem.ts";
 
 /** The interval between attempts to listen while the old server releases the port, in ms. */
@@ -37,24 +37,26 @@ const graceMs = 500;
 const flushMs = 50;
 
 /** The number of free descriptors at which resources no longer count as exhausted. */
-const room = 16;
+const minFreeDescriptors = 16;
 /** The maximum number of ended servers that keep their connections. */
-const maxSpared = 256;
+const maxEndedServers = 256;
 
 /**
  * Emitted when a public server closes its connections. The promise tells whether that freed enough
  * descriptors.
  */
-const makingRoom = topic<Promise<boolean>>("http.making_room");
+const freeingDescriptors = topic<Promise<boolean>>("http.making_room");
 
 /**
  * Tests for free descriptors by opening some on a free port, because the system does not report
  * their number.
  */
-function hasRoom({ host: hostname, port }: HostPort): boolean {
+function hasFreeDescriptors({ host: hostname, port }: HostPort): boolean {
   using taken = new DisposableStack();
   try {
-    for (let i = 0; i < room; i++) taken.use(Deno.listen({ hostname, port, reusePort: true }));
+    for (let i = 0; i < minFreeDescriptors; i++) {
+      taken.use(Deno.listen({ hostname, port, reusePort: true }));
+    }
     return true;
   } catch {
     return false;
@@ -81,21 +83,21 @@ export class AdminServer implements AsyncDisposable {
   readonly #host: Host;
   readonly #answer: Answer;
   readonly #drainMs: number;
-  readonly #reception: Reception;
-  readonly #hearing = new DisposableStack();
+  readonly #acceptBackoff: AcceptBackoff;
+  readonly #subscriptions = new DisposableStack();
   readonly #stop = new AbortController();
   /** Closes the listening server's connections, and waits for it to end. */
   #cut: (() => Promise<void>) | undefined;
   /** The same function for each ended server that still serves its connections. */
-  readonly #spared: (() => Promise<void>)[] = [];
+  readonly #endedServers: (() => Promise<void>)[] = [];
   #hasEnded = false;
-  /** The payload of {@linkcode makingRoom} for the current exhaustion. */
-  #room: Promise<boolean> | undefined;
+  /** The payload of {@linkcode freeingDescriptors} for the current exhaustion. */
+  #freedDescriptors: Promise<boolean> | undefined;
   #bound: HostPort;
   #tls: KeyPair | undefined;
   #server: Deno.HttpServer<Deno.NetAddr>;
-  #changing: Promise<void> | undefined;
-  #underWay = 0;
+  #replacing: Promise<void> | undefined;
+  #inFlight = 0;
   #drained: (() => void) | undefined;
   #idle: PromiseWithResolvers<void> | undefined;
   /** Resolves when a server whose port was closed has no connection left. */
@@ -103,7 +105,7 @@ export class AdminServer implements AsyncDisposable {
   #answeredAt = -Infinity;
   readonly #done = () => {
     this.#answeredAt = this.#host.now();
-    if (--this.#underWay > 0) return;
+    if (--this.#inFlight > 0) return;
     this.#drained?.();
     this.#idle?.resolve();
     this.#idle = undefined;
@@ -126,7 +128,10 @@ export class AdminServer implements AsyncDisposable {
     this.#answer = answer;
     this.#drainMs = drainMs;
     this.#bound = bind;
-    this.#reception = new Reception(host, () => formatHostPort(bind.host, this.#bound.port));
+    this.#acceptBackoff = new AcceptBackoff(
+      host,
+      () => formatHostPort(bind.host, this.#bound.port),
+    );
     try {
       this.#server = this.#listen();
     } catch (error) {
@@ -138,10 +143,16 @@ export class AdminServer implements AsyncDisposable {
       );
     }
     this.#bound = { host: bind.host, port: this.#server.addr.port };
-    if (!isPublic) this.#hearing.use(host.on(makingRoom, (it) => void (this.#room = it)));
-    this.#hearing.use(host.on(shortage, () => {
-      this.#changing ??= isPublic ? this.#goFirst() : this.#goLast();
-      if (isPublic && this.#room !== undefined) host.emit(makingRoom, this.#room);
+    if (!isPublic) {
+      this.#subscriptions.use(
+        host.on(freeingDescriptors, (it) => void (this.#freedDescriptors = it)),
+      );
+    }
+    this.#subscriptions.use(host.on(resourcesExhausted, () => {
+      this.#replacing ??= isPublic ? this.#recoverPublic() : this.#recoverAdmin();
+      if (isPublic && this.#freedDescriptors !== undefined) {
+        host.emit(freeingDescriptors, this.#freedDescriptors);
+      }
     }));
   }
 
@@ -154,22 +165,22 @@ export class AdminServer implements AsyncDisposable {
   renew(tls: KeyPair): void {
     if (tls.cert === this.#tls?.cert) return;
     this.#tls = tls;
-    if (this.#changing !== undefined) return;
+    if (this.#replacing !== undefined) return;
     this.#server.shutdown().catch(() => {}); // It may have ended by itself.
-    this.#changing = this.#change();
+    this.#replacing = this.#replaceServer();
   }
 
   /** Degraded while the server cannot accept connections. */
   health(): HealthReport {
-    return this.#reception.health();
+    return this.#acceptBackoff.health();
   }
 
   /** Closes the port and idle connections. Requests in flight are answered. */
   close(): void {
-    this.#hearing.dispose();
+    this.#subscriptions.dispose();
     this.#stop.abort();
-    if (this.#changing !== undefined) return;
-    if (this.#underWay === 0 && this.#host.now() - this.#answeredAt >= flushMs) {
+    if (this.#replacing !== undefined) return;
+    if (this.#inFlight === 0 && this.#host.now() - this.#answeredAt >= flushMs) {
       this.#closed = this.#cutAll();
       this.#cut = undefined;
       return;
@@ -181,21 +192,21 @@ export class AdminServer implements AsyncDisposable {
 
   /** Resolves when no request is in flight. */
   async idle(): Promise<void> {
-    if (this.#underWay > 0) await (this.#idle ??= Promise.withResolvers()).promise;
+    if (this.#inFlight > 0) await (this.#idle ??= Promise.withResolvers()).promise;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#hearing.dispose();
+    this.#subscriptions.dispose();
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#drained = resolve;
-    if (this.#underWay > 0) {
+    if (this.#inFlight > 0) {
       using _limit = this.#host.after(this.#drainMs, resolve);
       await promise;
     }
     const flushed = this.#answeredAt + flushMs - this.#host.now();
     if (flushed > 0) await this.#host.sleep(flushed);
     this.#stop.abort();
-    await this.#changing;
+    await this.#replacing;
     await this.#cutAll();
     if (this.#closed !== undefined) await atMost(this.#host, flushMs, this.#closed, () => {});
   }
@@ -215,7 +226,7 @@ export class AdminServer implements AsyncDisposable {
           { connection: "close" },
         );
       }
-      this.#underWay++;
+      this.#inFlight++;
       info.completed.then(this.#done, this.#done);
       return this.#answer(request, info);
     });
@@ -223,7 +234,7 @@ export class AdminServer implements AsyncDisposable {
     const finished = server.finished.catch((error) => {
       if (cut.signal.aborted) return;
       this.#hasEnded = true;
-      this.#reception.failed(error);
+      this.#acceptBackoff.failed(error);
     });
     this.#cut = async () => {
       cut.abort();
@@ -234,33 +245,34 @@ export class AdminServer implements AsyncDisposable {
   }
 
   async #cutAll(): Promise<void> {
-    await Promise.all([...this.#spared.splice(0), this.#cut].map((cut) => cut?.()));
+    await Promise.all([...this.#endedServers.splice(0), this.#cut].map((cut) => cut?.()));
   }
 
-  #wait(ms = this.#underWay > 0 ? graceMs : flushMs): Promise<void> {
+  #wait(ms = this.#inFlight > 0 ? graceMs : flushMs): Promise<void> {
     return this.#host.sleep(ms, this.#stop.signal).catch(() => {});
   }
 
-  async #goFirst(): Promise<void> {
-    await (this.#room = (async () => {
+  async #recoverPublic(): Promise<void> {
+    await (this.#freedDescriptors = (async () => {
       await this.#wait();
       await this.#cutAll();
       await this.#wait(flushMs); // Sockets are closed a moment after their server.
-      return hasRoom(this.#bound);
+      return hasFreeDescriptors(this.#bound);
     })());
-    await this.#change();
+    await this.#replaceServer();
   }
 
-  async #goLast(): Promise<void> {
+  async #recoverAdmin(): Promise<void> {
     await this.#wait();
-    if (!await this.#room || this.#spared.length >= maxSpared) await this.#cutAll();
-    else if (this.#hasEnded) this.#spared.push(this.#cut!);
-    else return this.#changing = this.#room = undefined;
-    await this.#change();
+    if (!await this.#freedDescriptors || this.#endedServers.length >= maxEndedServers) {
+      await this.#cutAll();
+    } else if (this.#hasEnded) this.#endedServers.push(this.#cut!);
+    else return this.#replacing = this.#freedDescriptors = undefined;
+    await this.#replaceServer();
   }
 
   /** Starts the replacement server as soon as the port is free. */
-  async #change(): Promise<void> {
+  async #replaceServer(): Promise<void> {
     this.#cut = undefined; // Aborting after a shutdown would throw an uncatchable error.
     let waitMs = retryMs;
     while (true) {
@@ -271,10 +283,10 @@ export class AdminServer implements AsyncDisposable {
         break;
       } catch (error) {
         const isHeld = error instanceof Deno.errors.AddrInUse;
-        waitMs = isHeld ? retryMs : this.#reception.failed(error);
+        waitMs = isHeld ? retryMs : this.#acceptBackoff.failed(error);
       }
     }
-    this.#changing = this.#room = undefined;
+    this.#replacing = this.#freedDescriptors = undefined;
   }
 }
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { shortage } from "../listening.ts";
+import { resourcesExhausted } from "../listening.ts";
 import { AdminServer } from "./server.ts";
 
 Deno.test("in a shortage a refused request whose body never ends loses its connection", async () => {
@@ -11,7 +11,7 @@ Deno.test("in a shortage a refused request whose body never ends loses its conne
   const head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\n1";
   await stalled.write(new TextEncoder().encode(head));
   await stalled.read(new Uint8Array(1000));
-  host.emit(shortage, undefined);
+  host.emit(resourcesExhausted, undefined);
   using _patience = host.after(30_000, () => stalled.close());
   assert.equal(await stalled.read(new Uint8Array(1000)), null);
 });

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { ignoreFile, ignoreFileOf } from "../git_ignore.ts";
-import { nodePaths, opened, readIfThere, sealed, unlessMissing } from "../state_files.ts";
+import { ignoreNotFound, nodePaths, opened, readTextIfExists, sealed } from "../state_files.ts";
 import { textOf } from "@mycnet/protocols/text";
 import { readText, unquote } from "../../../core/kit/text_input.ts";
 
@@ -160,7 +160,7 @@ export async function noteAddress(
   }
   return {
     async [Symbol.asyncDispose]() {
-      if (await readIfThere(path) === text) await Deno.remove(path).catch(unlessMissing);
+      if (await readTextIfExists(path) === text) await Deno.remove(path).catch(ignoreNotFound);
     },
   };
 }

@@ -32,11 +32,11 @@ import { recordLabel, reencodeSegment } from "./reencode.ts";
 import { appendingStores, isBlank, isTailDamaged } from "./tail.ts";
 
 /** The usual length of a segment. A group that is longer gets one of its own. */
-const usualSegmentBytes = 4 * 1024 * 1024;
+const defaultSegmentBytes = 4 * 1024 * 1024;
 /** The maximum number of bytes queued for the disk. */
 export const maxWaitingBytes: number = 64 * 1024 * 1024;
 /** The retry interval while the disk is full, in ms. */
-const roomRetryMs = 1000;
+const diskFullRetryMs = 1000;
 
 /** Options of {@linkcode Journal.open}. */
 export interface JournalOptions {
@@ -73,7 +73,7 @@ export class Journal implements AsyncDisposable {
   readonly #closing = new AbortController();
   #identity = 0n;
   /** Double buffering: one writer collects records while the other's group is being written. */
-  #gathering = new GroupWriter();
+  #collecting = new GroupWriter();
   #spare = new GroupWriter();
   #gatheredBytes = 0;
   #waitingBytes = 0;
@@ -88,7 +88,7 @@ export class Journal implements AsyncDisposable {
   /** The number of the next group. */
   #group = 1;
   /** The next segment, reserved while this one is written. */
-  #ahead: Promise<ReservedFile | undefined> | undefined;
+  #nextSegment: Promise<ReservedFile | undefined> | undefined;
   /** True while the next segment cannot be reserved. */
   #lacksRoom = false;
   #beginning = false;
@@ -99,7 +99,7 @@ export class Journal implements AsyncDisposable {
     this.#store = store;
     this.#host = host;
     this.#options = appendingStores.has(store) ? { ...options, checksTail: false } : options;
-    this.#segmentBytes = options.segmentBytes ?? usualSegmentBytes;
+    this.#segmentBytes = options.segmentBytes ?? defaultSegmentBytes;
     this.#lock = lock;
     this.#commits = new GroupCommit(host, { begin: () => {}, commit: () => this.#commit() });
   }
@@ -135,7 +135,7 @@ export class Journal implements AsyncDisposable {
   /** Tries again to reserve the next segment, if that has failed. */
   retryRoom(): void {
     if (!this.#lacksRoom || this.#beginning || this.#closing.signal.aborted) return;
-    this.#ahead = this.#ahead?.then((file) => file ?? this.#reserveNext());
+    this.#nextSegment = this.#nextSegment?.then((file) => file ?? this.#reserveNext());
   }
 
   /**
@@ -153,7 +153,7 @@ export class Journal implements AsyncDisposable {
       );
     }
     this.#commits.begin();
-    this.#gathering.add(this.#encode(record));
+    this.#collecting.add(this.#encode(record));
     this.#gatheredBytes += record.length;
     this.#waitingBytes += record.length;
   }
@@ -186,7 +186,7 @@ export class Journal implements AsyncDisposable {
     this.#closing.abort();
     await this.synced().catch(() => {}); // The writers get the error.
     this.#ended ??= this.#closed;
-    for (const file of [this.#file, await this.#ahead, this.#lock]) {
+    for (const file of [this.#file, await this.#nextSegment, this.#lock]) {
       await file?.[Symbol.asyncDispose]();
     }
   }
@@ -206,9 +206,9 @@ export class Journal implements AsyncDisposable {
   /** Writes the collected records as one group. */
   #commit(): Promise<void> | void {
     if (this.#ended !== undefined) throw this.#ended;
-    const [writer, bytes] = [this.#gathering, this.#gatheredBytes];
+    const [writer, bytes] = [this.#collecting, this.#gatheredBytes];
     if (writer.recordBytes === 0) return;
-    [this.#gathering, this.#spare, this.#gatheredBytes] = [this.#spare, writer, 0];
+    [this.#collecting, this.#spare, this.#gatheredBytes] = [this.#spare, writer, 0];
     return this.#write(writer).finally(() => this.#waitingBytes -= bytes);
   }
 
@@ -223,7 +223,7 @@ export class Journal implements AsyncDisposable {
       this.#group++;
       this.#summarized = this.#segment;
       if (begins && this.#segment > 1 && this.#options.checksTail) this.#markLastSegment();
-      if (this.#at > this.#file!.size / 2) this.#ahead ??= this.#reserveNext();
+      if (this.#at > this.#file!.size / 2) this.#nextSegment ??= this.#reserveNext();
     } catch (error) {
       throw this.#ended = error as MycnetError;
     }
@@ -232,11 +232,11 @@ export class Journal implements AsyncDisposable {
   /** Switches to the next segment, with space for a group of `bytes`. */
   async #begin(bytes: number): Promise<void> {
     this.#beginning = true;
-    let file = await this.#ahead;
-    this.#ahead = undefined;
+    let file = await this.#nextSegment;
+    this.#nextSegment = undefined;
     if (file === undefined || file.size < bytes) {
       await file?.[Symbol.asyncDispose]();
-      file = await this.#room(Math.max(bytes, this.#segmentBytes));
+      file = await this.#reserveWhenPossible(Math.max(bytes, this.#segmentBytes));
     }
     await this.#file?.[Symbol.asyncDispose]();
     this.#file = file;
@@ -246,7 +246,7 @@ export class Journal implements AsyncDisposable {
   }
 
   /** Reserves the next segment as soon as there is room for it. */
-  async #room(bytes: number): Promise<ReservedFile> {
+  async #reserveWhenPossible(bytes: number): Promise<ReservedFile> {
     for (let told = false;; told = true) {
       try {
         return await this.#store.reserve(this.#nameOf(this.#segment + 1), bytes);
@@ -257,7 +257,7 @@ export class Journal implements AsyncDisposable {
         if (!told) this.#host.log.error("Journal is waiting for free disk space.", fields);
       }
       const { signal } = this.#closing;
-      await this.#host.sleep(roomRetryMs, signal).catch(() => {
+      await this.#host.sleep(diskFullRetryMs, signal).catch(() => {
         throw this.#closed;
       });
     }
@@ -362,7 +362,7 @@ export class Journal implements AsyncDisposable {
 }
 
 /** A position in a journal. */
-interface Place {
+interface JournalPosition {
   readonly segment: number;
   readonly at: number;
 }
@@ -377,7 +377,7 @@ class Reader {
   identity: bigint | undefined;
   readonly #first: number | undefined;
   /** The position where a group was expected but missing. */
-  #gap: Place | undefined;
+  #gap: JournalPosition | undefined;
 
   constructor(first: number | undefined) {
     this.#first = first;
@@ -388,7 +388,7 @@ class Reader {
     bytes: Uint8Array,
     segment: number,
     take: (records: readonly Uint8Array[], at: number) => void,
-  ): Place | undefined {
+  ): JournalPosition | undefined {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
     for (let at = 0; at < bytes.length;) {
       const group = decodeGroup(bytes, view, at);

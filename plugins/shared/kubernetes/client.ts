@@ -9,7 +9,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
-import { HttpClient, type HttpQuestion, readSecret } from "../http_client.ts";
+import { HttpClient, type JsonRequest, readSecret } from "../http_client.ts";
 import { type ApiConfig, apiOrigin, serviceAccountDir } from "./config.ts";
 import { StatusError, statusOf } from "./status.ts";
 import type { KubeList, KubeObject } from "./types.ts";
@@ -136,7 +136,7 @@ export class KubeClient implements Disposable {
   }
 
   async #request<T>(
-    method: HttpQuestion["method"],
+    method: JsonRequest["method"],
     path: string,
     signal: AbortSignal,
     object?: object,
@@ -154,10 +154,10 @@ export class KubeClient implements Disposable {
   }
 
   async #question(
-    method: HttpQuestion["method"],
+    method: JsonRequest["method"],
     path: string,
     signal: AbortSignal,
-  ): Promise<HttpQuestion> {
+  ): Promise<JsonRequest> {
     const headers = {
       accept: "application/json",
       authorization: `Bearer ${await this.#token()}`,

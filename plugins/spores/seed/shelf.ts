@@ -13,7 +13,7 @@ import { Turns } from "../../../core/kernel/turns.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
 import { type HttpClient, maxAnswerBytes } from "../../shared/http_client.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
-import { publicMode, writeWhole } from "../../shared/state_files.ts";
+import { publicMode, writeFileAtomic } from "../../shared/state_files.ts";
 import { orAborted, within } from "../../../core/kit/within.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 
@@ -130,7 +130,7 @@ export function folderShelf(
     put: (suffix, value, signal) =>
       inTime(signal, async () => {
         await Deno.mkdir(dirname(location), { recursive: true });
-        await writeWhole(
+        await writeFileAtomic(
           location + suffix,
           `${JSON.stringify(value)}\n`,
           publicMode,

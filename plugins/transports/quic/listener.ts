@@ -8,7 +8,11 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { Timer } from "../../../core/kernel/host.ts";
 import { type HostPort, isWildcard, networkOf } from "../../../core/kit/address.ts";
-import { type AcceptQueue, type Newcomer, Newcomers } from "../../shared/listening.ts";
+import {
+  type AcceptQueue,
+  type PendingHandshake,
+  PendingHandshakes,
+} from "../../shared/listening.ts";
 import { bootstrapName, createListenerCertificate } from "./certificate.ts";
 import { QuicConnection, type QuicContext } from "./connection.ts";
 import { challengeDialer } from "./handshake.ts";
@@ -24,7 +28,7 @@ export const maxSessionsPerPeer = 16;
 const wakeMs = 1000;
 
 /** An inbound session. */
-interface Inbound extends Newcomer {
+interface Inbound extends PendingHandshake {
   readonly session: Session;
   readonly deadline: Timer;
   /** The number of steps so far: the first packet, the TLS handshake, then each stream. */
@@ -43,7 +47,7 @@ export class QuicListener implements AsyncDisposable {
   readonly #socket: ListeningSocket;
   readonly #queue: AcceptQueue;
   readonly #pin: Uint8Array;
-  readonly #newcomers: Newcomers;
+  readonly #newcomers: PendingHandshakes;
   readonly #inbound = new Map<Inbound, Promise<void>>();
   readonly #accepting: Promise<void>;
   #isStopping = false;
@@ -53,7 +57,7 @@ export class QuicListener implements AsyncDisposable {
     this.#socket = socket;
     this.#queue = queue;
     this.bound = { host, port: socket.endpoint.addr.port };
-    this.#newcomers = new Newcomers(context.host, () => maxHandshakes);
+    this.#newcomers = new PendingHandshakes(context.host, () => maxHandshakes);
     const { cert, key, pin } = createListenerCertificate();
     this.#pin = pin;
     // QUIC returns the credit of closed streams in batches, hence the margin.

@@ -20,7 +20,7 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort } from "../../../core/kit/address.ts";
-import { rest } from "../../shared/input_budget.ts";
+import { yieldToEventLoop } from "../../shared/input_budget.ts";
 
 /** The sizes of the read buffer. */
 const bufferSizes = [4 * 1024, 64 * 1024, 512 * 1024];
@@ -179,7 +179,7 @@ export class TcpConnection implements Connection {
         sinceTurn = count < bytes.length ? 0 : sinceTurn + count;
         if (sinceTurn >= turnBytes) {
           sinceTurn = 0;
-          await rest(this.#host);
+          await yieldToEventLoop(this.#host);
         }
       }
       this.#peerEnded = true;

@@ -3,7 +3,7 @@ import type { Connection } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import type { Attempt } from "../../shared/dialling.ts";
-import { AcceptQueue, Reception } from "../../shared/listening.ts";
+import { AcceptBackoff, AcceptQueue } from "../../shared/listening.ts";
 import { TcpConnection } from "./connection.ts";
 import { onAbort } from "../../../core/kit/within.ts";
 
@@ -15,7 +15,7 @@ const abortGraceMs = 50;
  * connections.
  */
 export class TcpEndpoint implements AsyncDisposable {
-  readonly reception: Reception;
+  readonly reception: AcceptBackoff;
   /** Inbound connections waiting to be accepted. */
   readonly queue: AcceptQueue;
   readonly #id: string;
@@ -33,7 +33,7 @@ export class TcpEndpoint implements AsyncDisposable {
     this.#host = host;
     this.#closeTimeoutMs = closeTimeoutMs;
     this.queue = new AcceptQueue(host);
-    this.reception = new Reception(host, address);
+    this.reception = new AcceptBackoff(host, address);
   }
 
   /** Takes ownership of a listener, and starts accepting. */

@@ -14,7 +14,11 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { type Host, slackFor } from "../../../core/kernel/host.ts";
 import { type HostPort, isWildcard, listenAt } from "../../../core/kit/address.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
-import { isShort, type Reception, shortage } from "../../shared/listening.ts";
+import {
+  type AcceptBackoff,
+  isResourceExhausted,
+  resourcesExhausted,
+} from "../../shared/listening.ts";
 
 /** The shortest time between two checks. */
 const beatMs = 1000;
@@ -23,7 +27,7 @@ const maxQuietMs = 8000;
 
 export interface FrontOptions {
   readonly host: Host;
-  readonly reception: Reception;
+  readonly reception: AcceptBackoff;
   /** Receives each accepted socket. */
   readonly connected: (socket: Socket) => void;
 }
@@ -64,7 +68,7 @@ export class Front implements AsyncDisposable {
       return this.#open();
     });
     this.#bound = { ...this.#bound, port: (this.#server.address() as AddressInfo).port };
-    this.#shortage = this.#options.host.on(shortage, () => this.#checkSoon());
+    this.#shortage = this.#options.host.on(resourcesExhausted, () => this.#checkSoon());
     this.#checkSoon();
     return this.#bound.port;
   }
@@ -170,7 +174,7 @@ export class Front implements AsyncDisposable {
       if (this.#call !== call) return;
       this.#hangUp();
       // Without a descriptor for connecting, there is none for accepting either.
-      if (isShort(error)) this.#options.reception.failed(error);
+      if (isResourceExhausted(error)) this.#options.reception.failed(error);
     });
   }
 

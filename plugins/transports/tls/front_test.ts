@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
-import { Reception } from "../../shared/listening.ts";
+import { AcceptBackoff } from "../../shared/listening.ts";
 import { Front } from "./front.ts";
 
 /** A listening front whose checks the test starts. */
@@ -19,7 +19,11 @@ async function startFront(connected: (socket: Socket) => void) {
       return { [Symbol.dispose]() {} };
     },
   });
-  const front = new Front({ host, reception: new Reception(host, () => "the port"), connected });
+  const front = new Front({
+    host,
+    reception: new AcceptBackoff(host, () => "the port"),
+    connected,
+  });
   return {
     port: await front.listen({ host: "127.0.0.1", port: 0 }),
     /** Starts a check, and resolves when the next one is scheduled. */

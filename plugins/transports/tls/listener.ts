@@ -15,7 +15,12 @@ import {
 } from "node:tls";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { type HostPort, networkOf } from "../../../core/kit/address.ts";
-import { type Newcomer, Newcomers, type Reception, shortage } from "../../shared/listening.ts";
+import {
+  type AcceptBackoff,
+  type PendingHandshake,
+  PendingHandshakes,
+  resourcesExhausted,
+} from "../../shared/listening.ts";
 import { protocolNames, type TlsContext } from "./context.ts";
 import { Front } from "./front.ts";
 
@@ -26,13 +31,13 @@ export interface TlsListenerOptions {
   readonly host: Host;
   readonly context: TlsContext;
   readonly handshakeTimeoutMs: number;
-  readonly reception: Reception;
+  readonly reception: AcceptBackoff;
   /** Receives a connection after its handshake, with the underlying TCP socket. */
   readonly accept: (socket: TLSSocket, raw: Socket) => void;
 }
 
 /** A socket before the end of its handshake. */
-interface Handshake extends Newcomer {
+interface Handshake extends PendingHandshake {
   readonly socket: Socket;
   readonly timer: Timer;
 }
@@ -44,7 +49,7 @@ export class TlsListener implements AsyncDisposable {
   readonly #tls: TlsServer;
   /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
-  readonly #newcomers: Newcomers;
+  readonly #newcomers: PendingHandshakes;
   readonly #shortage: Disposable;
 
   constructor(options: TlsListenerOptions) {
@@ -64,8 +69,11 @@ export class TlsListener implements AsyncDisposable {
     });
     const { host, reception } = options;
     this.#front = new Front({ host, reception, connected: (socket) => this.#connected(socket) });
-    this.#newcomers = new Newcomers(host, () => maxHandshakes);
-    this.#shortage = host.on(shortage, () => this.#newcomers.thin(this.#newcomers.size >> 1));
+    this.#newcomers = new PendingHandshakes(host, () => maxHandshakes);
+    this.#shortage = host.on(
+      resourcesExhausted,
+      () => this.#newcomers.evictTo(this.#newcomers.size >> 1),
+    );
   }
 
   /** Starts listening and returns the bound port. Rejects with the system's error. */

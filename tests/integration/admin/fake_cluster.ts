@@ -2,7 +2,7 @@
 import { type Views, views } from "../../../core/contracts/views.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import type { NodeFacts } from "../../../plugins/admin/views/picture.ts";
+import type { NodeFacts } from "../../../plugins/admin/views/cluster_view.ts";
 import { Survey } from "../../../plugins/admin/views/survey.ts";
 import type { Digest } from "../../../plugins/admin/views/wire.ts";
 import type { Node } from "../../../mod.ts";

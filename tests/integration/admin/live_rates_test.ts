@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { picture } from "../../../plugins/admin/views/picture.ts";
+import { buildClusterView } from "../../../plugins/admin/views/cluster_view.ts";
 import { type Digest, maxListed } from "../../../plugins/admin/views/wire.ts";
 
 /** The call and error rates of `a/m` between two digests, one second apart, with these counters. */
@@ -11,7 +11,7 @@ function rates(before: Record<string, number> | undefined, calls: number) {
     return { at, methods, ...rest } as unknown as Digest;
   };
   const answers = { earlier: before && digest(1000, before), latest: digest(2000, { m: calls }) };
-  const { nodes } = picture(
+  const { nodes } = buildClusterView(
     [{ id: "n", type: "sclerotia", state: "alive", addresses: [] } as never],
     new Map([["n", answers]]),
   );

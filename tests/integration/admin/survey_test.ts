@@ -3,7 +3,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { History } from "../../../core/node/history.ts";
 import { kept, Recorder } from "../../../core/node/recorder.ts";
-import { askedInRound, roundMs } from "../../../plugins/admin/views/survey.ts";
+import { maxPolledPerRound, roundMs } from "../../../plugins/admin/views/survey.ts";
 import { crowd } from "./fake_cluster.ts";
 
 Deno.test("ten readers cost one round, nobody costs nothing, and each of a thousand gets its turn", async () => {
@@ -13,7 +13,7 @@ Deno.test("ten readers cost one round, nobody costs nothing, and each of a thous
   const [first] = await Promise.all(Array.from({ length: 10 }, () => survey.cluster()));
   assert.equal(first.nodes.filter(({ health }) => health === "unhealthy").length, 4);
   await host.advance(60_000);
-  assert.equal(asked, 1 + askedInRound);
+  assert.equal(asked, 1 + maxPolledPerRound);
   for (let round = 2; round < 16; round++, await host.advance(roundMs)) await survey.cluster();
   assert.equal((await survey.cluster()).nodes.filter(({ own }) => own).length, 996);
 });

@@ -39,7 +39,7 @@ export interface LocalAddress {
 }
 
 /** The part of a link that reveals this node's addresses. */
-interface WitnessedLink {
+interface ObservedLink {
   readonly direction: "dialled" | "accepted";
   readonly connection: { readonly localAddress: string };
   readonly peer: Pick<NodeDescription, "id" | "type">;
@@ -58,7 +58,7 @@ interface End {
   readonly client?: boolean;
 }
 
-interface WhereaboutsSetup {
+interface AddressAdvertiserSetup {
   readonly host: Host;
   transports(): Iterable<Pick<Transport, "scheme" | "addresses">>;
   /** This machine's current addresses. Read only if something listens on all interfaces. */
@@ -68,7 +68,7 @@ interface WhereaboutsSetup {
 }
 
 /** How often the interfaces are polled. */
-const lookMs = 5000;
+const pollIntervalMs = 5000;
 /** The maximum number of advertised IP addresses. Diallers try each in turn. */
 const maxHosts = 4;
 /** The bridge interfaces of container engines and hypervisors. */
@@ -76,20 +76,20 @@ const containerBridge =
   /^(docker|br-[0-9a-f]{12}$|podman|cni|flannel|cali|kube-|virbr|lxc|lxd|incus|vmnet|vboxnet|veth|hassio)/;
 const loopback = /^(127\.|::1$)/;
 /** Loopback, link-local addresses, and the wildcard of a QUIC link whose local address is unknown. */
-const onlyHere = /^(0\.0\.0\.0$|127\.|::1$|169\.254\.|fe[89ab])/i;
+const localOnly = /^(0\.0\.0\.0$|127\.|::1$|169\.254\.|fe[89ab])/i;
 const privateV4 = /^(10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.)/;
 
 /** Determines the addresses that this node advertises for links and gossip. */
-export class Whereabouts implements Disposable {
-  readonly #setup: WhereaboutsSetup;
+export class AddressAdvertiser implements Disposable {
+  readonly #setup: AddressAdvertiserSetup;
   /** The local end of each link. */
-  readonly #ends = new Map<WitnessedLink, End>();
+  readonly #ends = new Map<ObservedLink, End>();
   #interfaces: readonly LocalAddress[] = [];
   #timer: Timer | undefined;
   #told = "";
   #ended = false;
 
-  constructor(setup: WhereaboutsSetup) {
+  constructor(setup: AddressAdvertiserSetup) {
     this.#setup = setup;
   }
 
@@ -98,7 +98,7 @@ export class Whereabouts implements Disposable {
     const found = new Set(this.#setup.listed?.().filter((it) => isIP(it) === 0));
     for (const { scheme, addresses } of this.#setup.transports()) {
       for (const address of addresses) {
-        const port = everywhere(parseAddress(address).target);
+        const port = wildcardPort(parseAddress(address).target);
         if (port === undefined) found.add(address);
         else for (const it of this.#hosts()) found.add(`${scheme}://${formatHostPort(it, port)}`);
       }
@@ -126,7 +126,7 @@ export class Whereabouts implements Disposable {
   }
 
   /** Records a link that is up. `seen` is this node's `host:port` as the peer sees it. */
-  linked(link: WitnessedLink, seen: string | undefined): void {
+  linked(link: ObservedLink, seen: string | undefined): void {
     this.#ends.set(link, {
       here: plainHost(link.connection.localAddress),
       there: seen === undefined ? undefined : plainHost(seen),
@@ -137,7 +137,7 @@ export class Whereabouts implements Disposable {
     this.#look();
   }
 
-  unlinked(link: WitnessedLink): void {
+  unlinked(link: ObservedLink): void {
     if (this.#ends.delete(link)) this.#look();
   }
 
@@ -156,7 +156,7 @@ export class Whereabouts implements Disposable {
     if (listed.length > 0) return listed;
     if (this.#timer === undefined && !this.#ended) {
       this.#interfaces = this.#setup.interfaces();
-      this.#timer = this.#setup.host.every(lookMs, () => this.#look());
+      this.#timer = this.#setup.host.every(pollIntervalMs, () => this.#look());
       this.#told = this.#ranked().join(" ");
     }
     return this.#ranked();
@@ -203,7 +203,7 @@ export function rankedHosts(
   interfaces: readonly LocalAddress[],
   ends: readonly End[] = [],
 ): readonly string[] {
-  const usable = interfaces.filter(({ address }) => !onlyHere.test(address));
+  const usable = interfaces.filter(({ address }) => !localOnly.test(address));
   const own = usable.filter(({ name }) => !containerBridge.test(name));
   const hosts = new Set((own.length > 0 ? own : usable).map(({ address }) => address));
   const nodes = ends.filter((it) => it.client !== true);
@@ -216,7 +216,7 @@ export function rankedHosts(
   const machine = new Set(interfaces.map(({ address }) => address));
   const foreign = new Set(
     nodes.flatMap(({ there }) =>
-      there === undefined || machine.has(there) || onlyHere.test(there) ? [] : there
+      there === undefined || machine.has(there) || localOnly.test(there) ? [] : there
     ),
   );
   const reached = (host: string) => peersBy((end) => end.reached && end.there === host);
@@ -235,7 +235,7 @@ function plainHost(address: string): string {
 }
 
 /** Returns the port of a `host:port` whose host is a wildcard. */
-function everywhere(target: string): number | undefined {
+function wildcardPort(target: string): number | undefined {
   const port = /^(?:0\.0\.0\.0|\[[0:]+\]|):(\d+)$/.exec(target)?.[1];
   return port === undefined ? undefined : Number(port);
 }

@@ -4,7 +4,7 @@ import { fakeHost } from "../../../core/kernel/fakes.ts";
 import { CallError } from "../../../service.ts";
 import httpGateway from "../http.ts";
 import { GatewayFixture, refused } from "./fakes.ts";
-import { CallsUnderWay } from "./under_way.ts";
+import { InFlightCalls } from "./in_flight.ts";
 
 /** A body that begins and goes on when the test says so. */
 function slowBody(start: string) {
@@ -79,7 +79,7 @@ Deno.test("an answer ends the wait for items that do not come", async () => {
 
 Deno.test("a large answer keeps its place until it is read, and one that nobody reads is cut off", async () => {
   const host = fakeHost();
-  const calls = new CallsUnderWay(host, { maxCalls: 1, drainTimeout: 0 });
+  const calls = new InFlightCalls(host, { maxCalls: 1, drainTimeout: 0 });
   const text = "x".repeat(200_000);
   const read = calls.begin("a").deliver(text, { status: 201 });
   assert.throws(() => calls.begin("a"), { code: "overloaded" });

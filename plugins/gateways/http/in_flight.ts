@@ -16,22 +16,22 @@ import { Deadlines } from "../../../core/kit/time.ts";
 /** How long an endless stream may be idle while the gateway stops, in ms. */
 const quietMs = 100;
 /** How often endless streams are checked while the gateway stops, in ms. */
-const lookMs = 100;
+const pollIntervalMs = 100;
 
 /** How often a streaming client's credentials are checked again, in ms. */
 const checkMs = 1000;
 
 /** The chunk size of large responses, in bytes. */
-const pieceBytes = 64 * 1024;
+const chunkBytes = 64 * 1024;
 /** How long a client may go without reading from a response, in ms. */
-const patienceMs = 30_000;
+const readTimeoutMs = 30_000;
 
 /** More microtasks than a call to a local handler takes if the handler never waits. */
 const localCallMicrotasks = 24;
 const resolved = Promise.resolve();
 
-/** The limits of {@linkcode CallsUnderWay}. */
-export interface UnderWayLimits {
+/** The limits of {@linkcode InFlightCalls}. */
+export interface InFlightLimits {
   /** The maximum number of concurrent calls. */
   readonly maxCalls: number;
   /** How long calls may take once the gateway stops, in ms. */
@@ -39,7 +39,7 @@ export interface UnderWayLimits {
 }
 
 /** One in-flight call. */
-export class CallUnderWay {
+export class InFlightCall {
   /**
    * When the wait for the next item started, in host time. Undefined unless a stream is waiting.
    */
@@ -52,14 +52,14 @@ export class CallUnderWay {
   /** Rejects the pending {@linkcode atMost}. */
   #interrupt: ((reason: unknown) => void) | undefined;
   readonly #abort = new AbortController();
-  readonly #finished: (call: CallUnderWay) => void;
+  readonly #finished: (call: InFlightCall) => void;
   readonly #host: Host;
   #checking: Timer | undefined;
   #request: AbortSignal | undefined;
   #isFinished = false;
   readonly #clientGone = () => this.end("cancelled", "the client disconnected");
 
-  constructor(host: Host, deadlines: Deadlines, finished: (call: CallUnderWay) => void) {
+  constructor(host: Host, deadlines: Deadlines, finished: (call: InFlightCall) => void) {
     this.#host = host;
     this.#deadlines = deadlines;
     this.#finished = finished;
@@ -144,7 +144,7 @@ export class CallUnderWay {
    * @param init default: JSON with status 200.
    */
   deliver(text: string, init?: ResponseInit): Response {
-    if (text.length <= pieceBytes) {
+    if (text.length <= chunkBytes) {
       this.finish();
       return init ? new Response(text, init) : jsonTextResponse(text);
     }
@@ -158,12 +158,12 @@ export class CallUnderWay {
     const body = new ReadableStream<Uint8Array>({
       pull: (controller) => {
         patience?.[Symbol.dispose]();
-        controller.enqueue(bytes.subarray(at, at += pieceBytes));
+        controller.enqueue(bytes.subarray(at, at += chunkBytes));
         if (at >= bytes.length) {
           finish();
           return controller.close();
         }
-        patience = this.#host.after(patienceMs, () => {
+        patience = this.#host.after(readTimeoutMs, () => {
           finish();
           controller.error(new MycnetError("timeout", "the client is not reading the response"));
         });
@@ -190,15 +190,15 @@ export class CallUnderWay {
 }
 
 /** The calls that a gateway has in flight. */
-export class CallsUnderWay implements AsyncDisposable {
+export class InFlightCalls implements AsyncDisposable {
   readonly #host: Host;
   readonly #deadlines: Deadlines;
-  readonly #calls = new Map<CallUnderWay, string>();
-  #limits: UnderWayLimits;
+  readonly #calls = new Map<InFlightCall, string>();
+  #limits: InFlightLimits;
   #shares: Shares;
   #emptied: (() => void) | undefined;
 
-  constructor(host: Host, limits: UnderWayLimits) {
+  constructor(host: Host, limits: InFlightLimits) {
     this.#host = host;
     this.#deadlines = new Deadlines(host);
     this.#limits = limits;
@@ -206,7 +206,7 @@ export class CallsUnderWay implements AsyncDisposable {
   }
 
   /** Changes the limits. In-flight calls continue. */
-  set limits(limits: UnderWayLimits) {
+  set limits(limits: InFlightLimits) {
     this.#limits = limits;
     this.#shares = new Shares(limits.maxCalls);
     for (const client of this.#calls.values()) this.#shares.take(client);
@@ -216,7 +216,7 @@ export class CallsUnderWay implements AsyncDisposable {
    * Starts a call in one of the client's slots. @throws `overloaded`, or `closed` while the gateway
    * stops.
    */
-  begin(client: string): CallUnderWay {
+  begin(client: string): InFlightCall {
     if (this.#emptied !== undefined) throw new CallError("closed", "the gateway is stopping");
     if (!this.#shares.take(client)) {
       const own = this.#shares.of(client);
@@ -225,7 +225,7 @@ export class CallsUnderWay implements AsyncDisposable {
         `${this.#shares.total} calls are already in flight, ${own} of them from ${client}`,
       );
     }
-    const call = new CallUnderWay(this.#host, this.#deadlines, (it) => {
+    const call = new InFlightCall(this.#host, this.#deadlines, (it) => {
       if (!this.#calls.delete(it)) return;
       this.#shares.give(client);
       if (this.#calls.size === 0) this.#emptied?.();
@@ -239,7 +239,7 @@ export class CallsUnderWay implements AsyncDisposable {
    */
   async drain(idle: Promise<void>): Promise<void> {
     const beganMs = this.#host.now();
-    using _look = this.#host.every(lookMs, () => {
+    using _look = this.#host.every(pollIntervalMs, () => {
       const untilMs = this.#host.now() - quietMs;
       for (const call of this.#calls.keys()) {
         const quietSinceMs = call.isEndless ? call.quietSinceMs : undefined;
@@ -263,6 +263,6 @@ export class CallsUnderWay implements AsyncDisposable {
   }
 }
 
-function stop(call: CallUnderWay): void {
+function stop(call: InFlightCall): void {
   call.end("closed", "the gateway is stopping");
 }

@@ -15,12 +15,12 @@ import type { NodeAction } from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { live, type Providers } from "../../../core/kernel/plugin.ts";
-import { isKeyNamed, isSecretsOnly } from "../../shared/sealing.ts";
+import { hasStateKey, isSecretsOnly } from "../../shared/sealing.ts";
 import { within } from "../../../core/kit/within.ts";
 import { type OwnEvent, type Recorder, recorders } from "../../../core/node/recorder.ts";
 import type { Counters, Sampler } from "./sampler.ts";
-import { tells } from "./survey.ts";
-import { type Digest, fitting, maxEvents, maxListed, maxTables } from "./wire.ts";
+import { servesViews } from "./survey.ts";
+import { type Digest, latestThatFit, maxEvents, maxListed, maxTables } from "./wire.ts";
 
 /** The plugin's required capabilities. */
 export const needs = {
@@ -41,7 +41,7 @@ export const needs = {
 };
 
 /** The dependencies of the local views and actions. */
-export interface Parts extends Providers<typeof needs> {
+export interface ViewsDependencies extends Providers<typeof needs> {
   readonly host: Host;
   readonly signal: AbortSignal;
   readonly recorder: Recorder;
@@ -57,9 +57,9 @@ export interface Parts extends Providers<typeof needs> {
 const waitMs = 3000;
 
 /** See {@linkcode Digest}. */
-export function digest(parts: Parts, after: string | undefined): Digest {
-  const { host, control, services, recorder, settings: { id } } = parts;
-  const known = parts.peers.list();
+export function digest(deps: ViewsDependencies, after: string | undefined): Digest {
+  const { host, control, services, recorder, settings: { id } } = deps;
+  const known = deps.peers.list();
   const linked = known.filter(({ links }) => links.some(isUp)).slice(0, maxListed);
   const troubles = services.records().find(({ node }) => node === id)?.troubles ?? {};
   const reports = [
@@ -90,8 +90,8 @@ export function digest(parts: Parts, after: string | undefined): Digest {
         datacenter,
         rack,
       })),
-    misses: misses(parts, known),
-    tables: [...parts.tables],
+    misses: misses(deps, known),
+    tables: [...deps.tables],
     events: { ...events, items: events.items.map(forTimeline) },
   };
 }
@@ -104,7 +104,9 @@ function forTimeline(event: OwnEvent): OwnEvent {
 }
 
 /** Reads the counters behind the charts. Calls of the runtime's own services are left out. */
-export function counters({ services, peers }: Pick<Parts, "services" | "peers">): Counters {
+export function counters(
+  { services, peers }: Pick<ViewsDependencies, "services" | "peers">,
+): Counters {
   const served = services.figures().filter((it) =>
     it.calls > 0 && !it.service.startsWith("mycnet.")
   );
@@ -135,13 +137,16 @@ function linkTo({ id, links }: PeerInfo): Digest["links"][number] {
   return { to: id, transport, via, health, roundTripMs, profile: best.profile.wanted.name, bytes };
 }
 
-function misses({ missed, peers, signal }: Parts, known: readonly PeerInfo[]): string[] {
+function misses(
+  { missed, peers, signal }: ViewsDependencies,
+  known: readonly PeerInfo[],
+): string[] {
   const gone = known.filter(({ id, type, state, links }) =>
     type !== "hyphae" && state !== "left" && !links.some(isUp) &&
     (state === "dead" || missed.has(id))
   );
   // Redial them. If nothing else does, an old failure would be reported indefinitely.
-  for (const { id } of gone.filter(tells).slice(0, 4)) {
+  for (const { id } of gone.filter(servesViews).slice(0, 4)) {
     peers.connect(id, { signal, timeoutMs: 1000 }).catch(() => {});
   }
   return gone.slice(0, maxListed).map(({ id }) => id);
@@ -152,15 +157,15 @@ function misses({ missed, peers, signal }: Parts, known: readonly PeerInfo[]): s
  * @param tables returns the coordination tables that any node uses.
  */
 export function viewsOf(
-  parts: Parts,
+  deps: ViewsDependencies,
   tables: () => Promise<readonly string[]>,
 ): ReadonlyMap<string, () => unknown> {
-  const { host, settings, control, peers, services, recorder, sampler, signal } = parts;
+  const { host, settings, control, peers, services, recorder, sampler, signal } = deps;
   const view: NodeView = {
     settings,
     control,
     wallTime: () => host.wallTime(),
-    encrypted: isKeyNamed,
+    encrypted: hasStateKey,
     secretsOnly: isSecretsOnly,
     peers: () => peers,
     services: () => services,
@@ -174,31 +179,31 @@ export function viewsOf(
     plugins: () => ({ plugins: control.plugins() }),
     services: () => ({ services: services.list(), figures: services.figures() }),
     routing: () => ({
-      balancers: [...parts.balancers].map(({ id }) => id),
+      balancers: [...deps.balancers].map(({ id }) => id),
       routes: services.list().map(({ service }) => services.explain(service.name)),
     }),
     config: () => recorder.config,
-    logs: () => ({ lines: fitting(recorder.lines.after().items) }),
+    logs: () => ({ lines: latestThatFit(recorder.lines.after().items) }),
     discovery: async () => ({
       sources: await Promise.all(
-        [...parts.discoveries].map((it) =>
+        [...deps.discoveries].map((it) =>
           within({ host, ms: waitMs, what: it.id, signal }, (limit) => it.discover(limit))
             .then((nodes) => ({ id: it.id, nodes }), (e) => ({ id: it.id, error: textOf(e) }))
         ),
       ),
     }),
     locks: async () => ({
-      locks: await readEach(parts, await tables(), /^(lock|election)\//, lockOf, maxEntries),
+      locks: await readEach(deps, await tables(), /^(lock|election)\//, lockOf, maxEntries),
     }),
-    stores: async () => ({ stores: await readEach(parts, await tables(), /^store\//, storeOf) }),
+    stores: async () => ({ stores: await readEach(deps, await tables(), /^store\//, storeOf) }),
   }));
   if (sampler !== undefined) all.set("history", () => sampler.history());
-  if (parts.engines.size > 0) {
+  if (deps.engines.size > 0) {
     all.set("store-counts", async () => ({
-      stores: await readEach(parts, await tables(), /^store\//, countOf, maxCounted + 1),
+      stores: await readEach(deps, await tables(), /^store\//, countOf, maxCounted + 1),
     }));
   }
-  for (const group of parts.routes) {
+  for (const group of deps.routes) {
     for (const { view, path } of group.operations ?? []) {
       if (view === undefined) continue;
       all.set(view, async () => {
@@ -218,7 +223,7 @@ export function viewsOf(
  * large.
  */
 async function readEach(
-  { engines: [engine], signal }: Parts,
+  { engines: [engine], signal }: ViewsDependencies,
   tables: readonly string[],
   kinds: RegExp,
   tell: (entries: readonly TableEntry[]) => object,
@@ -288,12 +293,12 @@ function storeOf(entries: readonly TableEntry[]): object {
 
 /** Runs an action on this node. A removal applies to `node` instead. */
 export async function act(
-  parts: Parts,
+  deps: ViewsDependencies,
   node: string,
   action: NodeAction,
   by: string,
 ): Promise<void> {
-  const { upkeep, services, recorder, removal } = parts;
+  const { upkeep, services, recorder, removal } = deps;
   if (action.do === "config") return void await recorder.set({ ...action, by });
   if (action.do === "logLevel") recorder.level = action.level;
   else if (action.do === "strategy") {

@@ -3,7 +3,7 @@
  *
  * An on-demand dial makes a bounded number of rounds over its target's addresses. Concurrent
  * callers for one target share the dial, and each has its own timeout. A dial to a node id also
- * ends if that node dials in first. Seeds are redialled indefinitely ({@linkcode Keeper}).
+ * ends if that node dials in first. Seeds are redialled indefinitely ({@linkcode SeedReconnector}).
  */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
@@ -16,7 +16,7 @@ import { type Dialler, isPermanent, refusalOf } from "./dialler.ts";
 import type { RemovedSeeds } from "./removed_seeds.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
 
-interface DemandsSetup {
+interface PendingDialsSetup {
   readonly host: Host;
   readonly config: Pick<PeersConfig, "backoff" | "dialAttempts">;
   readonly dialler: Dialler;
@@ -30,11 +30,11 @@ interface DemandsSetup {
 }
 
 /** On-demand dials, shared by all callers for the same target. */
-export class Demands {
-  readonly #setup: DemandsSetup;
-  readonly #demands = new Map<string, Promise<void>>();
+export class PendingDials {
+  readonly #setup: PendingDialsSetup;
+  readonly #dials = new Map<string, Promise<void>>();
 
-  constructor(setup: DemandsSetup) {
+  constructor(setup: PendingDialsSetup) {
     this.#setup = setup;
   }
 
@@ -55,15 +55,15 @@ export class Demands {
   /** Returns the pending dial to the target, or starts one. */
   #shared(target: string, address: boolean): Promise<void> {
     const { signal, waiting } = this.#setup;
-    let demand = this.#demands.get(target);
+    let demand = this.#dials.get(target);
     if (demand === undefined) {
       const arrived = address ? undefined : new AbortController();
       demand = arrived === undefined ? this.#dial(target, true, signal) : Promise.race([
         this.#dial(target, false, AbortSignal.any([arrived.signal, signal])),
         waiting.forLinked(target, AbortSignal.any([arrived.signal, signal])),
       ]).finally(() => arrived.abort());
-      this.#demands.set(target, demand);
-      const done = () => void this.#demands.delete(target);
+      this.#dials.set(target, demand);
+      const done = () => void this.#dials.delete(target);
       demand.then(done, done);
     }
     return demand;
@@ -198,7 +198,7 @@ function release(map: Map<string, Set<Waiter>>, id: string): void {
   for (const waiter of [...map.get(id) ?? []]) waiter.resolve();
 }
 
-interface KeeperSetup {
+interface SeedReconnectorSetup {
   readonly host: Host;
   readonly book: AddressBook;
   readonly dialler: Dialler;
@@ -258,12 +258,12 @@ const stalledCheckMs = 500;
  * - A name that leads to this node itself is redialled at a steady rate, because it may resolve
  *   differently next time.
  */
-export class Keeper {
-  readonly #setup: KeeperSetup;
+export class SeedReconnector {
+  readonly #setup: SeedReconnectorSetup;
   readonly #kept = new Set<Seed>();
   #toldFull = false;
 
-  constructor(setup: KeeperSetup) {
+  constructor(setup: SeedReconnectorSetup) {
     this.#setup = setup;
   }
 

@@ -1,18 +1,18 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { Bag, type Member } from "./bag.ts";
+import { IntrusiveSet, type IntrusiveSetMember } from "./intrusive_set.ts";
 
-interface Thing extends Member {
+interface Thing extends IntrusiveSetMember {
   readonly name: number;
 }
 
-const thing = (name: number): Thing => ({ name, place: -1 });
+const thing = (name: number): Thing => ({ name, setIndex: -1 });
 
 Deno.test("a bag holds what a Set would, whatever comes and goes", () => {
   fc.assert(
     fc.property(fc.array(fc.nat({ max: 20 }), { maxLength: 200 }), (turns) => {
       const things = Array.from({ length: 21 }, (_, name) => thing(name));
-      const bag = new Bag<Thing>();
+      const bag = new IntrusiveSet<Thing>();
       const model = new Set<Thing>();
       for (const turn of turns) {
         const it = things[turn];
@@ -30,7 +30,7 @@ Deno.test("a bag holds what a Set would, whatever comes and goes", () => {
 });
 
 Deno.test("members may leave a bag while it is gone through, and leaving twice changes nothing", () => {
-  const bag = new Bag<Thing>();
+  const bag = new IntrusiveSet<Thing>();
   const things = Array.from({ length: 10 }, (_, name) => thing(name));
   for (const it of things) bag.add(it);
   const seen: number[] = [];

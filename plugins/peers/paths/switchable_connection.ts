@@ -3,17 +3,17 @@ import { joinBytes } from "@mycnet/protocols/bytes";
 import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
 
 /** The current user of a carrier. */
-export interface CarrierUser extends ConnectionHandlers {
+export interface ConnectionConsumer extends ConnectionHandlers {
   /** Called when everything has been written. */
   drained?(): void;
 }
 
-const nobody: CarrierUser = { data: () => {}, closed: () => {} };
+const noConsumer: ConnectionConsumer = { data: () => {}, closed: () => {} };
 
 /** Opens a connection once, and directs its events to whichever user it has now. */
-export class Carrier {
+export class SwitchableConnection {
   readonly connection: Connection;
-  user: CarrierUser = nobody;
+  user: ConnectionConsumer = noConsumer;
   /** True while a write is outstanding. */
   busy = false;
   /** The number of bytes that wait behind the outstanding write. */
@@ -31,7 +31,7 @@ export class Carrier {
   }
 
   /** Starts reading. Call it once. */
-  open(user: CarrierUser): void {
+  open(user: ConnectionConsumer): void {
     this.user = user;
     this.connection.open({
       data: (bytes) => this.user.data(bytes),
@@ -52,7 +52,7 @@ export class Carrier {
 
   /** Destroys the connection. Its user gets no further events. */
   discard(): void {
-    this.user = nobody;
+    this.user = noConsumer;
     this.connection.destroy();
   }
 }

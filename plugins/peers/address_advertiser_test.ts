@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { addressesChanged } from "../../core/contracts/peers.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { FakeHost } from "../../core/kernel/fakes.ts";
-import { type LocalAddress, rankedHosts, Whereabouts } from "./whereabouts.ts";
+import { AddressAdvertiser, type LocalAddress, rankedHosts } from "./address_advertiser.ts";
 
 const lo = { name: "lo", address: "127.0.0.1" };
 const docker = { name: "docker0", address: "172.17.0.1" };
@@ -24,7 +24,7 @@ Deno.test("the address by which links go comes first, and a change is told", asy
   const host = new FakeHost(1);
   const transport = { scheme: "tls", addresses: ["tls://0.0.0.0:7000"] };
   let interfaces = [lo, ...on("eth0", "10.0.0.5"), ...on("eth1", "192.168.1.5")];
-  const here = new Whereabouts({
+  const here = new AddressAdvertiser({
     host,
     transports: () => [transport],
     interfaces: () => interfaces,
@@ -72,7 +72,7 @@ Deno.test("where addresses are translated, others are believed who reached this 
 });
 
 Deno.test("clients have no say in where this node is, however many there are", () => {
-  const here = new Whereabouts({
+  const here = new AddressAdvertiser({
     host: new FakeHost(1),
     transports: () => [{ scheme: "tls", addresses: ["tls://0.0.0.0:7000"] }],
     interfaces: () => [...on("eth0", "10.0.0.5"), ...on("eth1", "198.51.100.7")],
@@ -88,7 +88,7 @@ Deno.test("clients have no say in where this node is, however many there are", (
 });
 
 Deno.test("what is configured is told as it stands; gossip gets its literal address, and no loopback for the node's own name", async () => {
-  const here = new Whereabouts({
+  const here = new AddressAdvertiser({
     host: new FakeHost(1),
     transports: () => [{ scheme: "tls", addresses: ["tls://box.example:7000"] }],
     interfaces: () => on("eth0", "10.0.0.5"),

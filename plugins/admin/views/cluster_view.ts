@@ -23,7 +23,7 @@ export type NodeFacts =
      * Known only from other nodes, so it may be long gone. It is polled, but shown only once a node
      * has a link to it.
      */
-    readonly isHearsay?: boolean;
+    readonly isIndirect?: boolean;
   };
 
 /** The result of polling a node. */
@@ -36,11 +36,11 @@ export interface NodeAnswers {
 }
 
 /** Builds the nodes, links and reachability of the cluster view. */
-export function picture(
+export function buildClusterView(
   members: readonly NodeFacts[],
   told: ReadonlyMap<string, NodeAnswers>,
 ): Omit<ClusterView, "at" | "cluster" | "seenFrom"> {
-  const known = new Map(members.filter((it) => !it.isHearsay).map((it) => [it.id, it]));
+  const known = new Map(members.filter((it) => !it.isIndirect).map((it) => [it.id, it]));
   const reach = new Map<string, Reach>();
   const links = new Map<string, ClusterLink>();
   for (const [from, { latest, earlier, silence }] of told) {
@@ -60,7 +60,7 @@ export function picture(
   }
   const linked = new Set([...links.values()].map(({ to }) => to));
   for (const it of members) if (!known.has(it.id) && linked.has(it.id)) known.set(it.id, it);
-  const apart = apartOf(reach, known);
+  const apart = indirectPairs(reach, known);
   const nodes = [...known.values()].sort((a, b) => a.id < b.id ? -1 : 1)
     .map((it) => nodeOf(it, told.get(it.id) ?? {}, apart.get(it.id)));
   return {
@@ -91,7 +91,7 @@ function reachOf({ links, misses }: Digest): Reach {
  * Finds pairs of running nodes without a direct link. A node counts as running if it has responded,
  * or if a responding node reaches it.
  */
-function apartOf(
+function indirectPairs(
   reach: ReadonlyMap<string, Reach>,
   known: ReadonlyMap<string, NodeFacts>,
 ): Map<string, Set<string>> {

@@ -9,13 +9,13 @@
  */
 
 /** An item that can be in one set at a time. */
-export interface Member {
+export interface IntrusiveSetMember {
   /** The member's index, maintained by the set. -1 outside a set. */
-  place: number;
+  setIndex: number;
 }
 
 /** An unordered set of members. It is unbounded, so its users must limit its size. */
-export class Bag<T extends Member> implements Iterable<T> {
+export class IntrusiveSet<T extends IntrusiveSetMember> implements Iterable<T> {
   readonly #members: T[] = [];
 
   get size(): number {
@@ -24,19 +24,19 @@ export class Bag<T extends Member> implements Iterable<T> {
 
   /** Adds a member, which must not be in any set. */
   add(member: T): void {
-    member.place = this.#members.length;
+    member.setIndex = this.#members.length;
     this.#members.push(member);
   }
 
   /** Removes a member. Does nothing if it is in no set. */
   delete(member: T): void {
-    const { place } = member;
-    if (place < 0) return;
-    member.place = -1;
+    const { setIndex } = member;
+    if (setIndex < 0) return;
+    member.setIndex = -1;
     const last = this.#members.pop()!;
     if (last === member) return;
-    this.#members[place] = last;
-    last.place = place;
+    this.#members[setIndex] = last;
+    last.setIndex = setIndex;
   }
 
   /** Iterates over a snapshot, so members may be removed meanwhile. */

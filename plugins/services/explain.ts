@@ -1,10 +1,10 @@
 /** Describes a ranked server for `Services.explain`. */
 import type { Peers } from "../../core/contracts/peers.ts";
 import type { RouteCandidate } from "../../core/contracts/services.ts";
-import { avoidedRank, lackingRank, type RankedNode, standings } from "./ranking.ts";
+import { avoidedRank, lackingRank, type RankedNode, rankLabels } from "./ranking.ts";
 
 /** What routing knows of a server besides its rank. */
-interface Circumstances {
+interface RoutingFacts {
   /** True if the balancer may choose it. */
   readonly isOffered: boolean;
   readonly givenWeight: number | undefined;
@@ -13,9 +13,9 @@ interface Circumstances {
 }
 
 /** Returns a server's status, and the reasons against it. */
-export function standingOf(
+export function explainServer(
   { node, rank, offer: { leaving, trouble } }: RankedNode,
-  { isOffered, givenWeight, cost, vitals }: Circumstances,
+  { isOffered, givenWeight, cost, vitals }: RoutingFacts,
 ): RouteCandidate {
   const { id, inFlight, latencyMs, load, distance, bandwidth, weight } = node;
   const breakers = node.breakerNotes();
@@ -28,14 +28,16 @@ export function standingOf(
     leaving ? "it is draining" : undefined,
     givenWeight === 0 ? "its weight is 0" : undefined,
     ...breakers,
-    node.way.hotSpot.hot ? "it is a hot spot" : undefined,
-    node.way.failures === 0 ? undefined : `${node.way.failures} consecutive dials failed`,
+    node.connectionState.hotSpot.hot ? "it is a hot spot" : undefined,
+    node.connectionState.failures === 0
+      ? undefined
+      : `${node.connectionState.failures} consecutive dials failed`,
   ].filter((it) => it !== undefined).join(", ") || undefined;
   const standing = isOffered && rank !== lackingRank
     ? "candidate"
     : rank === avoidedRank && breakers.length > 0
     ? "failing"
-    : standings[rank];
+    : rankLabels[rank];
   const facts = { inFlight, latencyMs, load, distance, bandwidth, weight };
   const { health, usage: { asks: calls } } = node;
   return { node: id, standing, why, health, quality, calls, cost, ...facts };
