@@ -258,9 +258,9 @@ const evictionDelayMs = 50;
 const progressWindowMs = 1000;
 
 /**
- * Deno 2.9 panics if an error's stack is read while no descriptor is left: it cannot open the cached
- * source map and parses the module again, and a thread's first parse opens /proc/self/maps. So that
- * first parse is done before any stranger can connect. An executable carries its maps in itself.
+ * Deno 2.9 panics if an error's stack is read while no descriptor is left: it cannot open the
+ * cached source map and parses the module again, and a thread's first parse opens /proc/self/maps.
+ * So that first parse is done before any client can connect. A compiled executable embeds its maps.
  */
 function prepareForExhaustion(): void {
   if (Deno.build.standalone) return;
