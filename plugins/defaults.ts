@@ -6,7 +6,7 @@ import type { MycnetConfig } from "../core/node/config/declaration.ts";
 import { hasKeys } from "./settings/plugin.ts";
 
 /** The plugins that run unless switched off. {@linkcode defaultsFor} adds more. */
-const usualPlugins: Declaration = {
+const defaultPlugins: Declaration = {
   "tls": {},
   "static": {},
   "adaptive": {},
@@ -22,7 +22,7 @@ const usualPlugins: Declaration = {
 /** Membership by gossip. */
 const membershipPlugins: Declaration = { "sockets": {}, "swim": {} };
 /** Consensus, and the file store in which Raft and gossip persist their state. */
-const lastingPlugins: Declaration = { "file": {}, "raft": {} };
+const consensusPlugins: Declaration = { "file": {}, "raft": {} };
 /** The plugins built on coordination, which run wherever a built-in coordination plugin does. */
 const statePlugins: Declaration = {
   "failovers": {},
@@ -50,8 +50,8 @@ export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
   const gossips = swim === undefined ? isSecure && node?.bindAddress !== false : swim !== false;
   const hasRaft = Boolean(plugins.raft ?? (gossips || isSecure));
   return {
-    ...usualPlugins,
-    ...(gossips || isSecure ? lastingPlugins : {}),
+    ...defaultPlugins,
+    ...(gossips || isSecure ? consensusPlugins : {}),
     ...(gossips ? membershipPlugins : {}),
     ...(hasRaft !== Boolean(plugins["etcd-coordination"]) ? statePlugins : {}),
     ...(plugins.replication || plugins.vm ? { "memory-exchange": {} } : {}),
@@ -95,7 +95,7 @@ const networkDefaults: ReadonlySet<string> = new Set([
  *
  * A standalone node is unauthenticated, which is safe because it listens on no port.
  */
-export function aloneEntries(
+export function standaloneEntries(
   entries: readonly Entry[],
   { node, plugins = {} }: MycnetConfig,
 ): Entry[] | undefined {
@@ -104,11 +104,13 @@ export function aloneEntries(
   if (entries.some((it) => isOwn(it) && networking.has(it.plugin.provides.id))) return undefined;
   return entries
     .filter((it) => isOwn(it) || !networkDefaults.has(it.id))
-    .map((it) => !isOwn(it) && it.id in aloneConfigs ? { ...it, config: aloneConfigs[it.id] } : it);
+    .map((it) =>
+      !isOwn(it) && it.id in standaloneConfigs ? { ...it, config: standaloneConfigs[it.id] } : it
+    );
 }
 
 /** The default configurations that differ on a standalone node. */
-const aloneConfigs: Readonly<Record<string, unknown>> = {
+const standaloneConfigs: Readonly<Record<string, unknown>> = {
   "identity": { insecure: true },
   "file": { inMemory: true },
   "raft": { bootstrap: true },
@@ -120,7 +122,7 @@ export async function standalone(
   config: MycnetConfig,
   cwd: string,
 ): Promise<Entry[] | undefined> {
-  const left = aloneEntries(entries, config);
+  const left = standaloneEntries(entries, config);
   if (left === undefined) return undefined;
   return await hasKeys(resolve(cwd, config.node?.stateDir ?? ".mycnet")) ? undefined : left;
 }

@@ -30,7 +30,7 @@ import {
 import { settings } from "../../core/contracts/node.ts";
 import { healthSources } from "../../core/contracts/telemetry.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
-import { OwnLease } from "./lease.ts";
+import { LocalLease } from "./lease.ts";
 import { coordinationRoutes } from "./routes.ts";
 import { storeRoutes } from "../shared/store_routes/routes.ts";
 import { duration, parseDuration, requiredDuration } from "../../core/kernel/config.ts";
@@ -54,7 +54,7 @@ import { EtcdTables } from "./etcd/tables.ts";
 import { EtcdWatches } from "./etcd/watches.ts";
 
 /** The default timeout of an operation, including retries, in ms. */
-const usualMs = 10_000;
+const defaultTimeoutMs = 10_000;
 
 /** Provides coordination through an external etcd cluster. */
 const plugin: Plugin<Coordination> = definePlugin({
@@ -106,14 +106,14 @@ interface Setup {
 }
 
 /** An etcd lease with its guard key. */
-class EtcdLease extends OwnLease {
+class EtcdLease extends LocalLease {
   /** The last known revision of the guard key, or 0 if the key does not exist yet. */
   guardRevision = 0;
   /**
    * The number of guarded transactions without a response, and the number of those already fenced.
    */
   unanswered = 0;
-  shutOut = 0;
+  fenced = 0;
 
   constructor(host: Host, ttlMs: number, sentMs: number, readonly id: string) {
     super(host, ttlMs, sentMs);
@@ -144,7 +144,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
     const { if: compared = [], then, else: other = [] } = transaction;
     return await this.#within(options, async (signal) => {
-      const lease = await orAborted(this.#held(), signal);
+      const lease = await orAborted(this.#currentLease(), signal);
       const operations = (writes: Transaction["then"]) =>
         writes.map(({ table, key, value, bound }) => {
           const name = toEtcd(this.#tables.keyOf(table, key));
@@ -170,7 +170,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
         failure: operations(other),
       };
       await this.#finalizeIfNew(signal);
-      await this.#shutOut(lease, signal);
+      await this.#fenceUnanswered(lease, signal);
       const { header, succeeded = false } = [...then, ...other].some((it) => it.bound)
         ? await this.#guarded(request, lease, signal)
         : await this.#unguarded(request, signal);
@@ -179,7 +179,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   }
 
   async lease(options: CoordinationOptions = {}): Promise<Lease> {
-    return await this.#within(options, (signal) => orAborted(this.#held(), signal));
+    return await this.#within(options, (signal) => orAborted(this.#currentLease(), signal));
   }
 
   async read(table: string, options: CoordinationOptions & TableQuery = {}): Promise<TableView> {
@@ -265,11 +265,11 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   /**
    * Rewrites the guard key, so that no guarded transaction with a lost response can commit later.
    */
-  async #shutOut(lease: EtcdLease, signal: AbortSignal): Promise<void> {
+  async #fenceUnanswered(lease: EtcdLease, signal: AbortSignal): Promise<void> {
     const { id, unanswered } = lease;
-    if (lease.shutOut === unanswered) return;
+    if (lease.fenced === unanswered) return;
     await this.#setup.client.call("kv/put", { key: this.#guardOf(lease), lease: id }, signal);
-    lease.shutOut = Math.max(lease.shutOut, unanswered);
+    lease.fenced = Math.max(lease.fenced, unanswered);
   }
 
   /** Commits a transaction on condition that the lease's guard key is unchanged. */
@@ -304,7 +304,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   }
 
   /** Returns the current lease, acquiring one if necessary. */
-  #held(): Promise<EtcdLease> {
+  #currentLease(): Promise<EtcdLease> {
     if (this.#lease !== undefined) return this.#lease;
     const { client, host, ttlMs } = this.#setup;
     const opened = Promise.withResolvers<EtcdLease>();
@@ -326,7 +326,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
 
   /** Runs `work` with the caller's timeout and signal. Connection failures become `no_quorum`. */
   async #within<T>(
-    { timeout = usualMs, signal }: CoordinationOptions,
+    { timeout = defaultTimeoutMs, signal }: CoordinationOptions,
     work: (signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
     const { host } = this.#setup;

@@ -7,7 +7,7 @@ import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { LazyTimer } from "../../core/kit/time.ts";
 
 /** A lease held by this node, whose expiry is tracked by the local clock. */
-export class OwnLease implements Lease {
+export class LocalLease implements Lease {
   protected readonly host: Host;
   readonly #ttlMs: number;
   readonly #over = new AbortController();
@@ -18,7 +18,7 @@ export class OwnLease implements Lease {
   constructor(host: Host, ttlMs: number, sentMs: number) {
     this.host = host;
     this.#ttlMs = ttlMs;
-    this.#timer = new LazyTimer(host, () => this.#look());
+    this.#timer = new LazyTimer(host, () => this.#checkExpiry());
     this.renewed(sentMs);
   }
 
@@ -33,7 +33,7 @@ export class OwnLease implements Lease {
   /** Extends the lease after an acknowledged renewal. @param sentMs when the renewal was sent. */
   renewed(sentMs: number): void {
     this.#endMs = Math.max(this.#endMs, leaseEndMs(sentMs, this.#ttlMs));
-    this.#look();
+    this.#checkExpiry();
   }
 
   /** Ends the lease locally, because it has expired or may have. */
@@ -45,7 +45,7 @@ export class OwnLease implements Lease {
     });
   }
 
-  #look(): void {
+  #checkExpiry(): void {
     if (this.signal.aborted) return;
     if (this.host.now() < this.#endMs) this.#timer.by(this.#endMs);
     else this.end("it could not be renewed in time");

@@ -45,7 +45,7 @@ import { checkRaftFormats } from "./raft/disk_formats.ts";
 import { electionWon } from "./raft/election_observer.ts";
 import { raftParticipants } from "./raft/formation.ts";
 import { followOffers } from "./raft/offers.ts";
-import { Seat } from "./raft/seat.ts";
+import { RaftSupervisor } from "./raft/supervisor.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
 /** Provides coordination through the built-in Raft group. */
@@ -103,8 +103,8 @@ const plugin: Plugin<Coordination> = definePlugin({
     await checkRaftFormats(store, cipher);
     const mark = identity.dir === undefined ? undefined : clusterPaths(settings.stateDir).founder;
     const isMarked = mark !== undefined && await readTextIfExists(mark) === identity.self.id;
-    const seat = own(
-      new Seat({
+    const supervisor = own(
+      new RaftSupervisor({
         host,
         identity,
         policy: needs.policy,
@@ -114,30 +114,30 @@ const plugin: Plugin<Coordination> = definePlugin({
         store,
         client,
         hears,
-        founds: (config.bootstrap ?? config.found) || isMarked,
-        founded: async () => {
+        bootstraps: (config.bootstrap ?? config.found) || isMarked,
+        onJoined: async () => {
           if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
         },
         voters: config.voters,
         replaceAfterMs: config.replaceAfter,
       }),
     );
-    contribute(adminRoutes, stateRoutes(seat, cipher));
-    contribute(raftParticipants, seat);
-    contribute(handoverHooks, (node, timeoutMs) => seat.handOver(node, timeoutMs));
-    const missing = () => seat.voters.filter((it) => !hears(it));
-    const touch = own(new QuorumTouch(host, missing));
-    own(new KeptLease(host, client, (isHeld) => touch.changed(isHeld)));
+    contribute(adminRoutes, stateRoutes(supervisor, cipher));
+    contribute(raftParticipants, supervisor);
+    contribute(handoverHooks, (node, timeoutMs) => supervisor.handOver(node, timeoutMs));
+    const missing = () => supervisor.voters.filter((it) => !hears(it));
+    const quorum = own(new QuorumMonitor(host, missing));
+    own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));
     own(sweepExpiredKeys({ host, engine: client, owner: node }));
-    contribute(healthSources, () => seat.health());
-    contribute(healthSources, () => touch.health());
+    contribute(healthSources, () => supervisor.health());
+    contribute(healthSources, () => quorum.health());
     return client;
   },
 });
 export default plugin;
 
 /** How long a node waits for a new lease before it checks for unreachable voters, in ms. */
-const doubtMs = 2000;
+const quorumCheckMs = 2000;
 /** How long a node has for its first lease before health names the missing voters, in ms. */
 const firstLeaseMs = 10_000;
 
@@ -146,14 +146,14 @@ const firstLeaseMs = 10_000;
  * recovery or a process pause, so a partition is reported only if the loss lasts and a voter is
  * unreachable.
  */
-class QuorumTouch implements Disposable {
+class QuorumMonitor implements Disposable {
   readonly #host: Host;
   readonly #missing: () => readonly string[];
   readonly #startedMs: number;
   /** Undefined until the first lease. */
   #isLost: boolean | undefined;
-  #isTold = false;
-  #looking: Disposable | undefined;
+  #isReported = false;
+  #checkTimer: Disposable | undefined;
 
   constructor(host: Host, missing: () => readonly string[]) {
     this.#host = host;
@@ -163,21 +163,23 @@ class QuorumTouch implements Disposable {
 
   changed(isHeld: boolean): void {
     this.#isLost = !isHeld;
-    this.#looking?.[Symbol.dispose]();
-    if (isHeld) return this.#tell([]);
-    this.#looking = this.#host.every(doubtMs, () => {
-      if (!this.#isTold) this.#tell(this.#missing());
+    this.#checkTimer?.[Symbol.dispose]();
+    if (isHeld) return this.#report([]);
+    this.#checkTimer = this.#host.every(quorumCheckMs, () => {
+      if (!this.#isReported) this.#report(this.#missing());
     });
   }
 
   [Symbol.dispose](): void {
-    this.#looking?.[Symbol.dispose]();
+    this.#checkTimer?.[Symbol.dispose]();
   }
 
-  #tell(missing: readonly string[]): void {
-    const isApart = missing.length > 0;
-    if (isApart !== this.#isTold) this.#host.emit(quorumChanged, { reached: !isApart, missing });
-    this.#isTold = isApart;
+  #report(missing: readonly string[]): void {
+    const isPartitioned = missing.length > 0;
+    if (isPartitioned !== this.#isReported) {
+      this.#host.emit(quorumChanged, { reached: !isPartitioned, missing });
+    }
+    this.#isReported = isPartitioned;
   }
 
   health(): HealthReport {
@@ -195,16 +197,16 @@ class QuorumTouch implements Disposable {
  * restore or a recovery this node is the only voter. With `?wait`, both respond once the former
  * group has stepped down.
  */
-function stateRoutes(seat: Seat, cipher: RecordCipher): AdminRoutes {
+function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher): AdminRoutes {
   const path = "/api/v1/coordination/state";
   const settled = async (wait: string | undefined) =>
-    wait === undefined ? {} : { formerMembers: await seat.formerMembers() };
+    wait === undefined ? {} : { formerMembers: await supervisor.formerMembers() };
   return routeGroup(path, [
     route("GET", path, {
       summary: "Downloads a backup of the Raft state.",
       scope: "operate",
       handler: async () =>
-        new Response(ReadableStream.from(packParts(await seat.backup(), cipher)), {
+        new Response(ReadableStream.from(packParts(await supervisor.backup(), cipher)), {
           headers: { "content-type": "application/octet-stream" },
         }),
     }),
@@ -212,7 +214,7 @@ function stateRoutes(seat: Seat, cipher: RecordCipher): AdminRoutes {
       summary: "Restores the Raft state from a backup.",
       async handler({ request, query: { wait } }) {
         const backup = await unpackParts(request.body ?? new ReadableStream(), cipher);
-        await seat.recover(backup);
+        await supervisor.recover(backup);
         const { group: history, revision } = backup;
         return json({ history, revision, ...await settled(wait) }, 202);
       },
@@ -220,13 +222,13 @@ function stateRoutes(seat: Seat, cipher: RecordCipher): AdminRoutes {
     route("POST", `${path}/recover`, {
       summary: "Recovers the Raft group after a permanent loss of quorum.",
       async handler({ query: { wait } }) {
-        await seat.recover();
+        await supervisor.recover();
         return json(await settled(wait), 202);
       },
     }),
     route("POST", `${path}/bootstrap`, {
       summary: "Bootstraps the cluster's Raft group.",
-      handler: () => seat.bootstrap().then(() => json({}, 202)),
+      handler: () => supervisor.bootstrap().then(() => json({}, 202)),
     }),
   ], { unboundedBodies: true });
 }

@@ -17,7 +17,7 @@ import { freePort } from "../../tests/harness/ports.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
 import dns from "./dns.ts";
-import { ask, parseResolvConf, searchDomains, wholeNames } from "./dns/resolver.ts";
+import { ask, parseResolvConf, qualifiedNames, searchDomains } from "./dns/resolver.ts";
 
 const missing = dnsmasqMissing();
 const subject = { name: "dns", missing };
@@ -157,19 +157,19 @@ Deno.test("dns looks for short names where the system does", () => {
       "options ndots:5 edns0\n",
   );
   assert.deepEqual(system.servers, [{ host: "10.96.0.10", port: 53 }]);
-  assert.deepEqual(wholeNames("nodes", system), [
+  assert.deepEqual(qualifiedNames("nodes", system), [
     "nodes.a.svc.cluster.local",
     "nodes.svc.cluster.local",
     "nodes",
   ]);
-  assert.deepEqual(wholeNames("nodes.", system), ["nodes."]);
-  assert.equal(wholeNames("a.b", parseResolvConf("search x"))[0], "a.b");
+  assert.deepEqual(qualifiedNames("nodes.", system), ["nodes."]);
+  assert.equal(qualifiedNames("a.b", parseResolvConf("search x"))[0], "a.b");
 });
 
 Deno.test("dns reads ndots as resolv.conf(5) describes it", () => {
   const read = (value: string) => parseResolvConf(`search x\noptions ndots:${value}`);
   assert.deepEqual(["0", "2", "99", "", "-1"].map((it) => read(it).ndots), [0, 2, 15, 1, 1]);
-  assert.deepEqual(wholeNames("nodes", read("0")), ["nodes", "nodes.x"]);
+  assert.deepEqual(qualifiedNames("nodes", read("0")), ["nodes", "nodes.x"]);
 });
 
 clusterTest("dns tries the next search domain after SERVFAIL", async () => {

@@ -43,7 +43,7 @@ const plugin: Plugin<Discovery> = definePlugin({
         name: `the Kubernetes API server at ${client.origin}`,
         follow: (found, signal) =>
           informer.run((slices) => {
-            mistake = mistakeIn(slices, client.namespace, config);
+            mistake = configProblem(slices, client.namespace, config);
             found(nodesOf(slices, config.port).map((node) => ({ node })));
           }, signal),
       }),
@@ -59,7 +59,7 @@ const plugin: Plugin<Discovery> = definePlugin({
 export default plugin;
 
 /** Why these slices can never yield a node. A Service without pods still has an empty slice. */
-function mistakeIn(
+function configProblem(
   slices: readonly EndpointSlice[],
   namespace: string,
   { service, port }: KubernetesConfig,

@@ -10,7 +10,7 @@ export interface HeldWork extends PendingWork {
 }
 
 /** The dependencies of {@linkcode findHeldWork}. */
-export interface PendingParts {
+export interface PendingDependencies {
   /** Reads one of this node's admin views, or the unfinished transactions. */
   view(name: string): Promise<unknown>;
   /** Returns the kind of a log's shards. */
@@ -31,7 +31,7 @@ const schemas = {
 
 /** Lists the work of all nodes, and the views that could not be read. */
 export async function findHeldWork(
-  { view, kindOf }: PendingParts,
+  { view, kindOf }: PendingDependencies,
 ): Promise<{ work: HeldWork[]; unread: string[] }> {
   const unread: string[] = [];
   const read = <Name extends keyof typeof schemas>(

@@ -27,8 +27,8 @@ import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import type { FailoversView } from "../shared/failover_views.ts";
 import { Incidents } from "./incidents.ts";
-import { findHeldWork, type PendingParts } from "./pending.ts";
-import { Reporter, type ReporterParts } from "./reporter.ts";
+import { findHeldWork, type PendingDependencies } from "./pending.ts";
+import { Reporter, type ReporterDependencies } from "./reporter.ts";
 import { groupReports, maxReports, recordOf, reportsTable } from "./reports.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
@@ -103,7 +103,7 @@ function liveness(
   self: string,
   peers: Peers,
   signal: AbortSignal,
-): Pick<ReporterParts, "isDown" | "probe"> {
+): Pick<ReporterDependencies, "isDown" | "probe"> {
   const isExempt = (node: string) => node === self || peers.get(node)?.state === "left";
   const isDown = (node: string) => {
     const peer = peers.get(node);
@@ -152,14 +152,16 @@ function observeNodes(
 /** Adds the work that is not taken over yet to the latest record of each node that is down. */
 async function withPending(
   source: Failovers,
-  parts: PendingParts,
+  dependencies: PendingDependencies,
   isAway: (node: string) => Promise<boolean>,
 ): Promise<FailoversView> {
   const records = await source.list();
   const latest = [...Map.groupBy(records, (it) => it.node).values()].map(([first]) => first);
   const away = await Promise.all(latest.map((it) => isAway(it.node)));
   const open = latest.filter((_, at) => away[at]);
-  const { work, unread } = open.length > 0 ? await findHeldWork(parts) : { work: [], unread: [] };
+  const { work, unread } = open.length > 0
+    ? await findHeldWork(dependencies)
+    : { work: [], unread: [] };
   return {
     failovers: records.map((record) => {
       const isDown = open.includes(record);

@@ -29,7 +29,7 @@ const maxCallerReports = 32;
 const maxDeleted = 48;
 
 /** The dependencies of {@linkcode Reporter}. */
-export interface ReporterParts {
+export interface ReporterDependencies {
   readonly host: Host;
   readonly engine: Coordination;
   readonly signal: AbortSignal;
@@ -56,17 +56,17 @@ interface Progress {
 export class Reporter {
   /** The number of records whose first report this node wrote. */
   opened = 0;
-  readonly #parts: ReporterParts;
+  readonly #dependencies: ReporterDependencies;
   readonly #progress = new WeakMap<Incident, Progress>();
   #running = 0;
 
-  constructor(parts: ReporterParts) {
-    this.#parts = parts;
+  constructor(dependencies: ReporterDependencies) {
+    this.#dependencies = dependencies;
   }
 
   /** Schedules the report of a new or changed incident. */
   changed(incident: Incident): void {
-    if (incident.report.moves.length === 0 && !this.#parts.isWitness(incident)) return;
+    if (incident.report.moves.length === 0 && !this.#dependencies.isWitness(incident)) return;
     const progress: Progress = this.#progress.get(incident) ??
       {
         step: 0,
@@ -84,7 +84,7 @@ export class Reporter {
   }
 
   async #follow(incident: Incident, progress: Progress): Promise<void> {
-    const { host, signal } = this.#parts;
+    const { host, signal } = this.#dependencies;
     for (let failures = 0; progress.step < pausesMs.length && !signal.aborted;) {
       try {
         await this.#pause(progress, failures > 0 ? retry.pauseMs : 0);
@@ -106,7 +106,7 @@ export class Reporter {
 
   /** Waits for the next visit. A change cuts a long pause short. */
   async #pause(progress: Progress, extraMs: number): Promise<void> {
-    const { host, signal } = this.#parts;
+    const { host, signal } = this.#dependencies;
     const [shortestMs] = pausesMs;
     let leftMs = pausesMs[progress.step++];
     await host.sleep(shortestMs + extraMs, signal);
@@ -116,7 +116,7 @@ export class Reporter {
   }
 
   async #visit(incident: Incident, progress: Progress): Promise<void> {
-    const { host, engine, signal } = this.#parts;
+    const { host, engine, signal } = this.#dependencies;
     const { report } = incident;
     const key = keyOf(report);
     const read = async () => {
@@ -145,7 +145,7 @@ export class Reporter {
   }
 
   async #isWorthWriting(incident: Incident, progress: Progress, others: number): Promise<boolean> {
-    const { engine, signal, isDown, probe } = this.#parts;
+    const { engine, signal, isDown, probe } = this.#dependencies;
     const { report: { node, moves }, returned } = incident;
     if (progress.isStored || moves.some((it) => it.kind !== "calls")) return true;
     if (others > 0) return moves.length > 0 && others < maxCallerReports;
@@ -156,7 +156,7 @@ export class Reporter {
   }
 
   async #write({ report }: Incident, progress: Progress): Promise<void> {
-    const { engine, signal } = this.#parts;
+    const { engine, signal } = this.#dependencies;
     const key = keyOf(report);
     const surplus = progress.isStored
       ? []

@@ -32,7 +32,7 @@ import { hostOf } from "../../core/kit/address.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
 const path = "/api/v1/network/partition";
-const order = z.strictObject({
+const partitionSchema = z.strictObject({
   apart: z.array(z.string().refine(isNodeId, "must be a node id")).max(10_000),
   hosts: z.array(z.union([z.ipv4(), z.ipv6()], "must be an IP address")).max(1000).default([]),
 });
@@ -49,7 +49,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
   }).meta({ "x-remote": [] }),
   setup({ needs: { identity, memberships }, host, own, contribute }) {
     const apart = new Set<string>();
-    const cables = new Set<Cable>();
+    const connections = new Set<PartitionedConnection>();
     const isCutOff = (id: string) => apart.has(id) !== apart.has(identity.self.id);
     let hosts: readonly string[] = [];
     const isHostCut = (address: string) =>
@@ -58,7 +58,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
       hosts = cutHosts;
       apart.clear();
       for (const id of nodes) apart.add(id);
-      for (const cable of [...cables]) cable.changed();
+      for (const connection of [...connections]) connection.changed();
     };
     own({ [Symbol.dispose]: () => part([]) });
     const cuts = () => ({ apart: [...apart], ...hosts.length > 0 && { hosts } });
@@ -75,7 +75,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
       }),
       route("PUT", path, {
         summary: "Simulates a network partition. An empty list heals it.",
-        body: order,
+        body: partitionSchema,
         handler({ body }) {
           part(body.apart, body.hosts);
           host.log.warn("Simulated network partition changed.", cuts());
@@ -90,7 +90,11 @@ const plugin: Plugin<NetworkFault> = definePlugin({
         if (authentication.kind !== "verified") return connection; // The peer is unknown.
         const { id } = authentication.principal;
         const ends = [connection.localAddress, connection.remoteAddress];
-        return new Cable(connection, cables, () => isCutOff(id) || ends.some(isHostCut));
+        return new PartitionedConnection(
+          connection,
+          connections,
+          () => isCutOff(id) || ends.some(isHostCut),
+        );
       },
       isCut(address) {
         if (isHostCut(address)) return true;
@@ -104,7 +108,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
 export default plugin;
 
 /** Wraps a connection, and holds back its traffic during a partition. */
-class Cable implements Connection {
+class PartitionedConnection implements Connection {
   readonly transport: string;
   readonly localAddress: string;
   readonly remoteAddress: string;
@@ -113,7 +117,7 @@ class Cable implements Connection {
   readonly encryption: Connection["encryption"];
   readonly #inner: Connection;
   /** All open connections. */
-  readonly #all: Set<Cable>;
+  readonly #all: Set<PartitionedConnection>;
   readonly #isCut: () => boolean;
   #handlers: ConnectionHandlers | undefined;
   /** Data that had already been read when the partition started. */
@@ -125,7 +129,7 @@ class Cable implements Connection {
   /** Closed locally, so the close is reported even during a partition. */
   #isOver = false;
 
-  constructor(inner: Connection, all: Set<Cable>, isCut: () => boolean) {
+  constructor(inner: Connection, all: Set<PartitionedConnection>, isCut: () => boolean) {
     this.transport = inner.transport;
     this.localAddress = inner.localAddress;
     this.remoteAddress = inner.remoteAddress;
@@ -151,7 +155,7 @@ class Cable implements Connection {
       },
       closed: (error) => {
         this.#ended = { error };
-        if (this.#isOver || !this.#isCut()) this.#tellClosed();
+        if (this.#isOver || !this.#isCut()) this.#reportClosed();
       },
     });
     if (this.#isCut()) this.#inner.pause();
@@ -183,21 +187,21 @@ class Cable implements Connection {
     this.#arrived = [];
     this.#unsent = undefined;
     if (this.#ended === undefined) this.#inner.destroy();
-    else queueMicrotask(() => this.#tellClosed());
+    else queueMicrotask(() => this.#reportClosed());
   }
 
   /** Applies a change of the partition. */
   changed(): void {
     if (this.#isCut()) return this.#inner.pause();
     while (this.#arrived.length > 0) this.#handlers?.data(this.#arrived.shift()!);
-    if (this.#ended !== undefined) return this.#tellClosed();
+    if (this.#ended !== undefined) return this.#reportClosed();
     if (!this.#isPaused) this.#inner.resume();
     const unsent = this.#unsent;
     this.#unsent = undefined;
     if (unsent !== undefined) this.#inner.write(...unsent);
   }
 
-  #tellClosed(): void {
+  #reportClosed(): void {
     const handlers = this.#handlers;
     this.#handlers = undefined;
     this.#all.delete(this);

@@ -38,7 +38,7 @@ export class AuditLog implements AsyncDisposable {
   problem: string | undefined;
   readonly #path: string;
   readonly #host: Host;
-  #matters = new Map<string, Refusal & { at: string; count: number }>();
+  #refusals = new Map<string, Refusal & { at: string; count: number }>();
   #timer: Timer | undefined;
   #writing: Promise<void> = Promise.resolve();
 
@@ -58,13 +58,13 @@ export class AuditLog implements AsyncDisposable {
       reason: "too many denials to record individually",
     };
     const [key, entry] =
-      this.#matters.size < maxMatters || this.#matters.has(`${node} ${act} ${what}`)
+      this.#refusals.size < maxMatters || this.#refusals.has(`${node} ${act} ${what}`)
         ? [`${node} ${act} ${what}`, refused]
         : ["", rest];
-    const known = this.#matters.get(key);
+    const known = this.#refusals.get(key);
     if (known !== undefined) return void known.count++;
     const at = new Date(this.#host.wallTime()).toISOString();
-    this.#matters.set(key, { at, ...entry, count: 1 });
+    this.#refusals.set(key, { at, ...entry, count: 1 });
     this.#timer ??= this.#host.after(everyMs, () => this.#flush());
   }
 
@@ -76,9 +76,9 @@ export class AuditLog implements AsyncDisposable {
 
   #flush(): void {
     this.#timer = undefined;
-    if (this.#matters.size === 0) return;
-    const lines = [...this.#matters.values()].map((it) => `${JSON.stringify(it)}\n`).join("");
-    this.#matters = new Map();
+    if (this.#refusals.size === 0) return;
+    const lines = [...this.#refusals.values()].map((it) => `${JSON.stringify(it)}\n`).join("");
+    this.#refusals = new Map();
     this.#writing = this.#writing.then(() => this.#write(lines));
   }
 

@@ -210,7 +210,9 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
   for (const node of options.nodes) {
     const renewed = known.get(node.id) === true;
     const issue = renewed ? renewNode : createNode;
-    nodes.push(await issue(await whole(node, renewed, options), cluster, authority, options));
+    nodes.push(
+      await issue(await completeNode(node, renewed, options), cluster, authority, options),
+    );
   }
   const founder = nodes.find((it) => it.created && it.type === "sclerotia");
   if (founder !== undefined && await readTextIfExists(paths.founder) === undefined) {
@@ -361,7 +363,7 @@ export async function readAuthority(paths: ClusterPaths): Promise<Authority> {
     );
   }
   const trusted = parsePem(certificate, paths.authority);
-  const own = trusted.find((it) => belongs(it, privateKey, paths.authorityKey));
+  const own = trusted.find((it) => keyMatches(it, privateKey, paths.authorityKey));
   if (own === undefined) {
     throw new MycnetError(
       "identity_invalid",
@@ -380,7 +382,7 @@ export async function readAuthority(paths: ClusterPaths): Promise<Authority> {
 /**
  * Whether a private key matches a certificate. @throws `identity_invalid` if it cannot be parsed.
  */
-function belongs(certificate: X509Certificate, privateKey: string, path: string): boolean {
+function keyMatches(certificate: X509Certificate, privateKey: string, path: string): boolean {
   let key: KeyObject;
   try {
     key = createPrivateKey(privateKey);
@@ -451,7 +453,7 @@ async function typeOf(stateDir: string, id: string): Promise<NodeType> {
 }
 
 /** Fills in a node's omitted fields, from its current certificate if it is being renewed. */
-async function whole(
+async function completeNode(
   { id, type, names = [], tags }: NewNode,
   renewed: boolean,
   { stateDir, host }: InitOptions,

@@ -34,7 +34,7 @@ export interface Generation extends Disposable {
   raise(value: number): void;
 }
 
-class KeptGeneration implements Generation {
+class StoredGeneration implements Generation {
   value: number;
   problem: string | undefined;
   readonly #path: string;
@@ -79,7 +79,7 @@ class KeptGeneration implements Generation {
  * values from there on are ignored. The limit grows with time, so a run that exceeds a plausible
  * generation still leaves room for the next run.
  */
-export function unbelievableFrom(nowMs: number): number {
+export function generationLimit(nowMs: number): number {
   return Math.max(nowMs, earliestMs) + maxAheadMs;
 }
 
@@ -96,11 +96,11 @@ export async function nextGeneration(
   const now = Math.floor(host.wallTime());
   const last = await lastGeneration(path, host, now);
   if (present !== undefined && present >= last) {
-    return new KeptGeneration(path, host, present, await keep(path, present, host));
+    return new StoredGeneration(path, host, present, await keep(path, present, host));
   }
   const next = Math.max(now, last + 1);
   const problem = await keep(path, next, host);
-  if (problem === undefined) return new KeptGeneration(path, host, next, problem);
+  if (problem === undefined) return new StoredGeneration(path, host, next, problem);
   host.log.warn("Failed to persist the generation; it could decrease if the clock is set back", {
     path,
     error: problem,
@@ -108,7 +108,7 @@ export async function nextGeneration(
   // The next run may read the same stored value. If the clock is behind it, the seconds still
   // differ.
   const value = next === now ? now : next + Math.floor(now / 1000) % 100_000;
-  return new KeptGeneration(path, host, value, problem);
+  return new StoredGeneration(path, host, value, problem);
 }
 
 /** The stored generation, or 0 if it is missing or implausible. */
@@ -119,7 +119,7 @@ async function lastGeneration(path: string, host: Host, now: number): Promise<nu
   } catch {
     return 0; // The write will fail too, and that is logged.
   }
-  if (Number.isSafeInteger(last) && last >= 0 && last < unbelievableFrom(now)) return last;
+  if (Number.isSafeInteger(last) && last >= 0 && last < generationLimit(now)) return last;
   host.log.warn("Stored generation is corrupted; resetting it", { path });
   return 0;
 }

@@ -3,8 +3,8 @@
  *
  * A token is known only to the full node that created it, and contains that node's addresses.
  * protocols/joining describes the exchange and why it resists interception. Invitations and their
- * uses are stored in a database (invitations/book.ts) before anything is signed.
- * invitations/desk.ts accepts the joining machines.
+ * uses are stored in a database (invitations/store.ts) before anything is signed.
+ * invitations/join_server.ts accepts the joining machines.
  */
 import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining";
@@ -40,8 +40,8 @@ import { checkChain, tagsProblem } from "../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../shared/certificates/credentials.ts";
 import { checkDatabaseFormat } from "../shared/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
-import { Book } from "./invitations/book.ts";
-import { Desk } from "./invitations/desk.ts";
+import { InvitationStore } from "./invitations/store.ts";
+import { JoinServer } from "./invitations/join_server.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
@@ -70,13 +70,13 @@ const plugin: Plugin<Invitations> = definePlugin({
     const { identity, issuer, peers, settings } = needs;
     const format = checkDatabaseFormat(needs.databases, "invitations.db", host.log);
     contribute(healthSources, () => format);
-    const book = own(new Book(needs.databases));
+    const store = own(new InvitationStore(needs.databases));
     const made = new NodeInvitations({
       host,
       identity,
       issuer,
       peers,
-      book,
+      store,
       isAlive: (id) =>
         id === settings.id || peers.link(id) !== undefined ||
         ["alive", "suspect"].includes(memberState(needs.states, id) ?? ""),
@@ -84,12 +84,12 @@ const plugin: Plugin<Invitations> = definePlugin({
     contribute(adminRoutes, routesOf(made));
     // Unauthenticated nodes do not need to join.
     if (identity.credentials === undefined) return made;
-    const desk = own(
-      new Desk({
+    const joinServer = own(
+      new JoinServer({
         host,
         identity,
         issuer,
-        book,
+        store,
         enrollers: needs.enrollers,
         isTaken: async (id) =>
           id === settings.id || peers.get(id) !== undefined ||
@@ -103,18 +103,18 @@ const plugin: Plugin<Invitations> = definePlugin({
         gossipKeys: () => [...needs.keys][0]?.keys,
       }),
     );
-    contribute(joinAcceptors, (connection) => desk.accept(connection));
+    contribute(joinAcceptors, (connection) => joinServer.accept(connection));
     return made;
   },
 });
 export default plugin;
 
-interface Parts {
+interface InvitationsDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly issuer: Issuer;
   readonly peers: Peers;
-  readonly book: Book;
+  readonly store: InvitationStore;
   readonly isAlive: (id: string) => boolean;
 }
 
@@ -123,14 +123,14 @@ class NodeInvitations implements Invitations {
     freeMethods(this);
   }
 
-  readonly #parts: Parts;
+  readonly #dependencies: InvitationsDependencies;
 
-  constructor(parts: Parts) {
-    this.#parts = parts;
+  constructor(dependencies: InvitationsDependencies) {
+    this.#dependencies = dependencies;
   }
 
   async invite(options: InvitationOptions = {}): Promise<Invitation & { readonly token: string }> {
-    const { host, identity, issuer, peers, book, isAlive } = this.#parts;
+    const { host, identity, issuer, peers, store, isAlive } = this.#dependencies;
     const { type = "sclerotia", node, uses = 1, lifeMs = 3_600_000, tags = {} } = options;
     check({ ...options, type, uses, lifeMs });
     if (node !== undefined && isAlive(node)) {
@@ -154,7 +154,7 @@ class NodeInvitations implements Invitations {
     const id = host.randomBytes(tokenLimits.idBytes);
     const expiresAt = Math.ceil((host.wallTime() + lifeMs) / 1000) * 1000;
     const terms = { type, node, uses, expiresAt };
-    book.add(id.toHex(), terms, tags, secret, host.wallTime());
+    store.add(id.toHex(), terms, tags, secret, host.wallTime());
     const token = formatToken({
       id,
       secret,
@@ -167,18 +167,18 @@ class NodeInvitations implements Invitations {
   }
 
   list(): readonly Invitation[] {
-    return this.#parts.book.list();
+    return this.#dependencies.store.list();
   }
 
   revoke(id: string): Invitation {
-    const { book, host } = this.#parts;
-    const found = book.list().find((it) => it.id === id);
+    const { store, host } = this.#dependencies;
+    const found = store.list().find((it) => it.id === id);
     if (found === undefined) {
       throw new MycnetError("not_found", `unknown token ${JSON.stringify(id)}`, {
         remedy: "`mycnet invite --list` lists the tokens.",
       });
     }
-    book.revoke(id);
+    store.revoke(id);
     host.log.info("Revoked join token", { token: id });
     return { ...found, revoked: true };
   }

@@ -96,7 +96,7 @@ export async function openJoiningFolder(
     // Multi-use tokens get rotated, so a machine that has joined may boot with a newer one.
     for (const it of joined === undefined && id === undefined ? nodes : []) {
       const isAlike = it.token !== undefined && it.type === token.type;
-      if (isAlike && await isLetIn(nodePaths(stateDir, it.id), host)) joined = it;
+      if (isAlike && await hasJoined(nodePaths(stateDir, it.id), host)) joined = it;
     }
     const kept = await readSecret(paths.joiningKey);
     const own = id === undefined ? undefined : await readSecret(nodePaths(stateDir, id).privateKey);
@@ -187,7 +187,7 @@ export async function storeGrant(
  * Whether a node need not join again: its certificate is valid, and its files do not list it as
  * removed.
  */
-async function isLetIn(paths: NodePaths, host: JoiningHost): Promise<boolean> {
+async function hasJoined(paths: NodePaths, host: JoiningHost): Promise<boolean> {
   const text = await readTextIfExists(paths.certificate);
   if (text === undefined) return false;
   const chain = parsePem(text, paths.certificate);

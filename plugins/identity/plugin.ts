@@ -50,7 +50,7 @@ import { type Generation, nextGeneration } from "./generation.ts";
 import { certifySelf } from "./intermediate.ts";
 import { lockNode } from "./lock.ts";
 import { readRemoved } from "../shared/removed_nodes.ts";
-import { OwnSelf } from "./self.ts";
+import { LocalDescription } from "./self.ts";
 import { type CredentialWatcher, watchCredentials } from "../shared/certificates/watcher.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
@@ -96,7 +96,7 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
     // A reload keeps the generation, because other nodes see the same process run.
     const starts = lasting("starts", () => new Map<string, number>());
     const node = `${settings.cluster}/${settings.id}`;
-    const begin = async (kept: boolean): Promise<OwnSelf> => {
+    const begin = async (kept: boolean): Promise<LocalDescription> => {
       let generation: Generation | undefined;
       if (kept) {
         own(await lockNode(files.lock, settings.id, host));
@@ -114,7 +114,7 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
         starts.set(node, value);
         generation?.raise(value);
       };
-      const self = own(new OwnSelf({ host, settings, generation: value, keep }));
+      const self = own(new LocalDescription({ host, settings, generation: value, keep }));
       own(host.on(settingsChanged, () => self.update()));
       return self;
     };
@@ -123,7 +123,7 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
       const kept = config.folder && isUsableFolder(files.dir);
       if (kept) await checkFolderFormats(settings.stateDir, [settings.id]);
       if (kept) removals.add((await readRemoved(files.removed, host)).removed, () => true);
-      return new FiatIdentity(await begin(kept), removals, kept ? files.dir : undefined);
+      return new UnauthenticatedIdentity(await begin(kept), removals, kept ? files.dir : undefined);
     }
     await checkFolderFormats(settings.stateDir, [settings.id]);
     removals.add((await readRemoved(files.removed, host)).removed, () => true);
@@ -261,7 +261,7 @@ function keptReport(dir: string, { problem }: Generation): HealthReport {
 }
 
 /** The identity of an unauthenticated node: nothing is signed, and all claims are trusted. */
-class FiatIdentity implements Identity {
+class UnauthenticatedIdentity implements Identity {
   static {
     freeMethods(this);
   }
@@ -269,9 +269,9 @@ class FiatIdentity implements Identity {
   readonly credentials = undefined;
   readonly removals: Removals;
   readonly dir: string | undefined;
-  readonly #own: OwnSelf;
+  readonly #own: LocalDescription;
 
-  constructor(own: OwnSelf, removals: Removals, dir: string | undefined) {
+  constructor(own: LocalDescription, removals: Removals, dir: string | undefined) {
     this.#own = own;
     this.removals = removals;
     this.dir = dir;
@@ -306,13 +306,13 @@ class CertifiedIdentity implements Identity {
 
   readonly removals: Removals;
   readonly dir: string;
-  readonly #own: OwnSelf;
+  readonly #own: LocalDescription;
   readonly #watcher: CredentialWatcher;
   readonly #checkChain = cachingChainCheck();
   readonly #host: Host;
 
   constructor(
-    own: OwnSelf,
+    own: LocalDescription,
     watcher: CredentialWatcher,
     host: Host,
     removals: Removals,

@@ -96,14 +96,14 @@ const maxLogged = 20;
 const binary = (maxBytes: number) =>
   z.custom<Uint8Array>((it) => it instanceof Uint8Array && it.length <= maxBytes);
 /** The message that two nodes exchange, as both request and response. */
-const wordSchema = z.object({
+const messageSchema = z.object({
   digest: z.string().max(64),
   // An out-of-range epoch is ignored, but the removals in the message still apply.
   epoch: z.int().min(0).max(highestEpoch).catch(0),
   signed: z.tuple([binary(4 << 20), binary(64), z.array(binary(16 * 1024)).max(8)]).optional(),
   key: z.string().max(64).optional(),
 });
-type Word = z.infer<typeof wordSchema>;
+type RemovalMessage = z.infer<typeof messageSchema>;
 
 /** The removal plugin. It is always present. */
 const plugin: Plugin<NodeRemoval> = definePlugin({
@@ -145,7 +145,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
 
 export default plugin;
 
-interface Parts {
+interface RemovalDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly issuer: Issuer;
@@ -167,7 +167,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     freeMethods(this);
   }
 
-  readonly #parts: Parts;
+  readonly #dependencies: RemovalDependencies;
   readonly #log: RareLog;
   readonly #stop = new DisposableStack();
   /**
@@ -180,39 +180,39 @@ class Removal implements NodeRemoval, AsyncDisposable {
   #signed: { readonly digest: string; readonly set: SignedRemovals } | undefined;
   /** The latest known key epoch, and the latest one whose rotation has completed. */
   #epoch: number;
-  #keptEpoch: number;
+  #storedEpoch: number;
   /** The gossip key that is being rotated in. */
   #nextKey: string | undefined;
   #isChangingKey = false;
   /** True from a removal by this node until the key has been rotated. Persisted across restarts. */
-  #owesKey: boolean;
+  #isRotationDue: boolean;
   #isUnwritten = false;
   #writing: Promise<void> | undefined;
   #problem: string | undefined;
 
-  constructor(parts: Parts) {
-    const { host, messenger, kept, peers } = this.#parts = parts;
+  constructor(dependencies: RemovalDependencies) {
+    const { host, messenger, kept, peers } = this.#dependencies = dependencies;
     this.#log = new RareLog(host);
-    this.#signed = kept.signed && { digest: this.#digestNow, set: kept.signed };
-    this.#epoch = this.#keptEpoch = kept.keyEpoch;
-    this.#owesKey = kept.owesKey === true;
-    const [self] = ownNames(parts.identity);
-    if (self !== undefined && parts.identity.removals.isRemoved(self)) this.#tellRemoved();
+    this.#signed = kept.signed && { digest: this.#currentDigest, set: kept.signed };
+    this.#epoch = this.#storedEpoch = kept.keyEpoch;
+    this.#isRotationDue = kept.owesKey === true;
+    const [self] = ownNames(dependencies.identity);
+    if (self !== undefined && dependencies.identity.removals.isRemoved(self)) this.#tellRemoved();
     this.#stop.use(messenger.handle(name, (bytes, { from }) => this.#answer(bytes, from)));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       if (this.#hasAny) void this.#compare(peer.id);
     }));
     // A refused link is how a removed node finds out, since it has no links and hears no gossip.
     this.#stop.use(host.on(refusedAsRemoved, () => {
-      const [self] = ownNames(this.#parts.identity);
-      if (self === undefined || this.#parts.identity.removals.isRemoved(self)) return;
+      const [self] = ownNames(this.#dependencies.identity);
+      if (self === undefined || this.#dependencies.identity.removals.isRemoved(self)) return;
       const { id, removals: count } = self;
       const own = { id, count: count + 1, keys: [], spared: [] };
-      this.#removed(this.#parts.identity.removals.add([own], () => true));
+      this.#removed(this.#dependencies.identity.removals.add([own], () => true));
     }));
     this.#stop.use(host.on(linkDown, ({ link }) => void this.#asked.delete(link.peer.id)));
     this.#stop.use(host.every(beatMs, () => {
-      if (this.#problem !== undefined) this.#keep();
+      if (this.#problem !== undefined) this.#persist();
       this.#resumeKey();
       const links = peers.links();
       const one = links[Math.floor(host.random() * links.length)];
@@ -228,14 +228,14 @@ class Removal implements NodeRemoval, AsyncDisposable {
   plan(id: string): RemovalPlan {
     return {
       id,
-      type: this.#pathOf(id)?.[0]?.type ?? this.#parts.peers.get(id)?.type,
-      isRemoved: this.#isOut(id),
+      type: this.#pathOf(id)?.[0]?.type ?? this.#dependencies.peers.get(id)?.type,
+      isRemoved: this.#isRemoved(id),
       certified: this.#certifiedBy(id).map(({ id, type }) => ({ id, type })),
     };
   }
 
   async remove(id: string, options: RemoveOptions = {}): Promise<RemovalResult> {
-    const { host, hooks, identity: { self, removals } } = this.#parts;
+    const { host, hooks, identity: { self, removals } } = this.#dependencies;
     if (!isNodeId(id)) throw new MycnetError("invalid_argument", idProblem("id", id));
     if (self.type !== "sclerotia") {
       const message = `"${self.id}" is a ${self.type}; only full nodes can remove nodes`;
@@ -275,7 +275,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
             "certificates.",
         });
       }
-      this.#owesKey = true;
+      this.#isRotationDue = true;
       this.#newKey();
       this.#removed(news);
       await this.#writing;
@@ -287,7 +287,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** Unhealthy if this node was removed, and degraded if the list cannot be saved. */
   health(): HealthReport {
-    const { identity, path } = this.#parts;
+    const { identity, path } = this.#dependencies;
     const { removals } = identity;
     const reason = removals.revision === 0 ? undefined : removals.refusal(ownNames(identity));
     if (reason !== undefined) {
@@ -300,12 +300,12 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** A cluster that never removed a node exchanges no messages. */
   get #hasAny(): boolean {
-    return this.#parts.identity.removals.revision > 0 || this.#epoch > 0;
+    return this.#dependencies.identity.removals.revision > 0 || this.#epoch > 0;
   }
 
   /** A digest of the current set, for comparison between nodes. */
-  get #digestNow(): string {
-    const { removals } = this.#parts.identity;
+  get #currentDigest(): string {
+    const { removals } = this.#dependencies.identity;
     if (this.#digest.revision !== removals.revision) {
       const text = fingerprint(encode(removals.list));
       this.#digest = { revision: removals.revision, text };
@@ -314,7 +314,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   #unknown(id: string): MycnetError {
-    const known = [...this.#parts.chains().keys()];
+    const known = [...this.#dependencies.chains().keys()];
     return new MycnetError(
       "unknown_peer",
       `unknown node "${id}"${didYouMean(id, known)}`,
@@ -324,12 +324,12 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** The names in the certificate chain of a node's service record. */
   #pathOf(id: string): readonly CertifiedName[] | undefined {
-    return namesOf(this.#parts.chains().get(id));
+    return namesOf(this.#dependencies.chains().get(id));
   }
 
   /** A node's current and former keys, as far as this node knows them. */
   #keysOf(id: string): readonly string[] {
-    const { issuer, identity: { credentials } } = this.#parts;
+    const { issuer, identity: { credentials } } = this.#dependencies;
     const keys = new Set(this.#pathOf(id)?.slice(0, 1).map(({ key }) => key));
     try {
       const issued = credentials === undefined ? [] : issuer.issued();
@@ -345,18 +345,18 @@ class Removal implements NodeRemoval, AsyncDisposable {
    * thousands of ids, so it reads the chains once.
    */
   #knownNow(): (id: string) => boolean {
-    const { chains, peers } = this.#parts;
+    const { chains, peers } = this.#dependencies;
     let known: ReturnType<typeof chains> | undefined;
     return (id) => (known ??= chains()).has(id) || peers.get(id) !== undefined;
   }
 
-  #isOut(id: string): boolean {
-    return this.#parts.identity.removals.count(id) > (this.#pathOf(id)?.[0]?.removals ?? 0);
+  #isRemoved(id: string): boolean {
+    return this.#dependencies.identity.removals.count(id) > (this.#pathOf(id)?.[0]?.removals ?? 0);
   }
 
   /** The nodes whose certificates were issued by node `id` and are still accepted. */
   #certifiedBy(id: string): readonly CertifiedName[] {
-    const { chains, identity: { removals } } = this.#parts;
+    const { chains, identity: { removals } } = this.#dependencies;
     return [...chains().values()].flatMap((chain) => {
       const [node, ...above] = namesOf(chain)!;
       if (node === undefined || node.id === id || !above.some((it) => it.id === id)) return [];
@@ -365,14 +365,14 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   #tellRemoved(): void {
-    const { host, identity: { self } } = this.#parts;
+    const { host, identity: { self } } = this.#dependencies;
     const fields = { node: self.id, remedy: comeBack };
     host.log.error("This node was removed from the cluster.", fields);
   }
 
   /** Logs, emits, persists and propagates newly learnt removals. */
   #removed(ids: readonly string[]): void {
-    const { host, identity: { self }, peers } = this.#parts;
+    const { host, identity: { self }, peers } = this.#dependencies;
     if (ids.length > maxLogged) {
       host.log.warn("Multiple nodes were removed from the cluster.", { count: ids.length });
     }
@@ -381,18 +381,18 @@ class Removal implements NodeRemoval, AsyncDisposable {
       else host.log.warn("A node was removed from the cluster.", { node });
     }
     host.emit(nodesRemoved, ids);
-    this.#keep();
+    this.#persist();
     for (const { peer } of peers.links()) void this.#compare(peer.id, true);
   }
 
   /** Sends the set to every known node, linked or not. */
   async #tellAll(): Promise<Pick<RemovalResult, "told" | "silent">> {
-    const { messenger, peers } = this.#parts;
-    const nodes = peers.ids().filter((id) => !this.#isOut(id));
+    const { messenger, peers } = this.#dependencies;
+    const nodes = peers.ids().filter((id) => !this.#isRemoved(id));
     const told: string[] = [];
     const silent: string[] = [];
-    const word = encode(this.#word(nothing));
-    for await (const reply of messenger.scatter(name, word, { nodes, timeout: answerMs })) {
+    const ours = encode(this.#buildMessage(nothing));
+    for await (const reply of messenger.scatter(name, ours, { nodes, timeout: answerMs })) {
       (reply.ok ? told : silent).push(reply.node);
     }
     return { told: told.sort(), silent: silent.sort() };
@@ -400,12 +400,14 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** Compares sets with a node and merges its entries. Never rejects. */
   async #compare(id: string, isNews = false): Promise<void> {
-    const { host, messenger, peers } = this.#parts;
-    const word = isNews ? this.#word(nothing) : { digest: this.#digestNow, epoch: this.#epoch };
+    const { host, messenger, peers } = this.#dependencies;
+    const ours = isNews
+      ? this.#buildMessage(nothing)
+      : { digest: this.#currentDigest, epoch: this.#epoch };
     try {
-      const answer = await messenger.request(id, name, encode(word), { timeout: answerMs });
+      const answer = await messenger.request(id, name, encode(ours), { timeout: answerMs });
       const from = peers.link(id)?.peer;
-      if (from !== undefined) this.#hear(readWord(answer), from);
+      if (from !== undefined) this.#merge(readMessage(answer), from);
     } catch (error) {
       host.log.debug("Failed to fetch the removal list from a node", {
         node: id,
@@ -415,39 +417,39 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   #answer(bytes: Uint8Array, from: Principal): Uint8Array {
-    const theirs = readWord(bytes);
-    this.#hear(theirs, from);
-    const word = this.#word(theirs);
-    const differ = `${theirs.digest} ${theirs.epoch} ${word.digest} ${word.epoch}`;
-    const isBehind = theirs.digest !== word.digest || theirs.epoch > word.epoch;
+    const theirs = readMessage(bytes);
+    this.#merge(theirs, from);
+    const ours = this.#buildMessage(theirs);
+    const differ = `${theirs.digest} ${theirs.epoch} ${ours.digest} ${ours.epoch}`;
+    const isBehind = theirs.digest !== ours.digest || theirs.epoch > ours.epoch;
     if (isBehind && this.#asked.get(from.id) !== differ) {
       this.#asked.set(from.id, differ);
       void this.#compare(from.id);
     }
-    const key = this.#nextKey ?? this.#parts.keys()?.keys[0];
-    const isToKnow = from.type !== "hyphae" && theirs.epoch < word.epoch;
-    return encode(isToKnow && key !== undefined ? { ...word, key } : word);
+    const key = this.#nextKey ?? this.#dependencies.keys()?.keys[0];
+    const isToKnow = from.type !== "hyphae" && theirs.epoch < ours.epoch;
+    return encode(isToKnow && key !== undefined ? { ...ours, key } : ours);
   }
 
   /** Builds this node's message. It includes the set only if the peer's digest differs. */
-  #word({ digest: theirs }: Pick<Word, "digest">): Word {
-    const digest = this.#digestNow;
-    const word = { digest, epoch: this.#epoch };
-    if (digest === theirs) return word;
-    const { identity } = this.#parts;
+  #buildMessage({ digest: theirs }: Pick<RemovalMessage, "digest">): RemovalMessage {
+    const digest = this.#currentDigest;
+    const ours = { digest, epoch: this.#epoch };
+    if (digest === theirs) return ours;
+    const { identity } = this.#dependencies;
     if (identity.self.type === "sclerotia") {
       const { self: { cluster }, removals } = identity;
       const body = encode({ purpose, cluster, removed: removals.list });
       this.#signed = { digest, set: { body, proof: identity.sign(body) } };
     }
-    if (this.#signed === undefined) return word;
+    if (this.#signed === undefined) return ours;
     const { body, proof: { signature, chain } } = this.#signed.set;
-    return { ...word, signed: [body, signature, [...chain]] };
+    return { ...ours, signed: [body, signature, [...chain]] };
   }
 
   /** Merges another node's removals and gossip key. */
-  #hear({ signed, epoch, key }: Word, from: Principal): void {
-    const { identity } = this.#parts;
+  #merge({ signed, epoch, key }: RemovalMessage, from: Principal): void {
+    const { identity } = this.#dependencies;
     if (signed !== undefined) {
       const [body, signature, chain] = signed;
       const set = { body, proof: { signature, chain } };
@@ -460,11 +462,11 @@ class Removal implements NodeRemoval, AsyncDisposable {
       } else {
         const news = identity.removals.add(removed, this.#knownNow());
         const digest = fingerprint(encode(new Removals(removed).list));
-        if (digest === this.#digestNow) this.#signed = { digest, set };
+        if (digest === this.#currentDigest) this.#signed = { digest, set };
         if (news.length > 0) this.#removed(news);
       }
     }
-    const ring = this.#parts.keys();
+    const ring = this.#dependencies.keys();
     if (key === undefined || ring === undefined || from.type !== "sclerotia") return;
     if (epoch <= this.#epoch) return;
     if (epoch <= this.#epoch + maxAhead * epochStep) void this.#changeKey(epoch, key, ring);
@@ -476,7 +478,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** Verifies and decodes a signed set. Returns the reason as a string if it is rejected. */
   #read({ body, proof }: SignedRemovals, from: Principal): readonly RemovedNode[] | string {
-    const { identity } = this.#parts;
+    const { identity } = this.#dependencies;
     const verdict = identity.verify(body, proof);
     if (!verdict.ok) return verdict.reason;
     const signer = verdict.principal ?? from;
@@ -496,7 +498,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** Starts a rotation to a new random gossip key. */
   #newKey(): void {
-    const { host, keys } = this.#parts;
+    const { host, keys } = this.#dependencies;
     const ring = keys();
     if (ring === undefined || ring.keys.length === 0) return;
     // The higher of two concurrent rotations wins, so their epochs must differ.
@@ -506,14 +508,14 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** Resumes a rotation that was interrupted by a restart of this node or of its gossip. */
   #resumeKey(): void {
-    const ring = this.#parts.keys();
+    const ring = this.#dependencies.keys();
     if (ring === undefined || this.#isChangingKey) return;
     if (this.#nextKey !== undefined) void this.#changeKey(this.#epoch, this.#nextKey, ring);
-    else if (this.#owesKey) this.#newKey();
+    else if (this.#isRotationDue) this.#newKey();
   }
 
   async #changeKey(epoch: number, key: string, ring: GossipKeys): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     this.#epoch = epoch;
     this.#nextKey = key;
     this.#isChangingKey = true;
@@ -522,9 +524,9 @@ class Removal implements NodeRemoval, AsyncDisposable {
       if (this.#epoch !== epoch) return;
       this.#nextKey = undefined;
       // Persisted only after completion, so that a restart in between fetches the key again.
-      this.#keptEpoch = epoch;
-      this.#owesKey = false;
-      this.#keep();
+      this.#storedEpoch = epoch;
+      this.#isRotationDue = false;
+      this.#persist();
     } catch (error) {
       host.log.debug("Gossip key rotation did not complete", { error: textOf(error) });
     } finally {
@@ -533,21 +535,21 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   /** Persists the current state, one write at a time. */
-  #keep(): void {
+  #persist(): void {
     this.#isUnwritten = true;
     this.#writing ??= this.#write().finally(() => this.#writing = undefined);
   }
 
   async #write(): Promise<void> {
-    const { host, path, identity: { removals } } = this.#parts;
+    const { host, path, identity: { removals } } = this.#dependencies;
     while (this.#isUnwritten && path !== undefined) {
       this.#isUnwritten = false;
-      const signed = this.#signed?.digest === this.#digestNow ? this.#signed.set : undefined;
+      const signed = this.#signed?.digest === this.#currentDigest ? this.#signed.set : undefined;
       const kept = {
         removed: removals.list,
         signed,
-        keyEpoch: this.#keptEpoch,
-        owesKey: this.#owesKey,
+        keyEpoch: this.#storedEpoch,
+        owesKey: this.#isRotationDue,
       };
       try {
         await writeRemoved(path, kept, host);
@@ -562,9 +564,9 @@ class Removal implements NodeRemoval, AsyncDisposable {
 /** A digest that matches no set, so that the whole set is sent. */
 const nothing = { digest: "" };
 
-function readWord(bytes: Uint8Array): Word {
+function readMessage(bytes: Uint8Array): RemovalMessage {
   try {
-    return wordSchema.parse(decode(bytes));
+    return messageSchema.parse(decode(bytes));
   } catch (cause) {
     throw new MycnetError("invalid_argument", "malformed removal list message", {
       cause,

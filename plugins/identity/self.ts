@@ -16,7 +16,7 @@ import { selfChanged } from "../../core/contracts/identity.ts";
 import { runtimeVersion, type Settings } from "../../core/contracts/node.ts";
 import { linkUp } from "../../core/contracts/peers.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { unbelievableFrom } from "./generation.ts";
+import { generationLimit } from "./generation.ts";
 
 /**
  * How long after its first link a process counts as new. Different peers remember different
@@ -24,7 +24,7 @@ import { unbelievableFrom } from "./generation.ts";
  */
 const newForMs = 60_000;
 
-export interface OwnSelfParts {
+export interface LocalDescriptionDependencies {
   readonly host: Host;
   readonly settings: Settings;
   readonly generation: number;
@@ -33,32 +33,32 @@ export interface OwnSelfParts {
 }
 
 /** This node's current description and generation, shared by links, records and gossip. */
-export class OwnSelf implements Disposable {
+export class LocalDescription implements Disposable {
   /** Updated in place, so that holders always see the current values. */
   readonly description: NodeDescription;
-  readonly #parts: OwnSelfParts;
+  readonly #dependencies: LocalDescriptionDependencies;
   readonly #listening: Disposable;
   #linkedAtMs: number | undefined;
 
-  constructor(parts: OwnSelfParts) {
-    const { host, settings, generation } = parts;
-    this.#parts = parts;
+  constructor(dependencies: LocalDescriptionDependencies) {
+    const { host, settings, generation } = dependencies;
+    this.#dependencies = dependencies;
     this.description = describe(settings, generation);
     this.#listening = host.on(linkUp, () => void (this.#linkedAtMs ??= host.now()));
   }
 
   /** Applies changed settings. */
   update(): void {
-    this.#become(describe(this.#parts.settings, this.description.generation));
+    this.#update(describe(this.#dependencies.settings, this.description.generation));
   }
 
   /** See `Identity.surpass`. */
   surpass(generation: number, isRival = false): boolean {
-    const { host, keep } = this.#parts;
+    const { host, keep } = this.#dependencies;
     const before = this.description.generation;
     if (generation < before) return true;
     const isNew = this.#linkedAtMs === undefined || host.now() - this.#linkedAtMs < newForMs;
-    if (!isNew && !isRival || generation >= unbelievableFrom(host.wallTime())) return false;
+    if (!isNew && !isRival || generation >= generationLimit(host.wallTime())) return false;
     const raised = generation + 1;
     host.log.warn(
       "Other nodes know a higher generation of this node; raising the generation above it.",
@@ -70,7 +70,7 @@ export class OwnSelf implements Disposable {
           : "Check this machine's clock: it is wrong now, or was wrong during an earlier run.",
       },
     );
-    this.#become({ ...this.description, generation: raised });
+    this.#update({ ...this.description, generation: raised });
     keep(raised);
     return true;
   }
@@ -79,11 +79,11 @@ export class OwnSelf implements Disposable {
     this.#listening[Symbol.dispose]();
   }
 
-  #become(next: NodeDescription): void {
+  #update(next: NodeDescription): void {
     const self = this.description as unknown as Record<string, unknown>;
     for (const key of Object.keys(self)) if (!(key in next)) delete self[key];
     Object.assign(self, next);
-    this.#parts.host.emit(selfChanged, undefined);
+    this.#dependencies.host.emit(selfChanged, undefined);
   }
 }
 

@@ -3,14 +3,19 @@ import { selfChanged } from "../../core/contracts/identity.ts";
 import { linkUp, type PeerLink } from "../../core/contracts/peers.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { FakeHost } from "../../core/kernel/fakes.ts";
-import { unbelievableFrom } from "./generation.ts";
-import { OwnSelf } from "./self.ts";
+import { generationLimit } from "./generation.ts";
+import { LocalDescription } from "./self.ts";
 
 function start(generation: number) {
   const host = new FakeHost(1);
   const kept: number[] = [];
   const settings = testSettings({ datacenter: "ams" });
-  const self = new OwnSelf({ host, settings, generation, keep: (it) => void kept.push(it) });
+  const self = new LocalDescription({
+    host,
+    settings,
+    generation,
+    keep: (it) => void kept.push(it),
+  });
   let told = 0;
   host.on(selfChanged, () => void told++);
   return { host, self, settings, kept, told: () => told };
@@ -36,16 +41,16 @@ Deno.test("a start that others have overtaken goes above what they remember whil
 
 Deno.test("a later start that cannot be is not believed, and what is taken leaves room for the next start", async () => {
   const { host, self, kept } = start(100);
-  for (const lie of [Number.MAX_SAFE_INTEGER - 1, 2 ** 52, unbelievableFrom(host.wallTime())]) {
+  for (const lie of [Number.MAX_SAFE_INTEGER - 1, 2 ** 52, generationLimit(host.wallTime())]) {
     assert.equal(self.surpass(lie), false, String(lie));
   }
   assert.deepEqual([self.description.generation, kept], [100, []]);
-  const highest = Math.floor(unbelievableFrom(host.wallTime())) - 1;
+  const highest = Math.floor(generationLimit(host.wallTime())) - 1;
   assert.equal(self.surpass(highest), true);
   await host.advance(1000);
-  assert.ok(kept[0]! < unbelievableFrom(Date.UTC(2027, 0)), "the next start goes on from there");
+  assert.ok(kept[0]! < generationLimit(Date.UTC(2027, 0)), "the next start goes on from there");
   // A machine whose clock begins at 1970 believes those whose clocks are right.
-  assert.ok(Date.UTC(2030, 0) < unbelievableFrom(0));
+  assert.ok(Date.UTC(2030, 0) < generationLimit(0));
 });
 
 Deno.test("changed settings are told by the same object from then on", () => {

@@ -44,10 +44,10 @@ import { nodePaths } from "../shared/state_files.ts";
 import {
   checked,
   checkFits,
-  design,
+  chooseHardware,
   hardwareSchema,
   optionsSchema,
-  type Site,
+  type VmEnvironment,
 } from "./vm/hardware.ts";
 import { inspectImage } from "./vm/image.ts";
 import { Linux } from "./vm/linux.ts";
@@ -106,7 +106,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
     await Deno.makeTempDir({ prefix })
       .then((probe) => sweep(dirname(probe), (name) => name.startsWith(prefix))).catch(() => {});
     const { baseDir } = settings;
-    const site = {
+    const environment = {
       host,
       linux: own(new Linux()),
       baseDir,
@@ -114,7 +114,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
       signal,
       config: liveConfig(scope),
     };
-    const machines = own(new Machines(site, replication, messenger));
+    const machines = own(new Machines(environment, replication, messenger));
     own(replication.keep(kind, (spec) => machines.standBy(spec)));
     own(messenger.handle(orderName, async (bytes, { from }) => {
       const wanted = checked(order, fromJson(bytes));
@@ -147,15 +147,15 @@ class Machines implements VirtualMachines, AsyncDisposable {
     freeMethods(this);
   }
 
-  readonly #site: Site;
+  readonly #environment: VmEnvironment;
   readonly #replication: Replication;
   readonly #messenger: Messenger;
   /** This node's replicas, until they are disposed of. */
   readonly #here = new Set<Machine>();
   readonly #preparing = new Set<Promise<Machine>>();
 
-  constructor(site: Site, replication: Replication, messenger: Messenger) {
-    this.#site = site;
+  constructor(environment: VmEnvironment, replication: Replication, messenger: Messenger) {
+    this.#environment = environment;
     this.#replication = replication;
     this.#messenger = messenger;
   }
@@ -164,9 +164,9 @@ class Machines implements VirtualMachines, AsyncDisposable {
     const options = checked(optionsSchema, given);
     const image = options.image === undefined
       ? undefined
-      : await inspectImage(this.#site.baseDir, options.image);
-    const hardware = await design(this.#site, options, image?.bytes ?? 0);
-    const machine = await this.#adopt(Machine.prepare(this.#site, hardware, "boot", image));
+      : await inspectImage(this.#environment.baseDir, options.image);
+    const hardware = await chooseHardware(this.#environment, options, image?.bytes ?? 0);
+    const machine = await this.#adopt(Machine.prepare(this.#environment, hardware, "boot", image));
     const spec = {
       name: options.name,
       kind,
@@ -218,8 +218,8 @@ class Machines implements VirtualMachines, AsyncDisposable {
   /** Prepares the backup of another node's machine. */
   async standBy(spec: MemorySpec): Promise<Machine> {
     const hardware = hardwareOf(spec);
-    await checkFits(this.#site, hardware);
-    return await this.#adopt(Machine.prepare(this.#site, hardware, "standby"));
+    await checkFits(this.#environment, hardware);
+    return await this.#adopt(Machine.prepare(this.#environment, hardware, "standby"));
   }
 
   /** Executes a command on a machine whose primary is this node. */
@@ -258,7 +258,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
   /** Migrates every machine that has a backup. */
   async evacuate(): Promise<void> {
     const migrations = [...this.#here].filter((it) => it.isBacked).map((it) => it.migrate());
-    await atMost(this.#site.host, leaveMs, Promise.allSettled(migrations), () => []);
+    await atMost(this.#environment.host, leaveMs, Promise.allSettled(migrations), () => []);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -273,7 +273,10 @@ class Machines implements VirtualMachines, AsyncDisposable {
       this.#here.add(machine);
       machine.closing.addEventListener("abort", () => {
         machine[Symbol.asyncDispose]().finally(() => this.#here.delete(machine)).catch((error) => {
-          this.#site.host.log.warn("Failed to clean up a virtual machine.", errorFields(error));
+          this.#environment.host.log.warn(
+            "Failed to clean up a virtual machine.",
+            errorFields(error),
+          );
         });
       });
       return machine;

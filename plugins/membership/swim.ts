@@ -10,7 +10,7 @@
  * - joiner.ts finds other members through seeds, discovery and links.
  * - members.ts passes members to the peers plugin as hints.
  * - memory.ts persists state across restarts.
- * - place.ts determines the bound and the advertised address.
+ * - advertised_address.ts determines the bound and the advertised address.
  * - tags.ts describes this node in Serf tags.
  *
  * Gossip is encrypted with the cluster's key, and does not start without one unless `insecure` is
@@ -65,12 +65,23 @@ import { loopStalls } from "../shared/loop_stalls.ts";
 import { BootGate } from "../shared/readiness.ts";
 import { FailoverPort } from "./swim/failover_port.ts";
 import { Gossip, topologyGauges } from "./swim/gossip.ts";
-import { type Candidates, candidatesNow, followSource, isStranger, Joiner } from "./swim/joiner.ts";
+import {
+  type Candidates,
+  candidatesNow,
+  followSource,
+  isMissingMember,
+  Joiner,
+} from "./swim/joiner.ts";
 import { gcmCipher, KeyReplacement, loadKeys } from "./swim/keys.ts";
 import { MemberlistLayer } from "./swim/memberlist_layer.ts";
 import { MemberHints } from "./swim/members.ts";
 import { GossipMemory } from "./swim/memory.ts";
-import { addressBeside, gossipAboveLinks, Place, portBeside } from "./swim/place.ts";
+import {
+  AdvertisedAddress,
+  defaultGossipAddress,
+  defaultGossipPort,
+  gossipPortOffset,
+} from "./swim/advertised_address.ts";
 import { membershipRoutes } from "./swim/routes.ts";
 import { SerfLayer } from "./swim/serf_layer.ts";
 import { nodeTags, type Tags, TagUpdates } from "./swim/tags.ts";
@@ -154,8 +165,8 @@ const plugin: Plugin<Membership> = definePlugin({
     const keys = await loadKeys(config, needs.settings, host);
     const keyring = new GossipKeyring(gcmCipher((length) => host.randomBytes(length)), keys.keys);
     const port = own(await bind(config, needs.settings, needs.sockets));
-    const place = own(
-      await Place.find({
+    const advertisedAddress = own(
+      await AdvertisedAddress.find({
         host,
         peers: needs.peers,
         bound: port.address,
@@ -214,7 +225,7 @@ const plugin: Plugin<Membership> = definePlugin({
       layer: (handler) =>
         new Layer({
           name: needs.settings.id,
-          address: place.address,
+          address: advertisedAddress.address,
           config: machine,
           incarnation: memory.incarnation,
           tags: tags(tagChanges),
@@ -234,10 +245,10 @@ const plugin: Plugin<Membership> = definePlugin({
     memory.followClocks(() => layer.protocol.clocks);
     driver.start(layer);
     own(catchUpAfterJoins(host, () => driver.enter((nowMs) => layer.swim.catchUp(nowMs))));
-    place.onMoved = (address) => gossip.move(address);
+    advertisedAddress.onMoved = (address) => gossip.move(address);
 
     const ownPort = parseHostPort(port.address).port;
-    const gossipPort = config.bindAddress === undefined ? portBeside : () => ownPort;
+    const gossipPort = config.bindAddress === undefined ? defaultGossipPort : () => ownPort;
     const found = new Map<string, Candidates>();
     const stateOf = (id: string) => layer.member(id)?.state;
     // A removed node has an obsolete gossip key. A new node with its id is recognised by its link.
@@ -250,7 +261,7 @@ const plugin: Plugin<Membership> = definePlugin({
       new Joiner({
         host,
         layer,
-        address: () => place.address,
+        address: () => advertisedAddress.address,
         seeds: () => {
           if (!config.joinDiscovered) return { told: written.join, guessed: [] };
           const { told, guessed } = candidatesNow({
@@ -288,7 +299,7 @@ const plugin: Plugin<Membership> = definePlugin({
     if (config.joinDiscovered) {
       // A linked non-member may lead to the other side of a partition.
       own(host.on(peerUp, ({ id, type }) => {
-        if (isStranger(type, stateOf(id))) joiner.strangerLinked();
+        if (isMissingMember(type, stateOf(id))) joiner.strangerLinked();
       }));
       own(needs.sources.each((source) => {
         const following = followSource({
@@ -345,7 +356,7 @@ const plugin: Plugin<Membership> = definePlugin({
     joiner.start();
 
     scope.onReconfigure((next) => {
-      if (!sameBut(written, next, ["tags", "join"])) return false;
+      if (!equalsExcept(written, next, ["tags", "join"])) return false;
       nodeTags({ ...needs.settings, linkAddresses: [], version: runtimeVersion }, next.tags);
       written = next;
       retag();
@@ -354,7 +365,7 @@ const plugin: Plugin<Membership> = definePlugin({
     });
     contribute(memberStates, gossip);
     contribute(loopStalls, driver.stalls);
-    contribute(announcedGossip, place);
+    contribute(announcedGossip, advertisedAddress);
     contribute(gossipKeys, own(new KeyReplacement(host, keyring, () => keys.changed(keyring))));
     contribute(metricsSources, {
       category: "topology",
@@ -364,7 +375,7 @@ const plugin: Plugin<Membership> = definePlugin({
     contribute(healthSources, () => report(gossip, joiner));
     const shown = () => ({
       node: needs.settings.id,
-      address: place.address,
+      address: advertisedAddress.address,
       interop: config.interop,
       encrypted: keyring.keys.length > 0,
       status: layer.swim.status,
@@ -374,9 +385,12 @@ const plugin: Plugin<Membership> = definePlugin({
       alive: layer.swim.liveCount,
       counters: gossip.metrics(),
     });
-    const parts = { host, membership: gossip, own: shown, signal: scope.signal };
-    for (const routes of membershipRoutes(parts)) contribute(adminRoutes, routes);
-    host.log.info("Gossip listening.", { address: place.address, interop: config.interop });
+    const dependencies = { host, membership: gossip, own: shown, signal: scope.signal };
+    for (const routes of membershipRoutes(dependencies)) contribute(adminRoutes, routes);
+    host.log.info("Gossip listening.", {
+      address: advertisedAddress.address,
+      interop: config.interop,
+    });
     return gossip;
   },
 });
@@ -389,14 +403,14 @@ async function bind(
   sockets: Sockets,
 ): Promise<Port> {
   const { bindAddress: own } = config;
-  const address = own ?? addressBeside(bindAddress);
+  const address = own ?? defaultGossipAddress(bindAddress);
   try {
     return await sockets.bind({ bindAddress: address });
   } catch (error) {
     if (own !== undefined || codeOf(error) !== "address_in_use") throw error;
     throw new MycnetError(
       "address_in_use",
-      `gossip address ${address} (${gossipAboveLinks} ports above node.bindAddress) is in ` +
+      `gossip address ${address} (${gossipPortOffset} ports above node.bindAddress) is in ` +
         "use by another process. Change the port of node.bindAddress (--bind), or set " +
         "plugins.swim.bindAddress",
       { cause: error },
@@ -443,7 +457,7 @@ function report(gossip: Gossip, joiner: Joiner): HealthReport {
 }
 
 /** Whether two configurations are equal apart from the named fields. */
-function sameBut(
+function equalsExcept(
   a: SwimPluginConfig,
   b: SwimPluginConfig,
   names: readonly (keyof SwimPluginConfig)[],

@@ -6,8 +6,8 @@
  * A record in the coordination store assigns the roles; protocols/pages/record.ts explains why that
  * is safe. The files in replication/:
  *
- * - memories.ts manages this node's replicas, and answers the requests in questions.ts.
- * - holding.ts is one replica, and leadership.ts its role as primary.
+ * - replica_manager.ts manages this node's replicas, and answers control_messages.ts.
+ * - local_replica.ts is one replica, and leadership.ts its role as primary.
  * - records.ts reads and writes the records.
  * - regions.ts and region.ts implement regions, one kind of memory.
  * - views.ts has the admin routes, health and metrics.
@@ -23,12 +23,12 @@ import { restartBlockers } from "../../core/contracts/node.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { Memories } from "./replication/memories.ts";
-import { answering, asking } from "./replication/questions.ts";
+import { ReplicaManager } from "./replication/replica_manager.ts";
+import { controlClient, controlHandler } from "./replication/control_messages.ts";
 import { Records } from "./replication/records.ts";
 import { Regions } from "./replication/regions.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
-import { Witnesses } from "./replication/witnesses.ts";
+import { RestoreVerifier } from "./replication/restore_verifier.ts";
 
 /** The replication plugin. */
 const plugin: Plugin<Replication> = definePlugin({
@@ -61,36 +61,40 @@ const plugin: Plugin<Replication> = definePlugin({
   setup(scope): Replication {
     const { host, own, contribute, needs: { identity, policy, peers, messenger, exchange } } =
       scope;
-    const ask = asking(messenger);
-    const witnesses = new Witnesses({ ...scope.needs, ask });
-    const records = new Records(host, scope.needs.coordination, witnesses);
+    const ask = controlClient(messenger);
+    const verifier = new RestoreVerifier({ ...scope.needs, ask });
+    const records = new Records(host, scope.needs.coordination, verifier);
     const config = { ...scope.config };
     const needsRemoteBackup = () => config.minDatacenters > 1;
     const { self } = identity;
-    const parts = { host, self, policy, peers, exchange, records, ask, needsRemoteBackup };
-    const memories = own(new Memories(parts, scope.lasting("remains", () => []), scope.closing));
-    const regions = new Regions(parts, memories, config, scope.signal);
-    const police = () => memories.led().forEach(([, it]) => it.police());
+    const dependencies = { host, self, policy, peers, exchange, records, ask, needsRemoteBackup };
+    const replicas = own(
+      new ReplicaManager(dependencies, scope.lasting("remains", () => []), scope.closing),
+    );
+    const regions = new Regions(dependencies, replicas, config, scope.signal);
+    const police = () => replicas.led().forEach(([, it]) => it.police());
     scope.onReconfigure((next) => {
       Object.assign(config, next);
       police();
       return true;
     });
-    own(peers.handle(messageTypes["memory.control"], answering(memories.answer.bind(memories))));
+    own(
+      peers.handle(messageTypes["memory.control"], controlHandler(replicas.answer.bind(replicas))),
+    );
     own(host.on(policyChanged, police));
-    contribute(adminRoutes, memoryRoutes(memories));
-    contribute(healthSources, () => memoryHealth(memories, records));
+    contribute(adminRoutes, memoryRoutes(replicas));
+    contribute(healthSources, () => memoryHealth(replicas, records));
     contribute(restartBlockers, () => {
-      const name = memories.onlyHere();
+      const name = replicas.onlyHere();
       return name && `to back up "${name}", of which it has the only copy`;
     });
-    for (const family of memoryFamilies(memories)) contribute(metricFamilies, family);
+    for (const family of memoryFamilies(replicas)) contribute(metricFamilies, family);
     return {
-      keep: (kind, prepare) => memories.keep(kind, prepare),
-      create: (spec, replica, backup) => memories.create(spec, replica, backup),
-      failOver: (name) => memories.failOver(name),
-      remove: (name) => memories.remove(name),
-      list: () => memories.list(),
+      keep: (kind, prepare) => replicas.keep(kind, prepare),
+      create: (spec, replica, backup) => replicas.create(spec, replica, backup),
+      failOver: (name) => replicas.failOver(name),
+      remove: (name) => replicas.remove(name),
+      list: () => replicas.list(),
       region: (name, options) => regions.open(name, options),
     };
   },

@@ -64,7 +64,7 @@ const config = z.strictObject({
 });
 
 /** The most distinct warnings about skipped metrics. Each is logged once. */
-const maxComplaints = 100;
+const maxWarnings = 100;
 
 const healthLevels = { healthy: 0, degraded: 1, unhealthy: 2 };
 
@@ -95,11 +95,11 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
         ? undefined
         : await loadToken(host, resolve(baseDir, config.tokenPath)));
 
-    const told = new Set<string>();
+    const warned = new Set<string>();
     const skipped = (metric: string, why: string) => {
       const complaint = `${metric}: ${why}`;
-      if (told.has(complaint) || told.size >= maxComplaints) return;
-      told.add(complaint);
+      if (warned.has(complaint) || warned.size >= maxWarnings) return;
+      warned.add(complaint);
       host.log.warn("Skipped a metric", { metric, why });
     };
     const info: MetricFamily = {
@@ -281,7 +281,7 @@ export function categoryFamilies(
   const families: MetricFamily[] = [];
   for (const source of sources) {
     const { category, gauges = [] } = source;
-    const values = tried(() => source.read(), `category ${category}`, skipped);
+    const values = tryRead(() => source.read(), `category ${category}`, skipped);
     for (const [key, value] of Object.entries(values ?? {})) {
       const gauge = gauges.includes(key);
       const { name, scale } = categoryName(category, key, gauge);
@@ -311,7 +311,7 @@ export function collect(families: Iterable<MetricFamily>, skipped: SkipListener)
       continue;
     }
     all.set(name, known);
-    for (const sample of tried(() => [...family.read()], name, skipped) ?? []) {
+    for (const sample of tryRead(() => [...family.read()], name, skipped) ?? []) {
       add(known.samples, sample, type, (why) => skipped(name, why));
     }
   }
@@ -362,7 +362,7 @@ function sum(
   return both;
 }
 
-function tried<T>(read: () => T, metric: string, skipped: SkipListener): T | undefined {
+function tryRead<T>(read: () => T, metric: string, skipped: SkipListener): T | undefined {
   try {
     return read();
   } catch (error) {

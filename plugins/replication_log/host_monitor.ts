@@ -46,7 +46,7 @@ interface Tracked {
 }
 
 /** The dependencies of {@linkcode HostMonitor}. */
-export interface MonitorParts {
+export interface MonitorDependencies {
   readonly host: Host;
   readonly policy: Policy;
   readonly channel: Channel;
@@ -61,14 +61,14 @@ export interface MonitorParts {
 
 /** The failure detector of the replication logs on one node. */
 export class HostMonitor implements Disposable {
-  readonly #parts: MonitorParts;
+  readonly #dependencies: MonitorDependencies;
   readonly #tracked = new Map<string, Tracked>();
   readonly #owned = new DisposableStack();
   #tickMs: number;
 
-  constructor(parts: MonitorParts) {
-    this.#parts = parts;
-    const { host, channel } = parts;
+  constructor(dependencies: MonitorDependencies) {
+    this.#dependencies = dependencies;
+    const { host, channel } = dependencies;
     this.#tickMs = host.now();
     this.#owned.use(channel.handle(type, (link, _name, body) => this.#receive(link, body)));
     this.#owned.use(host.on(dialUnanswered, (node) => {
@@ -95,7 +95,7 @@ export class HostMonitor implements Disposable {
       return state;
     }
     const sinceMs = it.downSince.getOrInsert(log, nowMs);
-    return nowMs - sinceMs < this.#parts.config.replaceAfter ? "away" : "gone";
+    return nowMs - sinceMs < this.#dependencies.config.replaceAfter ? "away" : "gone";
   }
 
   /** Returns the release that a host named in its last status. */
@@ -111,7 +111,7 @@ export class HostMonitor implements Disposable {
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
-    if (it !== undefined) it.heardMs = this.#parts.host.now();
+    if (it !== undefined) it.heardMs = this.#dependencies.host.now();
   }
 
   /** Tells the other hosts that this node's logs have changed. */
@@ -121,7 +121,7 @@ export class HostMonitor implements Disposable {
 
   /** Sends the pings and finds the silent hosts. */
   tick(periodMs: number): void {
-    const { host, config } = this.#parts;
+    const { host, config } = this.#dependencies;
     const nowMs = host.now();
     // A pause of this process does not count as silence of the other hosts.
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
@@ -153,17 +153,17 @@ export class HostMonitor implements Disposable {
     const it = this.#tracked.get(node);
     if (it === undefined || it.isDown) return;
     it.isDown = true;
-    this.#parts.changed();
+    this.#dependencies.changed();
   }
 
   #send(node: string, ping: boolean): void {
-    const { channel, own, versions } = this.#parts;
+    const { channel, own, versions } = this.#dependencies;
     const status = { ping, release: currentRelease, logs: own(), versions: versions() };
     channel.send(node, type, undefined, encode(status));
   }
 
   #receive({ peer }: PeerLink, body: Uint8Array): void {
-    const { host, policy, own, changed } = this.#parts;
+    const { host, policy, own, changed } = this.#dependencies;
     const { ping, release, logs, versions } = statusSchema.parse(decode(body));
     const nowMs = host.now();
     const hosted = new Set(own().map(([name]) => name));

@@ -40,7 +40,7 @@ const handOverMs = 250;
 const reopenMs = 1000;
 
 /** The dependencies of {@linkcode LogHost}. */
-export interface LogHostParts {
+export interface LogHostDependencies {
   readonly host: Host;
   readonly self: ShardHost;
   readonly config: LogConfig;
@@ -64,7 +64,7 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly signal: AbortSignal;
   readonly placers: readonly ShardPlacer[];
   moveByMs: number | undefined;
-  readonly #parts: LogHostParts;
+  readonly #dependencies: LogHostDependencies;
   readonly #log: RareLog;
   readonly #stopped = new AbortController();
   readonly #planned = new Condition();
@@ -85,9 +85,9 @@ export class LogHost implements HostedLog, PlacementContext {
   #isRegistering = false;
   #closing: Promise<void> | undefined;
 
-  constructor(parts: LogHostParts) {
-    this.#parts = parts;
-    const { host, definition, records, store, channel } = parts;
+  constructor(dependencies: LogHostDependencies) {
+    this.#dependencies = dependencies;
+    const { host, definition, records, store, channel } = dependencies;
     this.host = host;
     this.definition = definition;
     this.records = records;
@@ -96,7 +96,7 @@ export class LogHost implements HostedLog, PlacementContext {
     this.#createdMs = host.now();
     const { name, shards } = definition;
     const planLater = (shard?: Shard) => this.planLater(shard);
-    const self = parts.self.node;
+    const self = dependencies.self.node;
     const canSend = (node: string) => channel.canSend(node) && !this.#isOutdated(node);
     this.replicator = new Replicator({
       host,
@@ -143,7 +143,7 @@ export class LogHost implements HostedLog, PlacementContext {
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
     if (this.problem !== undefined) return false;
-    const isRegistered = this.records.hosts.some((it) => it.node === this.#parts.self.node);
+    const isRegistered = this.records.hosts.some((it) => it.node === this.#dependencies.self.node);
     return !this.#isOpen || !isRegistered || this.placers.some((it) => it.isShort);
   }
 
@@ -169,13 +169,13 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   versionOf(node: string): number {
-    const { self, monitor } = this.#parts;
+    const { self, monitor } = this.#dependencies;
     const { name, version } = this.definition;
     return node === self.node ? version : monitor.versionOf(node, name);
   }
 
   releaseOf(node: string): number | undefined {
-    return this.#parts.monitor.releaseOf(node);
+    return this.#dependencies.monitor.releaseOf(node);
   }
 
   /** Handles a batch from another host. */
@@ -265,7 +265,7 @@ export class LogHost implements HostedLog, PlacementContext {
     this.#announce();
     await this.#opening;
     await this.replicator[Symbol.asyncDispose]();
-    this.#parts.closed();
+    this.#dependencies.closed();
   }
 
   /** A host that is held down looks like one that restarts: it keeps its place and its data. */
@@ -274,7 +274,7 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   #reviewHoldDown(): void {
-    const { self, config } = this.#parts;
+    const { self, config } = this.#dependencies;
     if (config.copies === 1) return; // No other host has the data.
     const nowMs = this.host.now();
     const before = this.#holdDown.reason;
@@ -315,7 +315,9 @@ export class LogHost implements HostedLog, PlacementContext {
       try {
         if (!hasJournal) await this.replicator.open();
         hasJournal = true;
-        while (states.length < shards.length) states.push(await this.#parts.open(states.length));
+        while (states.length < shards.length) {
+          states.push(await this.#dependencies.open(states.length));
+        }
         // Under another definition the states would not match, and the copies would count as lost.
         if (this.#mismatch === undefined && !this.signal.aborted) {
           await this.replicator.attach(states);
@@ -346,7 +348,7 @@ export class LogHost implements HostedLog, PlacementContext {
     const { state } = this;
     if (state === this.#announced) return;
     this.#announced = state;
-    this.#parts.monitor.announce();
+    this.#dependencies.monitor.announce();
   }
 
   #schedulePlan(): void {
@@ -364,9 +366,9 @@ export class LogHost implements HostedLog, PlacementContext {
     else if (this.records.isLoaded) {
       const nowMs = this.host.now();
       const stateOf = this.#hostStates(nowMs);
-      const { copies, minDatacenters } = this.#parts.config;
-      const minCopies = Math.min(copies, this.#parts.config.minCopies);
-      const self = this.#parts.self.node;
+      const { copies, minDatacenters } = this.#dependencies.config;
+      const minCopies = Math.min(copies, this.#dependencies.config.minCopies);
+      const self = this.#dependencies.self.node;
       const works = this.state !== undefined;
       const { records } = this;
       if (works) this.replicator.useFormat(records.format);
@@ -388,7 +390,7 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   #hostStates(nowMs: number): (node: string) => HostState {
-    const { self, monitor } = this.#parts;
+    const { self, monitor } = this.#dependencies;
     const states = new Map<string, HostState>([[self.node, this.#offer]]);
     const lookUp = (node: string) => {
       const state = monitor.stateOf(node, this.definition.name, nowMs);
@@ -402,7 +404,7 @@ export class LogHost implements HostedLog, PlacementContext {
    * a shard that it has created in an engine without write checks can be taken over.
    */
   #isOutdated(node: string): boolean {
-    return isOutdated(this.#parts.monitor.releaseOf(node), this.records.format);
+    return isOutdated(this.#dependencies.monitor.releaseOf(node), this.records.format);
   }
 
   #rankings(): ShardHost[][] {
@@ -417,7 +419,7 @@ export class LogHost implements HostedLog, PlacementContext {
   /** Adds this node to the hosts, and removes one that has been gone for long and holds no copy. */
   #register(stateOf: (node: string) => HostState, isTick: boolean): void {
     if (this.#isRegistering) return;
-    const { node, ...place } = this.#parts.self;
+    const { node, ...place } = this.#dependencies.self;
     const { records } = this;
     const own = records.hosts.find((it) => it.node === node);
     let change: Promise<void> | undefined;
@@ -428,7 +430,7 @@ export class LogHost implements HostedLog, PlacementContext {
       const gone = this.placers.filter((it) => it.shard.primary && it.health.problem === undefined)
         .map(({ shard }) => this.#rankings()[shard.number][0].node)
         // An outdated host that runs would only register again.
-        .filter((it) => !(this.#isOutdated(it) && this.#parts.channel.isLinked(it)))
+        .filter((it) => !(this.#isOutdated(it) && this.#dependencies.channel.isLinked(it)))
         .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it));
       if (gone !== undefined) change = records.setHost(gone, undefined, this.signal);
     }

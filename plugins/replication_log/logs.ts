@@ -23,7 +23,7 @@ import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { HostMonitor, type OwnState } from "./host_monitor.ts";
 import { LogHost } from "./hosted_log.ts";
-import { acceptLoss, listLogs, type OperationParts } from "./operations.ts";
+import { acceptLoss, listLogs, type OperationDependencies } from "./operations.ts";
 import { Reachability } from "./reachability.ts";
 import { LogRecords } from "./records.ts";
 import { unplaced } from "./status.ts";
@@ -46,7 +46,7 @@ const definitionRules: OptionRules<LogDefinition> = {
 };
 
 /** The dependencies of {@linkcode Logs}. */
-export interface LogsParts {
+export interface LogsDependencies {
   readonly host: Host;
   readonly config: LogConfig;
   readonly identity: Identity;
@@ -64,7 +64,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   readonly hosted: Map<string, LogHost> = new Map();
-  readonly #parts: LogsParts;
+  readonly #dependencies: LogsDependencies;
   readonly #stopped = new AbortController();
   readonly #owned = new DisposableStack();
   readonly #records = new Map<string, LogRecords>();
@@ -75,9 +75,9 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   #ticks: Disposable | undefined;
   #drain: { readonly returns: boolean } | undefined;
 
-  constructor(parts: LogsParts) {
-    this.#parts = parts;
-    const { host, policy, peers, config } = parts;
+  constructor(dependencies: LogsDependencies) {
+    this.#dependencies = dependencies;
+    const { host, policy, peers, config } = dependencies;
     const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
     const own = () =>
       [...this.hosted].flatMap(([name, { state }]): [string, OwnState][] =>
@@ -104,7 +104,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     definition: LogDefinition,
     open: (shard: number) => ShardState | Promise<ShardState>,
   ): HostedLog {
-    const { host, config, policy, identity: { self } } = this.#parts;
+    const { host, config, policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
     const { name, shards = 32, durability = "disk", ifLost = "fail", version = 0 } = definition;
     if (this.hosted.has(name)) {
@@ -116,7 +116,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       const notReady = () => unplaced(this.routes(name));
       return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
     }
-    const store = durability === "disk" ? this.#parts.store : undefined;
+    const store = durability === "disk" ? this.#dependencies.store : undefined;
     if (durability === "disk" && store === undefined) {
       throw new MycnetError("plugin_missing", `"${name}" is durable, but this node has no store`, {
         remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
@@ -152,7 +152,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     if (this.#records.size >= maxFollowed) {
       throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
     }
-    const records = new LogRecords(this.#parts.host, this.#parts.coordination, name);
+    const records = new LogRecords(this.#dependencies.host, this.#dependencies.coordination, name);
     this.#records.set(name, records);
     outsideCalls(() => {
       records.watch(this.#stopped.signal);
@@ -162,11 +162,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   status(): Promise<readonly LogStatus[]> {
-    return listLogs(this.#operationParts);
+    return listLogs(this.#operationDependencies);
   }
 
   acceptLoss(name: string, shard?: number): Promise<readonly number[]> {
-    return acceptLoss(this.#operationParts, name, shard);
+    return acceptLoss(this.#operationDependencies, name, shard);
   }
 
   /** Moves this node's shards to other hosts. */
@@ -181,8 +181,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     this.#owned.dispose();
   }
 
-  get #operationParts(): OperationParts {
-    const { host, coordination, identity: { self } } = this.#parts;
+  get #operationDependencies(): OperationDependencies {
+    const { host, coordination, identity: { self } } = this.#dependencies;
     const { hosted } = this;
     const { signal } = this.#stopped;
     const [channel, inquirers] = [this.#channel, this.#inquirers];
@@ -190,7 +190,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   get #tickMs(): number {
-    return Math.min(300, this.#parts.config.failureTimeout / 5);
+    return Math.min(300, this.#dependencies.config.failureTimeout / 5);
   }
 
   #tick(): void {
@@ -206,7 +206,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   #receive({ peer }: PeerLink, name: string, body: Uint8Array): void {
-    const { policy } = this.#parts;
+    const { policy } = this.#dependencies;
     const log = this.hosted.get(name);
     if (log === undefined && this.#inquirers.size === 0) return;
     const reason = policy.refusal(peer, "serve", name);

@@ -24,7 +24,7 @@ const inquiries = { times: 10, pauseMs: 300 };
 const versionGap = 1_000_000;
 
 /** The dependencies of the operations. */
-export interface OperationParts {
+export interface OperationDependencies {
   readonly host: Host;
   readonly self: Principal;
   readonly coordination: Coordination;
@@ -36,7 +36,9 @@ export interface OperationParts {
 }
 
 /** Reads the records of all logs. */
-async function readLogs({ host, coordination, signal }: OperationParts): Promise<LogRecords[]> {
+async function readLogs(
+  { host, coordination, signal }: OperationDependencies,
+): Promise<LogRecords[]> {
   const [view, marks, formats] = await Promise.all([
     coordination.read(shardsTable, { signal }),
     coordination.read(recoveryMark.table, { key: recoveryMark.key, signal }),
@@ -52,14 +54,14 @@ async function readLogs({ host, coordination, signal }: OperationParts): Promise
 }
 
 /** Lists all logs. Lag and most problems are known only for the shards that this node holds. */
-export async function listLogs(parts: OperationParts): Promise<LogStatus[]> {
-  return (await readLogs(parts)).map((records) => ({
+export async function listLogs(dependencies: OperationDependencies): Promise<LogStatus[]> {
+  return (await readLogs(dependencies)).map((records) => ({
     name: records.name,
     durability: records.get(0)?.durability ?? "disk",
     hosts: records.hosts.map((it) => it.node).sort(),
     shards: Array.from(
       { length: records.shards! },
-      (_, shard) => shardStatus(records, shard, parts.hosted.get(records.name)),
+      (_, shard) => shardStatus(records, shard, dependencies.hosted.get(records.name)),
     ),
   }));
 }
@@ -84,15 +86,15 @@ function shardStatus(records: LogRecords, shard: number, log: LogHost | undefine
 
 /** Abandons the shards that cannot get a primary from their members. See `ReplicationLog.acceptLoss`. */
 export async function acceptLoss(
-  parts: OperationParts,
+  dependencies: OperationDependencies,
   name: string,
   only: number | undefined,
 ): Promise<number[]> {
-  if (parts.self.type !== "sclerotia") {
-    const message = `only a full node can accept a loss, and this is a ${parts.self.type}`;
+  if (dependencies.self.type !== "sclerotia") {
+    const message = `only a full node can accept a loss, and this is a ${dependencies.self.type}`;
     throw new MycnetError("permission_denied", message);
   }
-  const logs = await readLogs(parts);
+  const logs = await readLogs(dependencies);
   const records = logs.find((it) => it.name === name);
   const remedy = "`mycnet sessions` lists the names and their shards.";
   if (records === undefined) {
@@ -108,7 +110,7 @@ export async function acceptLoss(
   const asked = only === undefined
     ? Array.from({ length: records.shards! }, (_, at) => at)
     : [only];
-  const stuck = await findStuck(parts, records, asked.filter((it) => records.get(it)));
+  const stuck = await findStuck(dependencies, records, asked.filter((it) => records.get(it)));
   const written = await Promise.all(stuck.map((shard) => {
     const record = records.get(shard)!;
     const version = records.versionAfter(record) + versionGap;
@@ -119,11 +121,11 @@ export async function acceptLoss(
       unverified: undefined,
       abandoned: true,
     };
-    return records.write(shard, next, parts.signal);
+    return records.write(shard, next, dependencies.signal);
   }));
   const abandoned = stuck.filter((_, at) => written[at]);
   if (abandoned.length > 0) {
-    parts.host.log.warn("An operator accepted the loss of shards.", {
+    dependencies.host.log.warn("An operator accepted the loss of shards.", {
       log: name,
       shards: abandoned,
     });
@@ -136,7 +138,7 @@ export async function acceptLoss(
  * one member without its copy is enough.
  */
 async function findStuck(
-  { host, self, channel, hosted, inquirers, signal }: OperationParts,
+  { host, self, channel, hosted, inquirers, signal }: OperationDependencies,
   records: LogRecords,
   shards: readonly number[],
 ): Promise<number[]> {

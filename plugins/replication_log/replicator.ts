@@ -23,7 +23,7 @@ import { Shard, type ShardOwner } from "./shard.ts";
 import { Snapshots } from "./snapshots.ts";
 
 /** The dependencies of {@linkcode Replicator}. */
-export interface ReplicatorParts {
+export interface ReplicatorDependencies {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -47,7 +47,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   readonly isDurable: boolean;
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
-  readonly #parts: ReplicatorParts;
+  readonly #dependencies: ReplicatorDependencies;
   readonly #log: RareLog;
   readonly #stopped = new AbortController();
   readonly #writes = new Condition();
@@ -66,14 +66,17 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   #failure: string | undefined;
   #refusal: MycnetError | undefined;
 
-  constructor(parts: ReplicatorParts) {
-    this.#parts = parts;
-    this.host = parts.host;
-    this.self = parts.self;
-    this.name = parts.name;
-    this.isDurable = parts.store !== undefined;
-    this.#log = new RareLog(parts.host);
-    this.shards = Array.from({ length: parts.shards }, (_, number) => new Shard(this, number));
+  constructor(dependencies: ReplicatorDependencies) {
+    this.#dependencies = dependencies;
+    this.host = dependencies.host;
+    this.self = dependencies.self;
+    this.name = dependencies.name;
+    this.isDurable = dependencies.store !== undefined;
+    this.#log = new RareLog(dependencies.host);
+    this.shards = Array.from(
+      { length: dependencies.shards },
+      (_, number) => new Shard(this, number),
+    );
     this.#writing = this.shards.map(() => 0);
     this.snapshots = new Snapshots(this);
   }
@@ -105,7 +108,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     if (this.#damage !== undefined) {
       // Until the states have what was readable, only the damaged journal has it.
       for (const shard of this.shards) await shard.checkpoint();
-      const kept = await LogDisk.keepDamaged(this.#parts.store!, this.name);
+      const kept = await LogDisk.keepDamaged(this.#dependencies.store!, this.name);
       await this.#openDisk();
       const line = "The journal of a replication log is damaged, and its copies are rebuilt.";
       this.host.log.error(line, { log: this.name, kept, ...errorFields(this.#damage) });
@@ -125,11 +128,11 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   }
 
   planLater(shard?: Shard): void {
-    this.#parts.planLater(shard);
+    this.#dependencies.planLater(shard);
   }
 
   requestNewerHost(shard: Shard): boolean {
-    return this.#parts.requestNewerHost(shard);
+    return this.#dependencies.requestNewerHost(shard);
   }
 
   flushLater(shard: Shard): void {
@@ -210,7 +213,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   }
 
   async #openDisk(): Promise<void> {
-    const { host, store, name, shards } = this.#parts;
+    const { host, store, name, shards } = this.#dependencies;
     if (store === undefined) return;
     this.#disk = await LogDisk.open(host, store, name, {
       replay: (write) => {
@@ -254,13 +257,15 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();
       shard.term?.seal();
-      shard.leader?.takeAppends(this.#parts.canSend, this.#queue);
+      shard.leader?.takeAppends(this.#dependencies.canSend, this.#queue);
       const ack = shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }
     const outbox = this.#outbox;
     this.#outbox = new Map();
-    for (const [node, messages] of outbox) this.#parts.channel.sendBatch(node, this.name, messages);
+    for (const [node, messages] of outbox) {
+      this.#dependencies.channel.sendBatch(node, this.name, messages);
+    }
     for (const shard of shards) this.#advance(shard);
   };
 

@@ -14,7 +14,7 @@ interface Batch extends PromiseWithResolvers<void> {
 }
 
 /** The dependencies of {@linkcode Term}. */
-export interface TermParts {
+export interface TermDependencies {
   /** The shard's name for messages, such as `shard 3 of "cart"`. */
   readonly label: string;
   readonly copy: ShardCopy;
@@ -37,23 +37,23 @@ export class Term implements ShardPrimary {
   readonly epoch: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
-  readonly #parts: TermParts;
+  readonly #dependencies: TermDependencies;
   readonly #ended = new AbortController();
   readonly #batches: Batch[] = [];
   #open: Batch | undefined;
   #error: MycnetError | undefined;
 
-  constructor(parts: TermParts) {
-    this.#parts = parts;
-    this.shard = parts.copy.shard;
-    this.epoch = parts.leader.epoch;
-    this.previous = parts.previous;
+  constructor(dependencies: TermDependencies) {
+    this.#dependencies = dependencies;
+    this.shard = dependencies.copy.shard;
+    this.epoch = dependencies.leader.epoch;
+    this.previous = dependencies.previous;
     this.signal = this.#ended.signal;
   }
 
   append(entry: Uint8Array): number {
-    const { label, copy, leader } = this.#parts;
-    const error = this.#error ?? this.#parts.refusal();
+    const { label, copy, leader } = this.#dependencies;
+    const error = this.#error ?? this.#dependencies.refusal();
     if (error !== undefined) throw error;
     if (!(entry instanceof Uint8Array) || entry.length === 0) {
       throw new MycnetError("invalid_argument", "entry: must be a non-empty Uint8Array");
@@ -66,14 +66,14 @@ export class Term implements ShardPrimary {
     if (pending + entry.length > logLimits.pendingBytes) {
       throw new MycnetError("overloaded", `${label} has ${pending} bytes waiting to be replicated`);
     }
-    this.#parts.changed();
+    this.#dependencies.changed();
     return leader.append(entry);
   }
 
   committed(): Promise<void> {
     if (this.#open !== undefined) return this.#open.promise;
     if (this.#error !== undefined) return Promise.reject(this.#error);
-    this.#parts.changed();
+    this.#dependencies.changed();
     if (this.#batches.length >= maxBatches) return (this.#open = this.#batches.pop()!).promise;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#open = { promise, resolve, reject, sequence: 0, round: 0 };
@@ -81,7 +81,7 @@ export class Term implements ShardPrimary {
   }
 
   requestNewerHost(): boolean {
-    return this.#error === undefined && this.#parts.requestNewerHost();
+    return this.#error === undefined && this.#dependencies.requestNewerHost();
   }
 
   /** Closes this turn's batch. Call it before the turn's messages are sent. */
@@ -89,14 +89,14 @@ export class Term implements ShardPrimary {
     const batch = this.#open;
     if (batch === undefined) return;
     this.#open = undefined;
-    batch.sequence = this.#parts.copy.log.last;
-    batch.round = this.#parts.leader.nextRound();
+    batch.sequence = this.#dependencies.copy.log.last;
+    batch.round = this.#dependencies.leader.nextRound();
     this.#batches.push(batch);
   }
 
   /** Resolves the batches that are applied and confirmed. */
   settle(applied: number): void {
-    const { confirmed } = this.#parts.leader;
+    const { confirmed } = this.#dependencies.leader;
     const batches = this.#batches;
     while (batches.length > 0 && batches[0].sequence <= applied && batches[0].round <= confirmed) {
       batches.shift()!.resolve();
@@ -105,7 +105,7 @@ export class Term implements ShardPrimary {
 
   /** Ends the term and rejects all waiters. */
   end(reason: string): void {
-    const message = `this node is no longer the primary of ${this.#parts.label}: ${reason}`;
+    const message = `this node is no longer the primary of ${this.#dependencies.label}: ${reason}`;
     const error = this.#error = new MycnetError("lease_lost", message, {
       remedy: "Retry on the shard's current primary.",
     });

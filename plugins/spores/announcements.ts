@@ -26,7 +26,7 @@ interface TypedLink {
   readonly peer: { readonly type: NodeType };
 }
 
-interface AnnouncementParts<Link> {
+interface AnnouncementDependencies<Link> {
   readonly host: Pick<Host, "now" | "after" | "random">;
   /** This node's type. */
   readonly type: NodeType;
@@ -44,19 +44,19 @@ interface Batch<Link> {
 
 /** Collects the links that have announcements queued, and wakes them in batches. */
 export class Announcements<Link extends TypedLink> implements Disposable {
-  readonly #parts: AnnouncementParts<Link>;
+  readonly #dependencies: AnnouncementDependencies<Link>;
   readonly #toHubs: Batch<Link> = { links: new Set() };
   readonly #toOthers: Batch<Link> = { links: new Set() };
   /** The moving average of how late the timers fire, in ms. */
   #lagMs = 0;
 
-  constructor(parts: AnnouncementParts<Link>) {
-    this.#parts = parts;
+  constructor(dependencies: AnnouncementDependencies<Link>) {
+    this.#dependencies = dependencies;
   }
 
   /** True if the peer probably gets every spore from its origin, and need not be sent it. */
   isHub({ peer }: Link): boolean {
-    const { type, nodes } = this.#parts;
+    const { type, nodes } = this.#dependencies;
     return peer.type === "sclerotia" && type !== "sclerotia" && nodes() > smallClusterNodes;
   }
 
@@ -76,7 +76,7 @@ export class Announcements<Link extends TypedLink> implements Disposable {
   }
 
   #schedule(batch: Batch<Link>): void {
-    const { host, nodes } = this.#parts;
+    const { host, nodes } = this.#dependencies;
     const { size } = batch.links;
     const isToHubs = batch === this.#toHubs;
     if (size <= (isToHubs ? 0 : smallClusterNodes)) return this.#flush(batch);
@@ -93,6 +93,6 @@ export class Announcements<Link extends TypedLink> implements Disposable {
   #flush({ links }: Batch<Link>): void {
     const due = [...links];
     links.clear();
-    for (const link of due) this.#parts.wake(link);
+    for (const link of due) this.#dependencies.wake(link);
   }
 }

@@ -28,7 +28,7 @@ export class Divergence implements Disposable {
 
   /** @param maxSkewMs How far ahead of their clocks other nodes accept a timestamp. */
   health(maxSkewMs: number): HealthReport {
-    const reason = this.#wantOfRoom() ?? this.#astray(maxSkewMs);
+    const reason = this.#capacityProblem() ?? this.#clockProblem(maxSkewMs);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 
@@ -36,7 +36,7 @@ export class Divergence implements Disposable {
     this.#stop.dispose();
   }
 
-  #wantOfRoom(): string | undefined {
+  #capacityProblem(): string | undefined {
     const full = this.#full;
     if (full === undefined || this.#spores.now.monotonicMs - full.atMs > fullMs) return undefined;
     return `${full.reason}: raise maxRecords and maxBytes in plugins.spores`;
@@ -46,7 +46,7 @@ export class Divergence implements Disposable {
    * Reports a value dated in the future. It is not re-dated: if the current clock is the wrong one,
    * that would lose the write.
    */
-  #astray(maxSkewMs: number): string | undefined {
+  #clockProblem(maxSkewMs: number): string | undefined {
     const { table, now: { wallMs } } = this.#spores;
     const limit = (wallMs + maxSkewMs) * 1000;
     if (this.#latest <= limit) return undefined;

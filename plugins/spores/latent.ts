@@ -90,7 +90,7 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     );
     scope.contribute(healthSources, () => exchange.oldPeers.health());
     scope.contribute(sporeExchange, exchange);
-    const tell = () => tellOfSelf(spores, identity, peers.addresses);
+    const tell = () => publishNodeEntry(spores, identity, peers.addresses);
     own(host.on(addressesChanged, tell));
     own(host.on(selfChanged, tell));
     own(identity.onCredentials(tell));
@@ -104,7 +104,7 @@ export default plugin;
  * Publishes this node's entry if it has changed. Clients and enrolled workers have none: they come
  * and go under new ids, and the higher tiers keep an entry until its node is removed.
  */
-function tellOfSelf(spores: Spores, identity: Identity, addresses: readonly string[]): void {
+function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonly string[]): void {
   const { id, type, generation, version, datacenter, rack, capacity } = identity.self;
   if (type === "hyphae" || addresses.length === 0) return;
   if (type !== "sclerotia" && isEnrolled(identity)) return;
@@ -130,7 +130,7 @@ function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
   return kind === "node" || kind === "services" && (value as ServiceRecord).services.length === 0;
 }
 
-interface Parts {
+interface LinkExchangeDependencies {
   readonly id: string;
   /** This node's id. */
   readonly self: string;
@@ -154,7 +154,7 @@ export class LinkExchange implements LatentExchange, Disposable {
   readonly id: string;
   readonly tier = "latent";
   readonly oldPeers: OldDirectoryPeers;
-  readonly #parts: Parts;
+  readonly #dependencies: LinkExchangeDependencies;
   readonly #gossip: SporeGossip<PeerLink>;
   readonly #sending = new Set<PeerLink>();
   /** Unacknowledged marks, by number. */
@@ -164,12 +164,13 @@ export class LinkExchange implements LatentExchange, Disposable {
   readonly #ended = new AbortController();
   #lastMark = 0;
 
-  constructor(parts: Parts) {
-    const { id, self, type, host, spores, peers, isAlive, config } = this.#parts = parts;
+  constructor(dependencies: LinkExchangeDependencies) {
+    const { id, self, type, host, spores, peers, isAlive, config } = this.#dependencies =
+      dependencies;
     this.id = id;
     this.oldPeers = this.#stop.use(new OldDirectoryPeers(host));
     const boot = this.#stop.use(
-      new BootGate(host, parts.booting, () => {
+      new BootGate(host, dependencies.booting, () => {
         for (const kind of ["node", "services"]) gossip.spread(`${kind}/${self}`);
       }),
     );
@@ -217,7 +218,7 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   async exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
     signal.throwIfAborted();
-    const { host, peers } = this.#parts;
+    const { host, peers } = this.#dependencies;
     const gossip = this.#gossip;
     const [link] = peers.links().toSorted((a, b) => gossip.faults(a) - gossip.faults(b));
     if (link === undefined) {
@@ -240,7 +241,7 @@ export class LinkExchange implements LatentExchange, Disposable {
   }
 
   async heard(limitMs: number): Promise<void> {
-    const { host, peers } = this.#parts;
+    const { host, peers } = this.#dependencies;
     const links = peers.links();
     if (links.length === 0 || limitMs <= 0) return;
     const first = this.#lastMark + 1;
@@ -271,7 +272,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     try {
       while (!signal.aborted) {
         await link.writable(signal);
-        const message = this.#gossip.poll(link, this.#parts.spores.now);
+        const message = this.#gossip.poll(link, this.#dependencies.spores.now);
         if (message === undefined) return;
         link.send(frameType, noFields, message);
       }
@@ -296,6 +297,6 @@ export class LinkExchange implements LatentExchange, Disposable {
     this.#sessions.get(link)?.resolve(outcome);
     this.#sessions.delete(link);
     const keys = outcome?.merged.filter((it) => it.startsWith("store/")) ?? [];
-    if (keys.length > 0) this.#parts.host.emit(sporesCaughtUp, { from: link.peer.id, keys });
+    if (keys.length > 0) this.#dependencies.host.emit(sporesCaughtUp, { from: link.peer.id, keys });
   }
 }

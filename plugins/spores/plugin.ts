@@ -18,7 +18,7 @@ import { storeRoutes } from "../shared/store_routes/routes.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { Divergence } from "./divergence.ts";
-import { Keeper } from "./keeper.ts";
+import { SporePersistence } from "./persistence.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../shared/coordination/latent_tables.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
@@ -84,20 +84,20 @@ const plugin: Plugin<Spores> = definePlugin({
     const node = own(new NodeSpores({ host, identity, policy, config, sequences }));
     const divergence = own(new Divergence(host, node));
     contribute(healthSources, () => divergence.health(scope.config.maxSkew));
-    let keeper: Keeper | undefined;
+    let persistence: SporePersistence | undefined;
     own(stores.each((store) => {
       if (identity.self.type === "hyphae") return;
-      keeper = new Keeper(host, node, store);
-      node.loaded = keeper.loaded;
-      return keeper;
+      persistence = new SporePersistence(host, node, store);
+      node.loaded = persistence.loaded;
+      return persistence;
     }));
     const { table } = node;
     contribute(
       healthSources,
       () =>
-        keeper?.problem === undefined
+        persistence?.problem === undefined
           ? { status: "healthy" }
-          : { status: "degraded", reason: `cannot save spores to disk: ${keeper.problem}` },
+          : { status: "degraded", reason: `cannot save spores to disk: ${persistence.problem}` },
     );
     contribute(metricsSources, {
       category: "topology",

@@ -59,10 +59,10 @@ const plugin: Plugin<SporeExchange> = definePlugin({
           "Run `mycnet init` to get encryption level high.",
       );
     }
-    const ledger = new Ledger(spores, engine);
+    const mirror = new PrimaryMirror(spores, engine);
     const following = (async () => {
       while (!signal.aborted) {
-        await ledger.follow(signal).catch((error) => {
+        await mirror.follow(signal).catch((error) => {
           host.log.warn("Failed to watch primary spores; retrying.", errorFields(error));
         });
         await host.sleep(config.interval, signal).catch(() => {});
@@ -70,20 +70,20 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     })();
     own({ [Symbol.asyncDispose]: () => following });
     const candidacy = maySignSpores(tier, { type: self.type, trust: spores.trust })
-      ? own(standAsWriter({ host, engine, owner: self.id }, id, async (office) => {
+      ? own(standAsWriter({ host, engine, owner: self.id }, id, async (leadership) => {
         while (true) {
-          await ledger.exchange(true, office.signal);
-          await host.sleep(config.interval, office.signal);
+          await mirror.exchange(true, leadership.signal);
+          await host.sleep(config.interval, leadership.signal);
         }
       }))
       : undefined;
-    return { id, tier, exchange: (signal) => ledger.exchange(candidacy?.elected === true, signal) };
+    return { id, tier, exchange: (signal) => mirror.exchange(candidacy?.elected === true, signal) };
   },
 });
 export default plugin;
 
 /** Mirrors the coordination store's table into this node's primary tier. */
-class Ledger {
+class PrimaryMirror {
   readonly #spores: Spores;
   readonly #engine: Coordination;
   readonly #turns = new Turns(16, "exchanges with the coordination store are already queued");

@@ -29,7 +29,7 @@ const farewellMs = 500;
 export function standAsWriter(
   setup: LockSetup,
   id: string,
-  write: (office: Leadership) => Promise<void>,
+  write: (leadership: Leadership) => Promise<void>,
 ): Candidacy {
   const candidacy = standForElection(setup, `spores.${id}`, write);
   const withdraw = async () => await candidacy[Symbol.asyncDispose]();

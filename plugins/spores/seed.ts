@@ -40,7 +40,7 @@ import { anySignal, Condition } from "../../core/kit/within.ts";
 import { hasher } from "./kinds.ts";
 import { contest, latestNodes, ownHistory, standAsWriter } from "./registry.ts";
 import { SeedFile } from "./seed/file.ts";
-import { folderShelf, httpShelf, type Shelf } from "./seed/shelf.ts";
+import { folderStorage, httpStorage, type SeedStorage } from "./seed/storage.ts";
 
 /** Maximum nodes dialled per round. */
 const maxSought = 8;
@@ -102,11 +102,18 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     const token = () => readSecret({ fields: ["tokenPath", "tokenEnv"], path, env, baseDir });
     await token();
     const cipher = RecordCipher.of(host, config.encrypt);
-    const shelf = isUrl(location)
-      ? httpShelf(location, own(await HttpClient.open(host, config, baseDir)), token, cipher)
-      : folderShelf(resolve(baseDir, location), host, cipher);
-    const file = new SeedFile({ host, spores, shelf, cluster: self.cluster, keep, maxAgeMs });
-    const seed = new SeedExchange({ ...needs, id, host, shelf, file });
+    const storage = isUrl(location)
+      ? httpStorage(location, own(await HttpClient.open(host, config, baseDir)), token, cipher)
+      : folderStorage(resolve(baseDir, location), host, cipher);
+    const file = new SeedFile({
+      host,
+      spores,
+      storage,
+      cluster: self.cluster,
+      keep,
+      maxAgeMs,
+    });
+    const seed = new SeedExchange({ ...needs, id, host, storage, file });
     const running = seed.run(config.interval, signal);
     own({ [Symbol.asyncDispose]: () => running });
     if (engine !== undefined && maySignSpores("seed", { type: self.type, trust: spores.trust })) {
@@ -114,7 +121,7 @@ const plugin: Plugin<SporeExchange> = definePlugin({
         standAsWriter(
           { host, engine, owner: self.id },
           id,
-          (it) => seed.holdOffice(it.signal),
+          (it) => seed.runAsWriter(it.signal),
         ),
       );
     }
@@ -124,14 +131,14 @@ const plugin: Plugin<SporeExchange> = definePlugin({
 });
 export default plugin;
 
-interface Parts {
+interface SeedExchangeDependencies {
   readonly id: string;
   readonly host: Host;
   readonly spores: Spores;
   readonly identity: Identity;
   readonly peers: Peers;
   readonly engine: Coordination | undefined;
-  readonly shelf: Shelf;
+  readonly storage: SeedStorage;
   readonly file: SeedFile;
 }
 
@@ -142,34 +149,36 @@ class SeedExchange implements SporeExchange {
 
   readonly id: string;
   readonly tier = "seed";
-  readonly #parts: Parts;
+  readonly #dependencies: SeedExchangeDependencies;
   readonly #turns = new Turns(16, "exchanges with the seed file are already queued");
   readonly #attempted = new Condition();
   /** Not aborted while this node is the writer. */
-  #office = AbortSignal.abort();
+  #leadership = AbortSignal.abort();
   #problem: string | undefined;
   #contest: string | undefined;
 
-  constructor(parts: Parts) {
-    this.id = parts.id;
-    this.#parts = parts;
+  constructor(dependencies: SeedExchangeDependencies) {
+    this.id = dependencies.id;
+    this.#dependencies = dependencies;
   }
 
   exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
-    const { host, file, shelf: { location } } = this.#parts;
+    const { host, file, storage: { location } } = this.#dependencies;
     return this.#turns.take(async () => {
       signal.throwIfAborted();
       const outcome = await file.read(signal);
       if (file.flaw !== undefined) host.emit(sporeRefused, { ...file.flaw, from: location });
       await this.#leaveAddress(signal);
-      const sent = this.#office.aborted ? 0 : await this.#write(anySignal(signal, this.#office));
+      const sent = this.#leadership.aborted
+        ? 0
+        : await this.#write(anySignal(signal, this.#leadership));
       return { tier: "seed", partner: location, ...outcome, sent };
     });
   }
 
   /** Syncs with the file and dials missing nodes, until the signal aborts. */
   async run(intervalMs: number, signal: AbortSignal): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     for (let round = 0; !signal.aborted; round++) {
       await this.#attempt(signal);
       await Promise.all(this.#missed().map((id) => this.#seek(id, signal)));
@@ -181,19 +190,19 @@ class SeedExchange implements SporeExchange {
    * Makes this node the writer until the signal aborts. @throws on a failure, so that another node
    * can take over.
    */
-  async holdOffice(signal: AbortSignal): Promise<void> {
-    this.#office = signal;
+  async runAsWriter(signal: AbortSignal): Promise<void> {
+    this.#leadership = signal;
     await this.#attempt(signal);
     await this.#attempted.until(() => this.#problem !== undefined, signal).catch(() => {});
-    this.#office = AbortSignal.abort();
+    this.#leadership = AbortSignal.abort();
     this.#contest = undefined;
     if (!signal.aborted) throw new MycnetError("unavailable", `the seed file: ${this.#problem}`);
   }
 
   health(): HealthReport {
-    const { file, shelf } = this.#parts;
+    const { file, storage } = this.#dependencies;
     const problem = this.#problem ?? file.flaw?.reason ?? file.neglect;
-    const reason = this.#contest ?? (problem && `the seed file ${shelf.location}: ${problem}`);
+    const reason = this.#contest ?? (problem && `the seed file ${storage.location}: ${problem}`);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 
@@ -206,7 +215,7 @@ class SeedExchange implements SporeExchange {
   }
 
   async #write(signal: AbortSignal): Promise<number> {
-    const { host, spores, engine, file } = this.#parts;
+    const { host, spores, engine, file } = this.#dependencies;
     // Read the revision first, so that a recovery in between cannot pair the old history with a new
     // revision.
     const { revision } = await engine!.read("spores", { key: "network", signal });
@@ -224,12 +233,12 @@ class SeedExchange implements SporeExchange {
   }
 
   async #leaveAddress(signal: AbortSignal): Promise<void> {
-    const { spores, shelf, identity: { self } } = this.#parts;
+    const { spores, storage, identity: { self } } = this.#dependencies;
     const own = spores.table.tier("latent").get(`node/${self.id}`)?.spore;
     if (own?.type !== "sclerotia") return;
-    const [left] = await shelf.read(`.at-${self.id}`, signal) ?? [];
+    const [left] = await storage.read(`.at-${self.id}`, signal) ?? [];
     if (encode(left).toHex() !== encode(own.signed).toHex()) {
-      await shelf.write(`.at-${self.id}`, [own.signed], signal);
+      await storage.write(`.at-${self.id}`, [own.signed], signal);
     }
   }
 
@@ -238,7 +247,7 @@ class SeedExchange implements SporeExchange {
    * node, preferring full ones.
    */
   #missed(): string[] {
-    const { host, spores, peers, identity: { self } } = this.#parts;
+    const { host, spores, peers, identity: { self } } = this.#dependencies;
     const isLost = !peers.links().some(({ peer }) => peer.type === "sclerotia");
     if (!isLost && self.type !== "sclerotia") return [];
     return [...latestNodes(spores.table)]
@@ -249,11 +258,11 @@ class SeedExchange implements SporeExchange {
 
   /** Dials a node. Never rejects: an unreachable node is tried in another round. */
   async #seek(id: string, signal: AbortSignal): Promise<void> {
-    const { spores, peers, shelf } = this.#parts;
-    const left = await shelf.read(`.at-${id}`, signal).catch(() => undefined);
+    const { spores, peers, storage } = this.#dependencies;
+    const left = await storage.read(`.at-${id}`, signal).catch(() => undefined);
     const spore = readSpore(left?.[0], hasher);
     if (spore?.key === `node/${id}`) {
-      await spores.merge("latent", [spore.signed], `${shelf.location}.at-${id}`);
+      await spores.merge("latent", [spore.signed], `${storage.location}.at-${id}`);
     }
     for (const address of latestNodes(spores.table).get(id)?.addresses.slice(0, 4) ?? []) {
       if (peers.link(id) !== undefined || signal.aborted) return;

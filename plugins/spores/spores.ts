@@ -61,7 +61,7 @@ export const adoptionMs = 48 * hourMs;
 /** How long the value of a removed writer waits to be adopted, in ms. */
 const orphanMs = 60_000;
 
-interface Parts {
+interface SporesDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly policy: Policy;
@@ -80,7 +80,7 @@ export class NodeSpores implements Spores, Disposable {
   readonly closed: AbortSignal;
   loaded: Promise<void> = Promise.resolve();
   trust: number;
-  readonly #parts: Parts;
+  readonly #dependencies: SporesDependencies;
   readonly #kinds: ReadonlyMap<string, SporeKind>;
   readonly #stop = new DisposableStack();
   /** The bound values that this run has written and no other node has replaced, by key. */
@@ -90,10 +90,10 @@ export class NodeSpores implements Spores, Disposable {
   readonly #due = new Map<string, Spore>();
   /** The certificates that came with the last signature. */
   #chain: Proof["chain"] = [];
-  #warnedOfTwin = false;
+  #warnedOfDuplicate = false;
 
-  constructor(parts: Parts) {
-    const { host, identity, policy, config } = this.#parts = parts;
+  constructor(dependencies: SporesDependencies) {
+    const { host, identity, policy, config } = this.#dependencies = dependencies;
     const { self } = identity;
     this.closed = this.#stop.adopt(new AbortController(), (it) => it.abort()).signal;
     this.trust = this.#certifiedTrust();
@@ -118,10 +118,10 @@ export class NodeSpores implements Spores, Disposable {
     }));
     this.#stop.use(identity.onCredentials(() => {
       this.trust = this.#certifiedTrust();
-      this.#signAnew(({ spore }) => spore.origin === self.id);
+      this.#signAgain(({ spore }) => spore.origin === self.id);
     }));
     this.#stop.use(host.on(selfChanged, () => {
-      this.#signAnew(({ spore }) => this.#isOwn(spore) && spore.clock !== self.generation * 1000);
+      this.#signAgain(({ spore }) => this.#isOwn(spore) && spore.clock !== self.generation * 1000);
       for (const held of [...this.table.tier("latent").values()]) this.#disown(held);
     }));
     this.#stop.use(host.on(nodesRemoved, () => this.#dropRemoved()));
@@ -129,12 +129,12 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   get now(): SporeTime {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     return { monotonicMs: host.now(), wallMs: host.wallTime() };
   }
 
   sign(tier: SporeTier, draft: SporeDraft): Spore {
-    const { host, identity, sequences, config } = this.#parts;
+    const { host, identity, sequences, config } = this.#dependencies;
     if (tier === "latent" && this.#isOwn(draft)) {
       const sequence = (sequences.get(draft.kind) ?? 0) + 1;
       sequences.set(draft.kind, sequence);
@@ -186,7 +186,7 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   async merge(tier: SporeTier, signed: readonly unknown[], from: string): Promise<SporeOutcome> {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     const outcome: SporeOutcome = { merged: [], refused: [], sent: 0 };
     for (const [at, it] of signed.entries()) {
       if (at > 0 && at % sporesPerTurn === 0) await host.barrier();
@@ -210,7 +210,7 @@ export class NodeSpores implements Spores, Disposable {
     const { table, now } = this;
     const fate = table.merge(spore.signed, "latent", now, ageMs);
     if (fate === undefined || !("check" in fate) || fate.isFault) return true;
-    const mayAdopt = this.#parts.identity.self.type === "sclerotia" && isAdoptable(spore);
+    const mayAdopt = this.#dependencies.identity.self.type === "sclerotia" && isAdoptable(spore);
     if (fate.check === "cryptographic" && mayAdopt) this.#signValue(spore);
     return fate.check !== "temporal" || spore.clock / 1000 <= now.wallMs;
   }
@@ -220,14 +220,14 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   #verify([bytes, signature, chain]: SignedSpore, origin: string): Verdict {
-    const { identity } = this.#parts;
+    const { identity } = this.#dependencies;
     return chain.length === 0 && identity.removals.count(origin) > 0
       ? { ok: false, reason: `"${origin}" was removed`, lapsed: true }
       : identity.verify(sporeStatement(bytes, chain), { signature, chain });
   }
 
   #certifiedTrust(): number {
-    const { identity } = this.#parts;
+    const { identity } = this.#dependencies;
     const { self, credentials } = identity;
     return trustOf(
       self.type,
@@ -236,11 +236,11 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   #isOwn({ kind, subject }: SporeDraft): boolean {
-    return subject === this.#parts.identity.self.id && this.#kinds.get(kind)?.owned === true;
+    return subject === this.#dependencies.identity.self.id && this.#kinds.get(kind)?.owned === true;
   }
 
   #signed(tier: SporeTier, draft: SporeDraft, clock: number, sequence: number): Spore {
-    const { identity } = this.#parts;
+    const { identity } = this.#dependencies;
     const { cluster, id: origin, type } = identity.self;
     const { bound = false, expiresAt = 0 } = draft;
     checkSize(draft);
@@ -264,7 +264,7 @@ export class NodeSpores implements Spores, Disposable {
     return spore;
   }
 
-  #signAnew(isDue: (held: HeldSpore) => boolean): void {
+  #signAgain(isDue: (held: HeldSpore) => boolean): void {
     const wasIdle = this.#due.size === 0;
     for (const { spore } of this.table.tier("latent").values().filter(isDue).toArray()) {
       // An entry whose trust differs from the certificate's would be rejected. Its writer publishes
@@ -286,7 +286,7 @@ export class NodeSpores implements Spores, Disposable {
       this.#due.delete(key);
       if (this.table.tier("latent").get(key)?.spore === spore) this.#signValue(spore);
     }
-    if (this.#due.size > 0) this.#parts.host.after(0, () => this.#signDue());
+    if (this.#due.size > 0) this.#dependencies.host.after(0, () => this.#signDue());
   }
 
   #signValue(spore: Spore): void {
@@ -299,10 +299,10 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   #adopt(): void {
-    const { host, identity } = this.#parts;
+    const { host, identity } = this.#dependencies;
     if (identity.self.type !== "sclerotia") return;
     const soon = host.wallTime() + adoptionMs;
-    this.#signAnew(({ spore, provableUntil }) => isAdoptable(spore) && provableUntil < soon);
+    this.#signAgain(({ spore, provableUntil }) => isAdoptable(spore) && provableUntil < soon);
   }
 
   /** Drops the spores signed by removed nodes, or by nodes that they certified. */
@@ -331,7 +331,7 @@ export class NodeSpores implements Spores, Disposable {
    * replacement is this run's value for the key, or a tombstone.
    */
   #disown({ spore }: HeldSpore): void {
-    const { host, identity: { self } } = this.#parts;
+    const { host, identity: { self } } = this.#dependencies;
     if (spore.kind !== "store") return;
     if (!spore.bound || spore.origin !== self.id) return void this.#bound.delete(spore.key);
     if (this.#signedHere.has(spore)) this.#bound.set(spore.key, spore);
@@ -345,18 +345,18 @@ export class NodeSpores implements Spores, Disposable {
 
   /** Handles a spore in this node's name that this process does not remember writing. */
   #contested({ key, kind, clock, sequence, signed: [, signature, chain] }: Spore): void {
-    const { host, identity, sequences } = this.#parts;
+    const { host, identity, sequences } = this.#dependencies;
     const generation = Math.ceil(clock / 1000);
     if (generation < identity.self.generation || sequence > highestSequence) return;
     const rank = compareWithSigner(identity, { signature, chain });
     if (generation === identity.self.generation && rank === 0) {
       // It has this node's signature, so continue from its sequence.
       sequences.set(kind, Math.max(sequence, sequences.get(kind) ?? 0));
-      this.#signAnew(({ spore }) => spore.key === key);
+      this.#signAgain(({ spore }) => spore.key === key);
     } else if (rank <= 0 && identity.surpass(generation, rank < 0)) {
       // The `selfChanged` handler re-signs everything under the raised generation.
-    } else if (!this.#warnedOfTwin) {
-      this.#warnedOfTwin = true;
+    } else if (!this.#warnedOfDuplicate) {
+      this.#warnedOfDuplicate = true;
       host.log.warn(
         "The directory has a record from a newer incarnation of this node: two nodes are " +
           "using the same id.",

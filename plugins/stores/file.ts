@@ -206,9 +206,9 @@ class FileStore implements Store, AsyncDisposable {
     const copy = bytes.slice(); // The caller may reuse its bytes at once.
     return this.#change(name, async (path) => {
       checkSize(name, copy.length);
-      const aside = `${path}.tmp~`;
+      const temporaryPath = `${path}.tmp~`;
       {
-        using file = await Deno.open(aside, {
+        using file = await Deno.open(temporaryPath, {
           write: true,
           create: true,
           truncate: true,
@@ -217,7 +217,7 @@ class FileStore implements Store, AsyncDisposable {
         await writeAll(file, copy);
         await file.sync();
       }
-      await Deno.rename(aside, path);
+      await Deno.rename(temporaryPath, path);
       await this.#syncFolder();
     }, copy.length);
   }
@@ -249,7 +249,7 @@ class FileStore implements Store, AsyncDisposable {
       if (this.#reserved.has(name)) {
         throw new MycnetError("already_exists", `${path} is in use by another part of this node`);
       }
-      const length = await lengthen(path, size);
+      const length = await preallocate(path, size);
       await this.#syncFolder();
       const file = new OpenFile(
         path,
@@ -369,7 +369,7 @@ async function readPart(path: string, { offset, length }: FilePart): Promise<Uin
  * Extends a file to at least `size`, and returns its length. It writes zeros, because only setting
  * the length would not allocate the blocks, and a later write could run out of space.
  */
-async function lengthen(path: string, size: number): Promise<number> {
+async function preallocate(path: string, size: number): Promise<number> {
   using file = await Deno.open(path, { write: true, create: true, mode: fileMode });
   const present = (await file.stat()).size;
   if (present >= size) return present;

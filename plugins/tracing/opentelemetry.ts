@@ -46,7 +46,7 @@ function sampled({ traceFlags }: Pick<SpanContext, "traceFlags">): boolean {
   return (traceFlags & 1) === 1;
 }
 
-function travelling({ traceId, spanId, traceFlags }: SpanContext): TraceContext | undefined {
+function toTraceContext({ traceId, spanId, traceFlags }: SpanContext): TraceContext | undefined {
   return traceContextOf(traceId, spanId, traceFlags);
 }
 
@@ -97,7 +97,7 @@ function tracerOf(api: Api, node: string): Tracer {
   const conventions = rpcConventions();
   const kinds = { client: SpanKind.CLIENT, server: SpanKind.SERVER, consumer: SpanKind.CONSUMER };
 
-  const below = (under: Context, parent: TraceContext | undefined): Context =>
+  const withRemoteParent = (under: Context, parent: TraceContext | undefined): Context =>
     parent === undefined ? under : trace.setSpanContext(under, {
       traceId: parent.traceId.toHex(),
       spanId: parent.spanId.toHex(),
@@ -106,9 +106,9 @@ function tracerOf(api: Api, node: string): Tracer {
     });
 
   const parentOf = (kind: TracedWork["kind"], parent: TraceContext | undefined): Context => {
-    if (kind !== "client") return below(ROOT_CONTEXT, parent);
+    if (kind !== "client") return withRemoteParent(ROOT_CONTEXT, parent);
     const here = context.active();
-    return trace.getSpanContext(here) === undefined ? below(here, parent) : here;
+    return trace.getSpanContext(here) === undefined ? withRemoteParent(here, parent) : here;
   };
 
   return {
@@ -127,13 +127,13 @@ function tracerOf(api: Api, node: string): Tracer {
     apart: (work) => context.with(ROOT_CONTEXT, work),
     current() {
       const here = trace.getSpanContext(context.active());
-      return here === undefined ? undefined : travelling(here);
+      return here === undefined ? undefined : toTraceContext(here);
     },
   };
 }
 
 /** The all-zero context, sent when there is no valid one. */
-const nowhere: TraceContext = {
+const emptyContext: TraceContext = {
   traceId: new Uint8Array(16),
   spanId: new Uint8Array(8),
   flags: 0,
@@ -143,7 +143,7 @@ const nowhere: TraceContext = {
 class OtelSpan implements Span {
   readonly #api: Api;
   readonly #span: ApiSpan;
-  readonly #under: Context;
+  readonly #parentContext: Context;
   readonly context: TraceContext;
   /** Attributes and events are skipped for an unsampled span. */
   readonly #sampled: boolean;
@@ -160,9 +160,9 @@ class OtelSpan implements Span {
     this.#api = api;
     this.#isRpc = isRpc;
     this.#span = span;
-    this.#under = under;
+    this.#parentContext = under;
     const context = span.spanContext();
-    this.context = travelling(context) ?? parent ?? nowhere;
+    this.context = toTraceContext(context) ?? parent ?? emptyContext;
     this.#sampled = sampled(context);
   }
 
@@ -176,7 +176,7 @@ class OtelSpan implements Span {
 
   run(work: () => void): void {
     const { context, trace } = this.#api;
-    context.with(trace.setSpan(this.#under, this.#span), work);
+    context.with(trace.setSpan(this.#parentContext, this.#span), work);
   }
 
   end(failure?: { readonly code: string; readonly message: string }): void {

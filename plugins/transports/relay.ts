@@ -128,7 +128,7 @@ class Relay implements Transport, Disposable {
   detours(id: string): string[] {
     const { host, peers } = this.#setup;
     return peers.links()
-      .filter((it) => it.peer.id !== id && it.peer.type !== "hyphae" && isStraight(it))
+      .filter((it) => it.peer.id !== id && it.peer.type !== "hyphae" && isDirect(it))
       .map(({ peer }) => ({ peer, lot: host.random() * (peer.type === "rhizomorph" ? 1 : 4) }))
       .sort((a, b) => a.lot - b.lot).slice(0, maxDetours)
       .map(({ peer }) => relayAddress(id, peer.id));
@@ -165,7 +165,7 @@ class Relay implements Transport, Disposable {
 
   async #dial(target: string, signal: AbortSignal): Promise<Connection> {
     const { node, via } = parseRelayed(target);
-    const link = await this.#straightTo(via, signal);
+    const link = await this.#directLinkTo(via, signal);
     const tunnel = await this.#open(link, "relay.dial", node, signal);
     const connection = await this.#secure(tunnel, link, "dialer", signal);
     const { authentication: who } = connection;
@@ -190,20 +190,20 @@ class Relay implements Transport, Disposable {
       shares.give(id);
       if (shares.total === 0) this.#onward.delete(node);
     });
-    const link = await this.#straightTo(node, signal);
+    const link = await this.#directLinkTo(node, signal);
     const onward = await this.#open(link, "relay.arrive", id, signal);
     const counted = (bytes: number) => this.#forwardedBytes += bytes;
     tunnel.forwardTo(onward, counted);
     onward.forwardTo(tunnel, counted);
-    this.#agree(exchange);
+    this.#accept(exchange);
   }
 
   async #arrive({ exchange, tunnel, signal }: Offer): Promise<void> {
-    this.#agree(exchange);
+    this.#accept(exchange);
     this.#queue.push(await this.#secure(tunnel, exchange.link, "acceptor", signal));
   }
 
-  #agree(exchange: IncomingExchange): void {
+  #accept(exchange: IncomingExchange): void {
     exchange.accept?.();
     exchange.widen(this.#setup.config.windowBytes);
   }
@@ -218,7 +218,7 @@ class Relay implements Transport, Disposable {
         const { host, self, timeoutMs: ms } = this.#setup;
         const { link } = exchange;
         const { id } = link.peer;
-        if (!upload || !isNodeId(node) || !isStraight(link)) {
+        if (!upload || !isNodeId(node) || !isDirect(link)) {
           return void exchange.reset(
             "protocol",
             "a tunnel must specify a node and have exactly one hop",
@@ -316,10 +316,10 @@ class Relay implements Transport, Disposable {
    * Returns a direct link. It dials by address, because a dial by id may use a relay, and two
    * relays would deadlock.
    */
-  async #straightTo(id: string, signal: AbortSignal): Promise<PeerLink> {
+  async #directLinkTo(id: string, signal: AbortSignal): Promise<PeerLink> {
     const { peers, self } = this.#setup;
     const linked = peers.link(id, "bulk");
-    if (linked !== undefined && id !== self.id && isStraight(linked)) return linked;
+    if (linked !== undefined && id !== self.id && isDirect(linked)) return linked;
     const peer = peers.get(id);
     const isThere = peer !== undefined && peer.state !== "dead" && peer.state !== "left";
     const addresses = isThere ? peer.addresses.filter((it) => !it.startsWith("relay:")) : [];
@@ -327,12 +327,12 @@ class Relay implements Transport, Disposable {
     for (const address of addresses) {
       const link = await peers.connect(address, { signal, timeoutMs }).catch(() => undefined);
       signal.throwIfAborted();
-      if (link?.peer.id === id && isStraight(link)) return link;
+      if (link?.peer.id === id && isDirect(link)) return link;
     }
     throw new Error(`"${self.id}" has no direct link to "${id}"`);
   }
 }
 
-function isStraight(link: PeerLink): boolean {
+function isDirect(link: PeerLink): boolean {
   return link.info.via === undefined;
 }

@@ -13,7 +13,7 @@
  * Joining machines have no certificate. They use another ALPN protocol on the same port, and their
  * connections go to the join acceptor, never to links. The files in tls/:
  *
- * - front.ts accepts TCP connections, and listener.ts runs their handshakes.
+ * - acceptor.ts accepts TCP connections, and listener.ts runs their handshakes.
  * - dial.ts dials, and nested.ts runs TLS inside a relayed connection.
  * - connection.ts carries data, with reads.ts for buffer reuse and flow.ts for backpressure.
  * - authenticate.ts verifies the peer, and context.ts holds the TLS configuration.
@@ -48,7 +48,7 @@ import { AcceptBackoff, AcceptQueue, asListenError } from "../shared/listening.t
 import { clusterPaths, nodePaths } from "../shared/state_files.ts";
 import { watchCredentials } from "../shared/certificates/watcher.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
-import { type Beneath, overTcp, TlsConnection } from "./tls/connection.ts";
+import { overTcp, TlsConnection, type Underlay } from "./tls/connection.ts";
 import { makeContext, protocolName, type TlsContext, type TlsPolicy } from "./tls/context.ts";
 import { dialTls } from "./tls/dial.ts";
 import { TlsListener } from "./tls/listener.ts";
@@ -254,13 +254,13 @@ class TlsTransport implements Transport, AsyncDisposable {
     carrier: Connection,
     options: { role: "dialer" | "acceptor"; signal: AbortSignal; timeoutMs: number },
   ): Promise<Connection> {
-    const { shakeHandsIn } = await import("./tls/nested.ts");
-    return await shakeHandsIn(carrier, {
+    const { handshakeOver } = await import("./tls/nested.ts");
+    return await handshakeOver(carrier, {
       ...options,
       signal: AbortSignal.any([options.signal, this.#stopping.signal]),
       host: this.#host,
       context: this.#context,
-      wrap: (socket, beneath) => this.#connection(socket, beneath, true),
+      wrap: (socket, underlay) => this.#connection(socket, underlay, true),
     });
   }
 
@@ -290,7 +290,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     else this.#join(connection);
   }
 
-  #connection(socket: TLSSocket, beneath: Beneath, certificateRequired: boolean): TlsConnection {
+  #connection(socket: TLSSocket, underlay: Underlay, certificateRequired: boolean): TlsConnection {
     const rules = () => ({
       authorities: this.#context.authorities,
       nowMs: this.#host.wallTime(),
@@ -300,7 +300,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     const connection = new TlsConnection({
       host: this.#host,
       socket,
-      beneath,
+      underlay,
       trust: new PeerTrust(socket, rules, this.#host),
       closeTimeoutMs: this.#config.closeTimeout,
       gone: (connection) => {

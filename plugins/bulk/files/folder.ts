@@ -39,7 +39,7 @@ export function namesOf(path: string): readonly string[] {
   }
   const names = path.split("/");
   for (const name of names) {
-    const why = wrongIn(name);
+    const why = nameProblem(name);
     if (why !== undefined) throw bad(path, why);
   }
   return names;
@@ -47,7 +47,7 @@ export function namesOf(path: string): readonly string[] {
 
 /** Whether a file or folder with this name may be copied. */
 export function isName(name: string): boolean {
-  return !name.includes("/") && wrongIn(name) === undefined;
+  return !name.includes("/") && nameProblem(name) === undefined;
 }
 
 /** Whether the name belongs to a partial file. Ignores case, as some file systems do. */
@@ -56,7 +56,7 @@ export function isPart(name: string): boolean {
 }
 
 /** Why a name is invalid, worded to follow its path in a message. Undefined if it is valid. */
-function wrongIn(name: string): string | undefined {
+function nameProblem(name: string): string | undefined {
   if (name === "" || name === "." || name === "..") {
     return 'contains an empty, "." or ".." segment';
   }
@@ -133,7 +133,7 @@ export class Folder {
       let info = await lstatIfExists(dir);
       if (await this.isPrivate(dir, info)) throw isOwn(path);
       if (info === undefined && make) {
-        await Deno.mkdir(dir, { mode: 0o755 }).catch(unless("EEXIST"));
+        await Deno.mkdir(dir, { mode: 0o755 }).catch(ignoreCode("EEXIST"));
         info = await lstatIfExists(dir);
       }
       if (info === undefined) throw missing(path);
@@ -234,7 +234,7 @@ function isOwn(path: string): MycnetError {
 }
 
 /** Returns an error handler that ignores the given error code. */
-export function unless(code: string): (error: unknown) => void {
+export function ignoreCode(code: string): (error: unknown) => void {
   return (error) => {
     if (codeOf(error) !== code) throw error;
   };
@@ -306,14 +306,14 @@ export class PrivateFiles {
    * The private path that overlaps with `root` (a resolved path), or undefined if it may be shared.
    */
   async conflict(root: string): Promise<string | undefined> {
-    const places = [...(await this.#look()).keys()];
+    const places = [...(await this.#identities()).keys()];
     const found = places.find((place) => isWithin(place, root) || isWithin(root, place));
     return found ?? (await this.has(root) ? root : undefined);
   }
 
   /** Whether a path is private. The file need not exist. */
   async has(at: string, info?: Deno.FileInfo): Promise<boolean> {
-    const known = await this.#look();
+    const known = await this.#identities();
     if (known.size === 0) return false;
     for (const place of known.keys()) if (isWithin(at, place)) return true;
     const found = info ?? await Deno.lstat(at).catch(() => undefined);
@@ -322,7 +322,7 @@ export class PrivateFiles {
     return known.values().some((identities) => identities.has(identity));
   }
 
-  #look(): Promise<IdentitiesByPath> {
+  #identities(): Promise<IdentitiesByPath> {
     const now = this.#now();
     if (now - this.#knownAtMs >= staleMs) {
       this.#knownAtMs = now;

@@ -21,11 +21,11 @@ import {
   diskError,
   type Folder,
   hashFile,
+  ignoreCode,
   partSuffix,
   pieceBytes,
   same,
   syncFolder,
-  unless,
 } from "./folder.ts";
 import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, type Question, readPut } from "./protocol.ts";
@@ -339,7 +339,7 @@ export class FolderMaker {
         const isNew = part !== undefined && await touch(part);
         made = await makeFolder(at, mode | ownersMode);
         // Lost a race to create the folder, so it counts as pre-existing.
-        if (!made && isNew) await Deno.remove(part).catch(unless("ENOENT"));
+        if (!made && isNew) await Deno.remove(part).catch(ignoreCode("ENOENT"));
         await syncFolder(dir);
       }
       const { info } = await this.#folder.look(path);
@@ -360,7 +360,9 @@ export class FolderMaker {
     try {
       const { info } = await this.#folder.look(path);
       const { dir, name } = await this.#folder.place(path, false);
-      if (info.isDirectory) await Deno.remove(partOf(dir, name, transfer)).catch(unless("ENOENT"));
+      if (info.isDirectory) {
+        await Deno.remove(partOf(dir, name, transfer)).catch(ignoreCode("ENOENT"));
+      }
     } catch (error) {
       throw diskError(error, path);
     }
@@ -373,7 +375,7 @@ async function touch(at: string): Promise<boolean> {
     (await Deno.open(at, { write: true, createNew: true, mode: partMode })).close();
     return true;
   } catch (error) {
-    unless("EEXIST")(error);
+    ignoreCode("EEXIST")(error);
     return false;
   }
 }
@@ -384,7 +386,7 @@ async function makeFolder(at: string, mode: number): Promise<boolean> {
     await Deno.mkdir(at, { mode });
     return true;
   } catch (error) {
-    unless("EEXIST")(error);
+    ignoreCode("EEXIST")(error);
     return false;
   }
 }

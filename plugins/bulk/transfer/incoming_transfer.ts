@@ -307,7 +307,7 @@ interface InflowSetup {
 }
 
 /** A backlog buffer. The unread bytes are between `from` and `to`. */
-interface Heap {
+interface Backlog {
   readonly bytes: Uint8Array<ArrayBuffer>;
   from: number;
   to: number;
@@ -318,8 +318,8 @@ export class Inflow {
   readonly stream: ReadableStream<Uint8Array<ArrayBuffer>>;
   readonly #setup: InflowSetup;
   #controller!: ReadableByteStreamController;
-  #heaps: Heap[] = [];
-  #spare: Heap[] = [];
+  #backlogs: Backlog[] = [];
+  #spare: Backlog[] = [];
   /** The buffer of the pending read. `#filled` bytes of it are filled. */
   #view: Uint8Array | undefined;
   #filled = 0;
@@ -340,7 +340,7 @@ export class Inflow {
 
   /** Whether there are buffered bytes that the reader has not requested. */
   get waits(): boolean {
-    return this.#heaps.length > 0;
+    return this.#backlogs.length > 0;
   }
 
   /** Appends a copy of the bytes. */
@@ -365,21 +365,21 @@ export class Inflow {
   /** Errors the stream and discards the buffered bytes. */
   fail(error: unknown): void {
     if (this.#over) return;
-    this.#letGo();
+    this.#release();
     this.#controller.error(error);
   }
 
   #pull(): void {
     this.#setup.asked();
-    if (this.#view === undefined) this.#look();
-    for (let heap; this.#view !== undefined && (heap = this.#heaps[0]) !== undefined;) {
-      const end = Math.min(heap.to, heap.from + this.#view.length - this.#filled);
-      const piece = heap.bytes.subarray(heap.from, end);
-      heap.from = end;
-      if (end === heap.to) {
-        this.#heaps.shift();
-        const { length } = heap.bytes;
-        if (length === heapBytes && this.#spare.length < keptHeaps) this.#spare.push(heap);
+    if (this.#view === undefined) this.#takePendingRead();
+    for (let backlog; this.#view !== undefined && (backlog = this.#backlogs[0]) !== undefined;) {
+      const end = Math.min(backlog.to, backlog.from + this.#view.length - this.#filled);
+      const piece = backlog.bytes.subarray(backlog.from, end);
+      backlog.from = end;
+      if (end === backlog.to) {
+        this.#backlogs.shift();
+        const { length } = backlog.bytes;
+        if (length === heapBytes && this.#spare.length < keptHeaps) this.#spare.push(backlog);
       }
       this.#fill(piece);
     }
@@ -387,7 +387,7 @@ export class Inflow {
   }
 
   /** Picks up the buffer of the pending read, if any. */
-  #look(): void {
+  #takePendingRead(): void {
     this.#view = (this.#controller.byobRequest?.view ?? undefined) as Uint8Array | undefined;
     this.#filled = 0;
   }
@@ -414,21 +414,21 @@ export class Inflow {
     this.#filled = 0;
     this.#controller.byobRequest!.respond(filled);
     // `respond` may have triggered another pull.
-    if (!this.#over && this.#view === undefined) this.#look();
+    if (!this.#over && this.#view === undefined) this.#takePendingRead();
   }
 
   #keep(bytes: Uint8Array): void {
-    let heap = this.#heaps.at(-1);
-    if (heap === undefined || heap.bytes.length - heap.to < bytes.length) {
-      heap = this.#spare.pop();
-      if (heap === undefined || heap.bytes.length < bytes.length) {
-        heap = { bytes: new Uint8Array(Math.max(heapBytes, bytes.length)), from: 0, to: 0 };
+    let backlog = this.#backlogs.at(-1);
+    if (backlog === undefined || backlog.bytes.length - backlog.to < bytes.length) {
+      backlog = this.#spare.pop();
+      if (backlog === undefined || backlog.bytes.length < bytes.length) {
+        backlog = { bytes: new Uint8Array(Math.max(heapBytes, bytes.length)), from: 0, to: 0 };
       }
-      heap.from = heap.to = 0;
-      this.#heaps.push(heap);
+      backlog.from = backlog.to = 0;
+      this.#backlogs.push(backlog);
     }
-    heap.bytes.set(bytes, heap.to);
-    heap.to += bytes.length;
+    backlog.bytes.set(bytes, backlog.to);
+    backlog.to += bytes.length;
   }
 
   #close(): void {
@@ -436,7 +436,7 @@ export class Inflow {
     if (this.#filled > 0) this.#handOver();
     // With two reads pending, `respond` pulls again and may already have closed the stream.
     if (this.#over) return;
-    this.#letGo();
+    this.#release();
     try {
       this.#controller.close();
     } catch {
@@ -449,13 +449,13 @@ export class Inflow {
 
   #cancelled(): void {
     if (this.#over) return;
-    this.#letGo();
+    this.#release();
     this.#setup.cancelled();
   }
 
-  #letGo(): void {
+  #release(): void {
     this.#over = true;
-    this.#heaps = [];
+    this.#backlogs = [];
     this.#spare = [];
     this.#view = undefined;
     this.#filled = 0;

@@ -24,7 +24,7 @@ import { decodeOffset, decodeTrailer, Digest, encodeTrailer } from "./wire.ts";
  */
 const sliceBytes = 64 * 1024;
 /** Minimum time between progress reports. */
-const tellMs = 100;
+const progressIntervalMs = 100;
 const empty = new Uint8Array(0);
 
 interface OutgoingSetup {
@@ -55,7 +55,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
   #sourcing = false;
   #moved = true;
   #idleTicks = 0;
-  #toldMs = -Infinity;
+  #reportedMs = -Infinity;
   #over = false;
   #aborted: (() => void) | undefined;
 
@@ -116,7 +116,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     const offset = this.#offset === undefined ? decodeOffset(body) : undefined;
     const { total } = this.#setup.options;
     if (offset === undefined || (total !== undefined && offset > total)) {
-      this.#breach("the receiver requested an invalid offset");
+      this.#failProtocol("the receiver requested an invalid offset");
       return;
     }
     this.#offset = offset;
@@ -124,7 +124,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
   }
 
   end(): void {
-    this.#breach("the receiver sent an unexpected end of stream");
+    this.#failProtocol("the receiver sent an unexpected end of stream");
   }
 
   writable(): void {
@@ -142,7 +142,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
       );
       return;
     }
-    this.#tell();
+    this.#reportProgress();
     this.#resolve({
       resumedAt: this.#offset!,
       bytes: trailer.bytes,
@@ -166,7 +166,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     const stream = await source(offset);
     const reader = stream.getReader();
     this.#reader = reader;
-    if (this.#over) return this.#letGo();
+    if (this.#over) return this.#cancelSource();
     while (true) {
       this.#sourcing = true;
       const { done, value } = await reader.read();
@@ -187,7 +187,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
         await this.#send(slice);
         if (this.#over) return;
       }
-      this.#tellNowAndThen();
+      this.#reportProgressIfDue();
     }
     this.#checkTotal(offset + this.#digest.bytes, true);
     this.#reader = undefined;
@@ -213,15 +213,15 @@ export class OutgoingTransfer implements ExchangeHandlers {
     );
   }
 
-  #tellNowAndThen(): void {
+  #reportProgressIfDue(): void {
     if (this.#setup.options.progress === undefined) return;
     const now = this.#setup.host.now();
-    if (now - this.#toldMs < tellMs) return;
-    this.#toldMs = now;
-    this.#tell();
+    if (now - this.#reportedMs < progressIntervalMs) return;
+    this.#reportedMs = now;
+    this.#reportProgress();
   }
 
-  #tell(): void {
+  #reportProgress(): void {
     const { options: { progress, total }, host } = this.#setup;
     const bytes = this.#offset! + this.#digest.bytes;
     runCallback(() => progress?.({ bytes, total }), (error) => {
@@ -233,7 +233,7 @@ export class OutgoingTransfer implements ExchangeHandlers {
     this.#giveUp("cancelled", error, "the sender's source failed");
   }
 
-  #breach(message: string): void {
+  #failProtocol(message: string): void {
     this.#giveUp(
       "protocol",
       new MycnetError("internal", `${this.#what} failed: ${message}`),
@@ -253,14 +253,14 @@ export class OutgoingTransfer implements ExchangeHandlers {
     if (this.#aborted !== undefined) {
       this.#setup.options.signal?.removeEventListener("abort", this.#aborted);
     }
-    this.#letGo();
+    this.#cancelSource();
     this.#wake();
     this.#setup.done(this);
     return true;
   }
 
   /** Cancels the source. */
-  #letGo(): void {
+  #cancelSource(): void {
     const reader = this.#reader;
     this.#reader = undefined;
     reader?.cancel("the transfer has ended").catch(() => {});

@@ -42,12 +42,12 @@ import { outsideCalls } from "../../../core/kit/call_context.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
 import { LeaderRoute } from "./leader_route.ts";
-import { coordinationService, type GroupStatus, isPassing, maxReads, pauses } from "./service.ts";
+import { coordinationService, type GroupStatus, isTransient, maxReads, pauses } from "./service.ts";
 import { type AnyWait, isAwaited, Wait } from "./wait.ts";
-import { type Commit, Session, ttlMs, urgently } from "./session.ts";
+import { type Commit, Session, ttlMs, urgentCall } from "./session.ts";
 
 /** The default timeout of an operation, including retries, in ms. */
-const usualMs = 10_000;
+const defaultTimeoutMs = 10_000;
 /** How long one member has to answer before another is asked, in ms. */
 const attemptMs = 2000;
 /** The timeout of an attempt that may be slow, while the leader is responsive, in ms. */
@@ -101,7 +101,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #leader: string | undefined;
   #isFindingLeader = false;
   /** For each leader, a controller that aborts when contact with it is lost. */
-  readonly #heard = new Map<string | undefined, AbortController>();
+  readonly #contacts = new Map<string | undefined, AbortController>();
   readonly #feed: Feed;
   /**
    * Lock tables are watched on the leader: followers lag by some ms, during which a lock would be
@@ -204,9 +204,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
   /** Handles a full node that has stopped responding, without waiting for its link to time out. */
   lost(node: string): void {
     this.route.lost(node);
-    this.#leave(node);
-    this.#leave(undefined);
-    if (node === this.#leader) this.#believe(undefined);
+    this.#abortCallsTo(node);
+    this.#abortCallsTo(undefined);
+    if (node === this.#leader) this.#setLeader(undefined);
     this.#feed.move();
     this.#lockFeed.move();
   }
@@ -214,8 +214,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
   /** A node has started or stopped offering the group's service, as one does that leaves the group. */
   offered(node: string, offers: boolean): void {
     if (!this.route.offered(node, offers)) return;
-    this.#leave(node);
-    if (node === this.#leader) this.#believe(undefined);
+    this.#abortCallsTo(node);
+    if (node === this.#leader) this.#setLeader(undefined);
   }
 
   /** The last link to a full node has ended. */
@@ -229,7 +229,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       const ask = () => this.ask((to) => this.#client.status({}, to), signal);
       let status = await ask();
       if (status.leader !== undefined && status.leader !== this.#leader) {
-        this.#believe(status.leader); // Only the leader knows who has caught up.
+        this.#setLeader(status.leader); // Only the leader knows who has caught up.
         status = await ask();
       }
       const { leader, term, members, group, recoveries } = status;
@@ -285,12 +285,12 @@ export class GroupClient implements Coordination, AsyncDisposable {
       if (node === undefined) void this.#findLeader();
       const target = this.route.next(node, failures);
       if (target === undefined) {
-        this.#believe(undefined);
+        this.#setLeader(undefined);
         await this.#pause(failures, signal);
         continue;
       }
       const isHeard = node !== undefined && this.#setup.hears(node);
-      const heard = mayBeSlow ? this.#whileHeard(isHeard ? node : undefined) : undefined;
+      const heard = mayBeSlow ? this.#contactSignal(isHeard ? node : undefined) : undefined;
       try {
         const timeout = mayBeSlow && isHeard ? slowMs : attemptMs;
         const to: GroupCallOptions = { signal: heard ?? signal, timeout, attempts: 1, ...target };
@@ -299,10 +299,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
       } catch (error) {
         signal.throwIfAborted();
         const isLed = isServiceError(coordinationService, error);
-        if (!isLed && !heard?.aborted && !isPassing(error)) throw error;
+        if (!isLed && !heard?.aborted && !isTransient(error)) throw error;
         if (!isLed && node !== undefined && !this.#setup.hears(node)) this.route.lost(node);
         const leader = isLed && error.errorName === "not_leading" ? error.data.leader : undefined;
-        if (leader !== undefined || node === this.#leader) this.#believe(leader);
+        if (leader !== undefined || node === this.#leader) this.#setLeader(leader);
         if (leader !== undefined && leader !== node) continue;
         this.route.failed();
         await this.#pause(failures, signal);
@@ -331,7 +331,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     this.#closing.abort(new MycnetError("closed", "this node is stopping"));
     for (const wait of this.#waits) wait.fail(this.#closing.signal.reason);
     this.#deadlines[Symbol.dispose]();
-    for (const it of this.#heard.values()) it.abort();
+    for (const it of this.#contacts.values()) it.abort();
     const session = this.#session;
     if (session === undefined) return;
     session.end("this node is stopping"); // Before the group can grant its locks to other nodes.
@@ -342,27 +342,29 @@ export class GroupClient implements Coordination, AsyncDisposable {
       .catch(() => {}); // The session will expire.
   }
 
-  #believe(leader: string | undefined): void {
+  #setLeader(leader: string | undefined): void {
     if (leader === this.#leader) return;
     this.#leader = leader;
     this.#lockFeed.move();
     if (leader === undefined) return;
-    for (const it of this.#heard.keys()) if (it !== undefined && it !== leader) this.#leave(it);
+    for (const it of this.#contacts.keys()) {
+      if (it !== undefined && it !== leader) this.#abortCallsTo(it);
+    }
   }
 
   /** Aborts the slow calls that wait for a node. */
-  #leave(node: string | undefined): void {
-    this.#heard.get(node)?.abort();
-    this.#heard.delete(node);
+  #abortCallsTo(node: string | undefined): void {
+    this.#contacts.get(node)?.abort();
+    this.#contacts.delete(node);
   }
 
   /** Asks any member for the leader's id, because a response does not identify its sender. */
   async #findLeader(): Promise<void> {
     if (this.#isFindingLeader) return;
     this.#isFindingLeader = true;
-    const to = { signal: this.#closing.signal, ...urgently };
+    const to = { signal: this.#closing.signal, ...urgentCall };
     const status = await outsideCalls(() => this.#client.status({}, to)).catch(() => undefined);
-    this.#believe(this.#leader ?? status?.leader);
+    this.#setLeader(this.#leader ?? status?.leader);
     this.#isFindingLeader = false;
   }
 
@@ -370,9 +372,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
    * Returns a signal that aborts when `node` (if undefined, any full node) is lost or this node
    * stops.
    */
-  #whileHeard(node: string | undefined): AbortSignal {
-    if (!this.#heard.has(node)) this.#heard.set(node, new AbortController());
-    return this.#heard.get(node)!.signal;
+  #contactSignal(node: string | undefined): AbortSignal {
+    if (!this.#contacts.has(node)) this.#contacts.set(node, new AbortController());
+    return this.#contacts.get(node)!.signal;
   }
 
   /**
@@ -381,12 +383,12 @@ export class GroupClient implements Coordination, AsyncDisposable {
   #sendReads(): void {
     const reads = this.#reads;
     this.#reads = [];
-    if (reads.length > manyReads) void this.#askFor(reads.splice(0, reads.length >> 1));
-    void this.#askFor(reads);
+    if (reads.length > manyReads) void this.#readBatch(reads.splice(0, reads.length >> 1));
+    void this.#readBatch(reads);
   }
 
   /** Sends reads until each one is answered or abandoned. */
-  async #askFor(reads: Read[]): Promise<void> {
+  async #readBatch(reads: Read[]): Promise<void> {
     const askSome = async (to: CallOptions) => {
       reads = reads.filter(isAwaited);
       if (reads.length === 0) return;
@@ -478,7 +480,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
    * closed.
    */
   #wait<T>({ timeout, signal }: CoordinationOptions): Wait<T> {
-    const ms = timeout === undefined ? usualMs : parseDuration(timeout, "timeout");
+    const ms = timeout === undefined ? defaultTimeoutMs : parseDuration(timeout, "timeout");
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
     const giveUp = () => wait.fail(signal?.aborted ? signal.reason : this.#noQuorum(ms));

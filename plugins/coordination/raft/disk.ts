@@ -66,12 +66,12 @@ export class RaftDisk implements AsyncDisposable {
   #journal!: Journal;
   #state: State;
   /** The entries from `index` on are in the journal segment `segment` or a later one. */
-  #places: { readonly index: number; readonly segment: number }[] = [];
+  #segmentStarts: { readonly index: number; readonly segment: number }[] = [];
   /** The highest snapshot file number in use. */
   #files = 0;
   /** The snapshot that is being received from the leader. */
-  #arriving = noFile;
-  #arrivingWriter: SnapshotWriter | undefined;
+  #incoming = noFile;
+  #incomingWriter: SnapshotWriter | undefined;
   /** The numbers of replaced snapshot files that are yet to be deleted. */
   #replaced: number[] = [];
 
@@ -80,7 +80,7 @@ export class RaftDisk implements AsyncDisposable {
     this.#store = store;
     this.#host = host;
     this.#state = {
-      id: drawId(host),
+      id: randomMemberId(host),
       ballot: { term: 0, vote: 0 },
       snapshot: { index: 0, term: 0, membership: { members: [] } },
       file: noFile,
@@ -112,9 +112,9 @@ export class RaftDisk implements AsyncDisposable {
           const first = entries[0]?.index ?? read.index;
           entries.splice(Math.max(0, read.index - first));
           entries.push(read);
-          disk.#place(read.index, segment);
+          disk.#noteSegment(read.index, segment);
         } else {
-          if (read.replaces) entries.length = disk.#places.length = 0;
+          if (read.replaces) entries.length = disk.#segmentStarts.length = 0;
           disk.#state = read;
         }
       },
@@ -154,16 +154,16 @@ export class RaftDisk implements AsyncDisposable {
    */
   async write({ ballot, pieces, snapshot, entries }: RaftWrite): Promise<void> {
     await this.#turns.take(async () => {
-      for (const piece of pieces) await this.#take(piece);
-      if (snapshot !== undefined) await this.#check(this.#arriving);
+      for (const piece of pieces) await this.#appendPiece(piece);
+      if (snapshot !== undefined) await this.#check(this.#incoming);
       // These records are appended synchronously, so they reach the disk together.
       if (snapshot !== undefined) {
-        this.#change({ ...ballot && { ballot }, snapshot, file: this.#arriving, replaces: true });
-        this.#arriving = noFile;
-        this.#places = [];
+        this.#change({ ...ballot && { ballot }, snapshot, file: this.#incoming, replaces: true });
+        this.#incoming = noFile;
+        this.#segmentStarts = [];
       } else if (ballot !== undefined) this.#change({ ballot });
       for (const entry of entries) {
-        this.#place(entry.index, this.#journal.segment);
+        this.#noteSegment(entry.index, this.#journal.segment);
         this.#journal.append(encodeEntry(entry));
       }
     });
@@ -190,12 +190,12 @@ export class RaftDisk implements AsyncDisposable {
    */
   async begin(node?: string, parts: Iterable<Uint8Array> = []): Promise<RaftStored> {
     const file = node === undefined ? noFile : await this.#writeFile(parts);
-    const id = drawId(this.#host);
+    const id = randomMemberId(this.#host);
     const [term, members] = node === undefined ? [0, []] : [1, [{ id, node, votes: true }]];
     const [ballot, snapshot] = [{ term, vote: 0 }, { index: term, term, membership: { members } }];
     await this.#turns.take(async () => {
       this.#change({ id, ballot, snapshot, file, replaces: true });
-      this.#places = [];
+      this.#segmentStarts = [];
       await Promise.resolve();
     });
     await this.#compact();
@@ -256,15 +256,17 @@ export class RaftDisk implements AsyncDisposable {
   }
 
   /** Records which segment holds the entries from `index` on. */
-  #place(index: number, segment: number): void {
-    while ((this.#places.at(-1)?.index ?? 0) >= index) this.#places.pop();
-    if (this.#places.at(-1)?.segment !== segment) this.#places.push({ index, segment });
+  #noteSegment(index: number, segment: number): void {
+    while ((this.#segmentStarts.at(-1)?.index ?? 0) >= index) this.#segmentStarts.pop();
+    if (this.#segmentStarts.at(-1)?.segment !== segment) {
+      this.#segmentStarts.push({ index, segment });
+    }
   }
 
   /** Deletes the segments and files that the snapshot replaces, once it is durable. */
   async #compact(): Promise<void> {
     const next = this.#state.snapshot.index + 1;
-    const segment = this.#places.findLast(({ index }) => index <= next)?.segment ??
+    const segment = this.#segmentStarts.findLast(({ index }) => index <= next)?.segment ??
       this.#journal.segment;
     const replaced = this.#replaced.splice(0);
     await this.#journal.synced();
@@ -294,20 +296,20 @@ export class RaftDisk implements AsyncDisposable {
   }
 
   /** Appends a received piece to the incoming snapshot. */
-  async #take({ offset, bytes }: SnapshotPiece): Promise<void> {
+  async #appendPiece({ offset, bytes }: SnapshotPiece): Promise<void> {
     if (offset === 0) {
-      if (this.#arriving !== noFile) await this.#store.remove(nameOf(this.#arriving.number));
-      this.#arriving = { number: ++this.#files, bytes: 0 };
-      this.#arrivingWriter = this.#snapshots.create(nameOf(this.#arriving.number));
+      if (this.#incoming !== noFile) await this.#store.remove(nameOf(this.#incoming.number));
+      this.#incoming = { number: ++this.#files, bytes: 0 };
+      this.#incomingWriter = this.#snapshots.create(nameOf(this.#incoming.number));
     }
-    const { number, bytes: present } = this.#arriving;
-    await this.#arrivingWriter!.append(bytes);
-    this.#arriving = { number, bytes: present + bytes.length };
+    const { number, bytes: present } = this.#incoming;
+    await this.#incomingWriter!.append(bytes);
+    this.#incoming = { number, bytes: present + bytes.length };
   }
 
   /** Syncs and verifies the incoming snapshot, before it replaces anything. */
   async #check(file: SnapshotFile): Promise<void> {
-    await this.#arrivingWriter?.finish();
+    await this.#incomingWriter?.finish();
     for await (const _ of this.#partsOf(file));
   }
 
@@ -342,7 +344,7 @@ export class RaftDisk implements AsyncDisposable {
   }
 }
 
-function drawId(host: Host): number {
+function randomMemberId(host: Host): number {
   const drawn = new DataView(host.randomBytes(8).buffer);
   return (drawn.getUint32(0) >>> 11) * 2 ** 32 + drawn.getUint32(4) || 1;
 }

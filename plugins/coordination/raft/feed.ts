@@ -23,7 +23,7 @@ import { onAbort } from "../../../core/kit/within.ts";
 import {
   coordinationService,
   indexRanges,
-  isPassing,
+  isTransient,
   maxFollowed,
   maxRanges,
   type NamedRange,
@@ -138,13 +138,13 @@ export class Feed {
         const input = { tables: [...stream.tables], ranges: stream.ranges, after: stream.at };
         for await (const change of this.#open(input, signal, failures > 0)) {
           failures = 0;
-          this.#tell(stream, change);
+          this.#dispatch(stream, change);
         }
       } catch (error) {
         if (signal.aborted) continue;
         const isForgotten = isServiceError(coordinationService, error);
         for (const [table, it] of this.#all()) {
-          if (!isForgotten && !isPassing(error)) this.#end(table, it, error);
+          if (!isForgotten && !isTransient(error)) this.#end(table, it, error);
           else if (isForgotten && it.after <= stream.at) this.#end(table, it);
         }
         if (isForgotten) continue;
@@ -179,7 +179,7 @@ export class Feed {
     };
   }
 
-  #tell(stream: Stream, { revision, entries: all }: TableChange): void {
+  #dispatch(stream: Stream, { revision, entries: all }: TableChange): void {
     stream.at = revision;
     stream.hasCaughtUp ||= all.length === 0;
     for (const [table, entries] of Map.groupBy(all, (it) => it.table)) {

@@ -50,7 +50,7 @@ const idleHeartbeatMs = 1000;
 /** How long a restarted member waits for an absent voter, in ms. A lease outlasts it. */
 const restartWaitMs = 3000;
 /** After a disk stall this long, in ms, a member gives up leadership and its watches. */
-const diskPatienceMs = 3000;
+const diskStallMs = 3000;
 /**
  * A member without a leader for this long, in ms, is cut off. It exceeds an election's duration.
  */
@@ -62,12 +62,12 @@ const saveRetryMs = 10_000;
 /** The least time between verifications of the snapshot file while it is sent to members, in ms. */
 const checkMs = 60_000;
 /** A follower without active watchers applies entries at most this often, in ms. */
-const unhurriedMs = 20;
+const applyIntervalMs = 20;
 /** The size of the change history from which watchers resume, in bytes. */
 const historyBytes = 8 << 20;
 
 /** The dependencies of {@linkcode Member}. */
-export interface MemberParts {
+export interface MemberDependencies {
   readonly host: Host;
   readonly disk: RaftDisk;
   /** The contents of `disk` when it was opened. */
@@ -122,7 +122,7 @@ export class Member implements AsyncDisposable {
   state!: CoordinationState;
   /** The recent changes of `state`. */
   history!: TableHistory;
-  readonly #parts: MemberParts;
+  readonly #dependencies: MemberDependencies;
   readonly #machine: RaftMachine;
   readonly #owned = new DisposableStack();
   readonly #timer: LazyTimer;
@@ -140,9 +140,9 @@ export class Member implements AsyncDisposable {
   /** No leader has been known for `leaderlessMs`, so this member's state may be stale. */
   isCutOff = false;
   /** Since when no leader has been known. Undefined while one is. */
-  #unledMs: number | undefined;
+  #leaderlessSinceMs: number | undefined;
   /** Machine outputs that are yet to be applied, in order. They wait while a snapshot loads. */
-  readonly #later: RaftOutput[] = [];
+  readonly #unapplied: RaftOutput[] = [];
   #isLoading = true;
   #isSaving = false;
   #saveFromMs = -Infinity;
@@ -163,7 +163,7 @@ export class Member implements AsyncDisposable {
   readonly #expired = new Set<number>();
   /** For each member with bulk appends in flight, the index of the last entry sent. */
   readonly #bulk = new Map<number, number>();
-  #gathering: Proposal | undefined;
+  #openProposal: Proposal | undefined;
   /**
    * In log order. Not a Map, whose discarded hash tables would keep proposals from being collected.
    */
@@ -173,8 +173,8 @@ export class Member implements AsyncDisposable {
   /** Only lease renewals wait for the next read. */
   #isBackgroundRead = true;
 
-  private constructor(parts: MemberParts) {
-    const { host, disk, stored, config } = this.#parts = parts;
+  private constructor(dependencies: MemberDependencies) {
+    const { host, disk, stored, config } = this.#dependencies = dependencies;
     this.#elections = new ElectionObserver(host);
     this.#machine = new RaftMachine({
       id: disk.id,
@@ -198,9 +198,9 @@ export class Member implements AsyncDisposable {
     );
     this.#reviewTimer = this.#owned.use(
       new LazyTimer(host, () => {
-        this.#mindDisk();
-        this.#mindTouch();
-        this.#endSessions();
+        this.#checkDiskStall();
+        this.#checkLeaderContact();
+        this.#expireSessions();
         this.#save();
         this.#scheduleReview(host.now());
       }),
@@ -208,8 +208,8 @@ export class Member implements AsyncDisposable {
   }
 
   /** Starts a member from its stored state. @throws `corrupted`. */
-  static async start(parts: MemberParts): Promise<Member> {
-    const member = new Member(parts);
+  static async start(dependencies: MemberDependencies): Promise<Member> {
+    const member = new Member(dependencies);
     try {
       await member.#load();
     } catch (error) {
@@ -255,7 +255,7 @@ export class Member implements AsyncDisposable {
     ) {
       this.#bulk.delete(from);
     }
-    this.#machine.handleMessage(message, this.#parts.host.now());
+    this.#machine.handleMessage(message, this.#dependencies.host.now());
     this.#wake();
   }
 
@@ -263,7 +263,7 @@ export class Member implements AsyncDisposable {
   disconnected(node: string): void {
     const { members, previous = [] } = this.#machine.membership;
     for (const { id } of [...members, ...previous].filter((it) => it.node === node)) {
-      this.#machine.handleDisconnected(id, this.#parts.host.now());
+      this.#machine.handleDisconnected(id, this.#dependencies.host.now());
     }
     this.#wake();
   }
@@ -279,11 +279,11 @@ export class Member implements AsyncDisposable {
   ): Promise<CommandOutcome[]> {
     if (this.isClosed) throw stopping();
     if (this.#machine.role !== "leader") throw new NotLeading(this.leader);
-    const open = this.#gathering;
+    const open = this.#openProposal;
     if (open && (open.commands.length >= maxCommands || open.bytes + bytes > maxEntryBytes)) {
       this.#flush();
     }
-    const gathering = this.#gathering ??= {
+    const gathering = this.#openProposal ??= {
       commands: [],
       outcomes: Promise.withResolvers(),
       bytes: 0,
@@ -311,7 +311,7 @@ export class Member implements AsyncDisposable {
   async renew(session: number, owner: string): Promise<boolean> {
     if (!await this.owns(owner, session, true)) return false;
     if (this.#leases === undefined) throw new NotLeading(this.leader);
-    return this.#leases.renewed(session, this.#parts.host.now());
+    return this.#leases.renewed(session, this.#dependencies.host.now());
   }
 
   /** Whether a session exists and belongs to `owner`, read linearizably. @throws {NotLeading} */
@@ -331,9 +331,9 @@ export class Member implements AsyncDisposable {
     for (const it of tables) this.#waiting.set(it, (this.#waiting.get(it) ?? new Set()).add(tell));
     return {
       changed: async (ms) => {
-        this.#watchedMs = this.#parts.host.now();
+        this.#watchedMs = this.#dependencies.host.now();
         this.#wake();
-        using _timer = this.#parts.host.after(ms, () => tell(this.state.revision, true));
+        using _timer = this.#dependencies.host.after(ms, () => tell(this.state.revision, true));
         return await new Promise<WaitResult>((resolve) => wake = resolve);
       },
       [Symbol.dispose]: () => {
@@ -349,13 +349,13 @@ export class Member implements AsyncDisposable {
   /** Changes the group's membership; see {@linkcode RaftMachine.changeMembers}. */
   changeMembers(members: readonly RaftMember[]): ReturnType<RaftMachine["changeMembers"]> {
     this.#wake();
-    this.#machine.advance(this.#parts.host.now());
+    this.#machine.advance(this.#dependencies.host.now());
     return this.#machine.changeMembers(members);
   }
 
   /** Transfers leadership, if this member is the leader. */
   abdicate(): void {
-    this.#machine.advance(this.#parts.host.now());
+    this.#machine.advance(this.#dependencies.host.now());
     this.#machine.transferLeadership();
     this.#wake();
   }
@@ -364,7 +364,10 @@ export class Member implements AsyncDisposable {
   campaign(): void {
     const { id: to, leader: from, term } = this.#machine;
     if (from === undefined) return;
-    this.#machine.handleMessage({ type: "timeout_now", from, to, term }, this.#parts.host.now());
+    this.#machine.handleMessage(
+      { type: "timeout_now", from, to, term },
+      this.#dependencies.host.now(),
+    );
     this.#wake();
   }
 
@@ -372,11 +375,11 @@ export class Member implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.isClosed = true;
     this.#owned.dispose();
-    this.#gathering?.outcomes.reject(stopping());
+    this.#openProposal?.outcomes.reject(stopping());
     this.#nextRead?.reject(stopping());
     this.#fail(stopping());
-    this.#tellAll();
-    await this.#parts.disk[Symbol.asyncDispose]();
+    this.#notifyAll();
+    await this.#dependencies.disk[Symbol.asyncDispose]();
   }
 
   #nodeOf(member: number): string | undefined {
@@ -385,14 +388,14 @@ export class Member implements AsyncDisposable {
       ?.node ?? this.#senders.get(member);
   }
 
-  #tell(table: string, unchanged: number): void {
+  #notify(table: string, unchanged: number): void {
     const waiting = this.#waiting.get(table);
     if (waiting === undefined) return;
     for (const tell of waiting) tell(unchanged);
   }
 
-  #tellAll(): void {
-    for (const table of this.#waiting.keys()) this.#tell(table, 0);
+  #notifyAll(): void {
+    for (const table of this.#waiting.keys()) this.#notify(table, 0);
   }
 
   #remember(member: number, node: string): void {
@@ -410,19 +413,19 @@ export class Member implements AsyncDisposable {
       try {
         this.#work();
       } catch (error) {
-        this.#parts.failed(error);
+        this.#dependencies.failed(error);
       }
     });
   }
 
   #work(): void {
-    this.#machine.advance(this.#parts.host.now());
+    this.#machine.advance(this.#dependencies.host.now());
     this.#flush();
-    this.#askToRead();
+    this.#requestRead();
     for (let output = this.#machine.takeOutput(); output; output = this.#machine.takeOutput()) {
-      this.#carryOut(output);
+      this.#handleOutput(output);
     }
-    const nowMs = this.#parts.host.now();
+    const nowMs = this.#dependencies.host.now();
     if (nowMs >= this.#applyMs) {
       this.#appliedMs = nowMs;
       this.#apply();
@@ -439,16 +442,18 @@ export class Member implements AsyncDisposable {
   /** Reviews run only while something is pending, and when a session may expire. */
   #scheduleReview(nowMs: number): void {
     if (this.isClosed) return;
-    this.#unledMs = this.#machine.leader === undefined ? this.#unledMs ?? nowMs : undefined;
-    const isPending = this.#writes > 0 || this.#unledMs !== undefined || this.isStuck ||
+    this.#leaderlessSinceMs = this.#machine.leader === undefined
+      ? this.#leaderlessSinceMs ?? nowMs
+      : undefined;
+    const isPending = this.#writes > 0 || this.#leaderlessSinceMs !== undefined || this.isStuck ||
       this.isCutOff || this.#isLoading || this.#needsSnapshot ||
       this.#leases !== undefined && this.#expired.size > 0;
     const dueMs = isPending ? nowMs : this.#leases?.nextEndMs ?? Infinity;
     if (dueMs < Infinity) this.#reviewTimer.by(Math.max(dueMs, nowMs + reviewMs));
   }
 
-  #carryOut(output: RaftOutput): void {
-    const { host, disk, failed } = this.#parts;
+  #handleOutput(output: RaftOutput): void {
+    const { host, disk, failed } = this.#dependencies;
     for (const message of output.messages) this.#send(message);
     if (output.write !== undefined) {
       const { sequence } = output.write;
@@ -461,7 +466,7 @@ export class Member implements AsyncDisposable {
       }).catch((error) => this.isClosed || failed(error));
     }
     for (const wanted of output.pieces) {
-      void this.#check();
+      void this.#verifySnapshot();
       disk.readPiece(wanted, 256 << 10).then((piece) => {
         this.#machine.sendPiece(wanted.to, piece);
         this.#wake();
@@ -470,7 +475,7 @@ export class Member implements AsyncDisposable {
       });
     }
     const { snapshot, committed, reads } = output;
-    if (snapshot || committed.length + reads.length > 0) this.#later.push(output);
+    if (snapshot || committed.length + reads.length > 0) this.#unapplied.push(output);
     if (snapshot) this.#apply(); // Load it before a newer snapshot replaces the file.
   }
 
@@ -480,7 +485,7 @@ export class Member implements AsyncDisposable {
    * overtake them.
    */
   #send(message: RaftMessage): void {
-    const { send } = this.#parts;
+    const { send } = this.#dependencies;
     const node = this.#nodeOf(message.to);
     if (node === undefined) return;
     if (message.type !== "append_request") return send(node, message, false);
@@ -497,29 +502,29 @@ export class Member implements AsyncDisposable {
    * The deadline for applying committed entries. Applying them in batches halves the cost of each.
    */
   get #applyMs(): number {
-    if (this.#later.length === 0 || this.#isLoading) return Infinity;
+    if (this.#unapplied.length === 0 || this.#isLoading) return Infinity;
     const isAwaited = this.#machine.role === "leader" || this.#proposals.length > 0 ||
-      this.#appliedMs < this.#watchedMs + 5 * unhurriedMs;
-    return this.#appliedMs + (isAwaited ? 0 : unhurriedMs);
+      this.#appliedMs < this.#watchedMs + 5 * applyIntervalMs;
+    return this.#appliedMs + (isAwaited ? 0 : applyIntervalMs);
   }
 
   /** Applies the committed entries to the state. */
   #apply(): void {
-    while (!this.#isLoading && this.#later.length > 0) {
-      const [{ snapshot, committed, reads }] = this.#later;
+    while (!this.#isLoading && this.#unapplied.length > 0) {
+      const [{ snapshot, committed, reads }] = this.#unapplied;
       if (snapshot !== undefined && this.#applied < snapshot.index) {
         this.#applied = snapshot.index;
         this.#isLoading = true;
         this.#load().then(() => this.#apply()).catch((error) =>
-          this.isClosed || this.#parts.failed(error)
+          this.isClosed || this.#dependencies.failed(error)
         );
         return;
       }
-      this.#later.shift();
+      this.#unapplied.shift();
       for (const { index, term, kind, payload } of committed) {
         this.#applied = index;
         if (kind === "command") this.#applyCommands(index, term, payload);
-        else if (kind === "empty" && term === this.#machine.term) this.#lead();
+        else if (kind === "empty" && term === this.#machine.term) this.#startTerm();
       }
       for (const { ticket, granted } of reads) {
         const read = this.#reads.get(ticket);
@@ -534,10 +539,10 @@ export class Member implements AsyncDisposable {
   /**
    * Starts tracking leases once the leader's no-op entry, and so every earlier entry, is applied.
    */
-  #lead(): void {
+  #startTerm(): void {
     if (this.#machine.role !== "leader") return;
     this.#expired.clear();
-    this.#leases = new Leases(this.state.sessions, this.#parts.host.now());
+    this.#leases = new Leases(this.state.sessions, this.#dependencies.host.now());
   }
 
   #applyCommands(index: number, term: number, payload: Uint8Array): void {
@@ -546,10 +551,10 @@ export class Member implements AsyncDisposable {
     const commands = isOurs ? proposal.commands : decodeCommands(payload);
     const outcomes = commands.map((command) => {
       const { outcome, change } = this.state.apply(command);
-      this.#mindSessions(command, outcome);
+      this.#trackLeases(command, outcome);
       if (change !== undefined) {
         this.history.add(change);
-        for (const { table } of change.entries) this.#tell(table, change.revision - 1);
+        for (const { table } of change.entries) this.#notify(table, change.revision - 1);
       }
       return outcome;
     });
@@ -557,9 +562,9 @@ export class Member implements AsyncDisposable {
     else proposal?.outcomes.reject(new NotLeading(this.leader));
   }
 
-  #mindSessions(command: CoordinationCommand, { revision, refused }: CommandOutcome): void {
+  #trackLeases(command: CoordinationCommand, { revision, refused }: CommandOutcome): void {
     if (command.kind === "open" && refused === undefined) {
-      this.#leases?.opened({ id: revision, ttlMs: command.ttlMs }, this.#parts.host.now());
+      this.#leases?.opened({ id: revision, ttlMs: command.ttlMs }, this.#dependencies.host.now());
     }
     if (command.kind !== "close") return;
     for (const id of command.sessions) {
@@ -572,28 +577,29 @@ export class Member implements AsyncDisposable {
    * Detects a stalled disk. Only persisted entries are applied, so a stall blocks this member's
    * clients.
    */
-  #mindDisk(): void {
-    this.isStuck = this.#writes > 0 && this.#parts.host.now() - this.#writtenMs > diskPatienceMs;
+  #checkDiskStall(): void {
+    this.isStuck = this.#writes > 0 &&
+      this.#dependencies.host.now() - this.#writtenMs > diskStallMs;
     if (!this.isStuck) return;
     this.abdicate();
-    this.#tellAll();
+    this.#notifyAll();
   }
 
   /**
    * Detects a lasting lack of a leader, and wakes the watchers so that they move to another member.
    */
-  #mindTouch(): void {
-    const nowMs = this.#parts.host.now();
-    const isCutOff = nowMs - (this.#unledMs ?? nowMs) > leaderlessMs;
+  #checkLeaderContact(): void {
+    const nowMs = this.#dependencies.host.now();
+    const isCutOff = nowMs - (this.#leaderlessSinceMs ?? nowMs) > leaderlessMs;
     if (isCutOff === this.isCutOff) return;
     this.isCutOff = isCutOff;
-    this.#tellAll();
+    this.#notifyAll();
   }
 
   /** Proposes to close the expired sessions. */
-  #endSessions(): void {
+  #expireSessions(): void {
     if (this.#leases === undefined) return;
-    for (const id of this.#leases.takeExpired(this.#parts.host.now())) this.#expired.add(id);
+    for (const id of this.#leases.takeExpired(this.#dependencies.host.now())) this.#expired.add(id);
     if (this.#expired.size === 0) return;
     // The next review retries.
     this.propose([{ kind: "close", sessions: [...this.#expired] }]).catch(() => {});
@@ -601,9 +607,9 @@ export class Member implements AsyncDisposable {
 
   /** Proposes this turn's commands as one entry. */
   #flush(): void {
-    const proposal = this.#gathering;
+    const proposal = this.#openProposal;
     if (proposal === undefined) return;
-    this.#gathering = undefined;
+    this.#openProposal = undefined;
     const taken = this.#machine.propose(encodeCommands(proposal.commands));
     if (typeof taken === "object") {
       const { commands, outcomes, bytes } = proposal;
@@ -619,7 +625,7 @@ export class Member implements AsyncDisposable {
     proposal.outcomes.reject(error);
   }
 
-  #askToRead(): void {
+  #requestRead(): void {
     const read = this.#nextRead;
     if (read === undefined) return;
     this.#nextRead = undefined;
@@ -638,18 +644,18 @@ export class Member implements AsyncDisposable {
 
   /** Loads the state from the snapshot. */
   async #load(): Promise<void> {
-    this.state = await stateOn(this.#parts.disk);
+    this.state = await loadState(this.#dependencies.disk);
     this.history = new TableHistory(this.state.revision, historyBytes);
     this.#isLoading = false;
-    this.#tellAll();
+    this.#notifyAll();
   }
 
   /**
    * Verifies the snapshot file. A damaged one would keep followers from catching up, and can be
    * rewritten.
    */
-  async #check(): Promise<void> {
-    const { disk, host } = this.#parts;
+  async #verifySnapshot(): Promise<void> {
+    const { disk, host } = this.#dependencies;
     if (host.now() < this.#checkFromMs) return;
     this.#checkFromMs = host.now() + checkMs;
     const { snapshot } = disk;
@@ -669,7 +675,7 @@ export class Member implements AsyncDisposable {
 
   /** Takes a snapshot if the log has grown too large or the stored snapshot is damaged. */
   #save(): void {
-    const { disk, host } = this.#parts;
+    const { disk, host } = this.#dependencies;
     if (this.#isSaving || this.#isLoading || host.now() < this.#saveFromMs) return;
     if (!this.#needsSnapshot) return;
     const at = this.#machine.snapshotAt(this.#applied, this.#isDamaged);
@@ -689,7 +695,7 @@ export class Member implements AsyncDisposable {
 }
 
 /** Loads the state from a disk's snapshot. @throws `corrupted`. */
-export async function stateOn(disk: RaftDisk): Promise<CoordinationState> {
+export async function loadState(disk: RaftDisk): Promise<CoordinationState> {
   const reader = new SnapshotReader();
   let isEmpty = true;
   for await (const part of disk.parts()) {

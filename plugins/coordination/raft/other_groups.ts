@@ -8,7 +8,7 @@ import type { Member } from "./member.ts";
 import { coordinationService } from "./service.ts";
 
 /** How long a recovery waits for the members of the former group to step down, in ms. */
-const givingWayMs = 30_000;
+const stepDownMs = 30_000;
 
 /** The dependencies of {@linkcode OtherGroups}. */
 interface OtherGroupsSetup {
@@ -44,7 +44,7 @@ export class OtherGroups {
    */
   async formerMembers(): Promise<string[]> {
     const { client, host, peers, signal, member } = this.#setup;
-    const untilMs = host.now() + givingWayMs;
+    const untilMs = host.now() + stepDownMs;
     while (true) {
       const own = member()?.state.origin.recoveries ?? 0;
       const linked = this.servers.map(({ node }) => node).filter((it) => peers.link(it)?.usable);

@@ -81,7 +81,7 @@ const query = range.extend({
 /** The backoff of clients while there is no leader. */
 export const pauses = { initial: 20, cap: 500, least: 0.5 };
 
-const passing = new Set([
+const transientCodes = new Set([
   "unavailable",
   "link_lost",
   "unreachable",
@@ -96,8 +96,8 @@ const passing = new Set([
 ]);
 
 /** Whether a call failed for a transient reason, and may be retried. */
-export function isPassing(error: unknown): boolean {
-  return passing.has(codeOf(error) ?? "");
+export function isTransient(error: unknown): boolean {
+  return transientCodes.has(codeOf(error) ?? "");
 }
 
 /** A schema for a list of pairs. A Zod schema for each pair would cost as much as serving it. */

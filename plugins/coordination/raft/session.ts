@@ -10,7 +10,7 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import type { CommitResult } from "../../../core/contracts/coordination.ts";
 import type { CallOptions, Client } from "../../../core/contracts/services.ts";
-import { OwnLease } from "../lease.ts";
+import { LocalLease } from "../lease.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
@@ -23,9 +23,9 @@ export const ttlMs = 10_000;
  * Options for calls that must overtake large writes. They still wait for the socket's buffer. A
  * lease outlasts one attempt.
  */
-export const urgently = { priority: "critical", timeout: 3500 } as const;
+export const urgentCall = { priority: "critical", timeout: 3500 } as const;
 /** The target size of a batch, in bytes. The group processes one batch while the next is built. */
-const usualBatchBytes = 56 * 1024;
+const targetBatchBytes = 56 * 1024;
 /** The most unanswered bytes in flight. It is bounded because reads queue behind them. */
 const windowBytes = 1 << 20;
 export interface Commit {
@@ -54,7 +54,7 @@ interface SessionOwner {
 }
 
 /** A session of this node, and the lease that comes with it. */
-export class Session extends OwnLease {
+export class Session extends LocalLease {
   readonly id: number;
   readonly #client: Client<typeof coordinationService>;
   readonly #group: SessionOwner;
@@ -65,7 +65,7 @@ export class Session extends OwnLease {
   /** The total size of `#batches`, in bytes. */
   #sentBytes = 0;
   /** Commits to send at the end of this turn, or when the window has room. */
-  #gathered: Commit[] = [];
+  #queued: Commit[] = [];
   /** `#gathered` may contain abandoned commits. */
   #hasGivenUp = false;
   /**
@@ -93,14 +93,14 @@ export class Session extends OwnLease {
     this.#group = group;
     this.signal.addEventListener("abort", () => {
       const sent = this.#batches.flatMap((it) => it.commits);
-      for (const { wait } of [...sent, ...this.#gathered]) wait.fail(this.signal.reason);
+      for (const { wait } of [...sent, ...this.#queued]) wait.fail(this.signal.reason);
     }, { once: true });
     void this.#renew();
   }
 
   /** Queues a commit. Its wait fails with `lease_lost` if the session ends first. */
   add(commit: Commit): void {
-    this.#gathered.push(commit);
+    this.#queued.push(commit);
     commit.wait.failed = this.#gaveUp;
     this.#sendSoon();
   }
@@ -112,7 +112,7 @@ export class Session extends OwnLease {
         let sentMs = 0;
         const lives = await this.#group.ask((to) => {
           sentMs = this.host.now();
-          return this.#client.renew({ session: this.id }, { ...to, ...urgently });
+          return this.#client.renew({ session: this.id }, { ...to, ...urgentCall });
         }, this.signal);
         if (lives) this.renewed(sentMs);
         else this.end("the Raft group ended it");
@@ -124,7 +124,7 @@ export class Session extends OwnLease {
   }
 
   #sendSoon(): void {
-    if (this.#isSending || this.#gathered.length === 0) return;
+    if (this.#isSending || this.#queued.length === 0) return;
     this.#isSending = true;
     queueMicrotask(() => {
       this.#isSending = false;
@@ -143,18 +143,18 @@ export class Session extends OwnLease {
 
   /** Sends as many queued commits as the window allows. */
   #send(): void {
-    if (this.#hasGivenUp) this.#gathered = this.#gathered.filter(isAwaited);
+    if (this.#hasGivenUp) this.#queued = this.#queued.filter(isAwaited);
     this.#hasGivenUp = false;
     const oldest = this.#oldest;
     if (oldest < this.#barrier) return;
     const room = oldest + coordinationLimits.unanswered - this.#next;
     let [commits, bytes]: [Commit[], number] = [[], 0];
     let taken = 0;
-    for (const commit of this.#gathered) {
+    for (const commit of this.#queued) {
       if (taken === room) break;
       const size = transactionSize(commit.transaction);
-      if (bytes + size > usualBatchBytes && commits.length > 0) {
-        void this.#bring(commits, bytes);
+      if (bytes + size > targetBatchBytes && commits.length > 0) {
+        void this.#sendBatch(commits, bytes);
         [commits, bytes] = [[], 0];
       }
       if (this.#sentBytes >= windowBytes) break;
@@ -162,12 +162,12 @@ export class Session extends OwnLease {
       commits.push(commit);
       bytes += size;
     }
-    this.#gathered.splice(0, taken);
-    if (commits.length > 0) void this.#bring(commits, bytes);
+    this.#queued.splice(0, taken);
+    if (commits.length > 0) void this.#sendBatch(commits, bytes);
   }
 
   /** Numbers commits, and sends them until they are answered. */
-  async #bring(commits: readonly Commit[], bytes: number): Promise<void> {
+  async #sendBatch(commits: readonly Commit[], bytes: number): Promise<void> {
     const batch = { first: this.#next, commits, attempts: 0 };
     this.#sentBytes += bytes;
     this.#next += commits.length;

@@ -50,7 +50,7 @@ export function parseResolvConf(text: string): SystemResolver {
 }
 
 /** The fully qualified candidates for a name, in the order in which to try them. */
-export function wholeNames(name: string, { search, ndots }: SystemResolver): readonly string[] {
+export function qualifiedNames(name: string, { search, ndots }: SystemResolver): readonly string[] {
   if (name.endsWith(".")) return [name];
   const below = search.map((it) => `${name}.${it.replace(/\.$/, "")}`);
   return name.split(".").length > ndots ? [name, ...below] : [...below, name];
@@ -77,7 +77,7 @@ export async function searchDomains<T>(
   recordsOf: (name: string) => Promise<readonly T[]>,
 ): Promise<readonly T[]> {
   let failure: ErrorResponse | undefined;
-  for (const candidate of wholeNames(name, system)) {
+  for (const candidate of qualifiedNames(name, system)) {
     try {
       const records = await recordsOf(candidate);
       if (records.length > 0) return records;

@@ -18,7 +18,7 @@ export const verifyRates = {
   total: { perSecond: 50, burst: 100 },
 } as const;
 
-export interface EnrollerParts {
+export interface EnrollerDependencies {
   readonly host: Host;
   readonly source: Pick<TrustSource, "method" | "verify">;
   readonly identity: Pick<Identity, "self" | "removals">;
@@ -31,18 +31,18 @@ export interface EnrollerParts {
 /** Issues certificates to the workloads that a {@linkcode TrustSource} vouches for. */
 export class WorkloadEnroller implements Enroller {
   readonly method: string;
-  readonly #parts: EnrollerParts;
+  readonly #dependencies: EnrollerDependencies;
   readonly #perAddress = new RateLimiter(verifyRates.address);
   readonly #total = new RateLimiter(verifyRates.total);
   readonly #turns = new Turns(verifyRates.total.burst, "workloads are waiting for certificates");
 
-  constructor(parts: EnrollerParts) {
-    this.#parts = parts;
-    this.method = parts.source.method;
+  constructor(dependencies: EnrollerDependencies) {
+    this.#dependencies = dependencies;
+    this.method = dependencies.source.method;
   }
 
   async enrol(request: EnrolRequest, from: string): Promise<IssuedCertificate> {
-    const { host, source, issuer, audit, signal } = this.#parts;
+    const { host, source, issuer, audit, signal } = this.#dependencies;
     const { id, type, publicKey } = request;
     const address = parseHostPort(from).host;
     // Nobody is locked out for failures: behind a proxy, all workloads share one address.
@@ -69,7 +69,7 @@ export class WorkloadEnroller implements Enroller {
   }
 
   #check(request: EnrolRequest, { id, type }: Workload): void {
-    const { identity: { self, removals }, peers } = this.#parts;
+    const { identity: { self, removals }, peers } = this.#dependencies;
     const deny = (message: string, remedy: string) =>
       new MycnetError("permission_denied", message, { remedy });
     if (request.id !== id || request.type !== type) {

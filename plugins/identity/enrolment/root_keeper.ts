@@ -28,7 +28,7 @@ import type { TrustSource } from "./trust_source.ts";
  */
 const renewalShare = 0.4;
 
-export interface RootKeeperParts {
+export interface RootKeeperDependencies {
   readonly host: Host;
   readonly source: Pick<TrustSource, "places" | "root" | "authorities">;
   readonly identity: Pick<Identity, "self" | "credentials">;
@@ -41,17 +41,17 @@ export interface RootKeeperParts {
 
 /** Keeps the root store and the published CA in step with a running cluster. */
 export class RootKeeper {
-  readonly #parts: RootKeeperParts;
+  readonly #dependencies: RootKeeperDependencies;
   /** The store that holds another cluster's CA, if any. */
   #foreign: string | undefined;
   #hadRoot = true;
 
-  constructor(parts: RootKeeperParts) {
-    this.#parts = parts;
+  constructor(dependencies: RootKeeperDependencies) {
+    this.#dependencies = dependencies;
   }
 
   health(): HealthReport {
-    const { source, isRootOffline } = this.#parts;
+    const { source, isRootOffline } = this.#dependencies;
     if (this.#foreign === undefined) {
       if (this.#hadRoot || isRootOffline) return { status: "healthy" };
       const reason = `${source.places.root} has no root CA key, so no node can join once the ` +
@@ -65,7 +65,7 @@ export class RootKeeper {
 
   /** Runs all checks once. @throws errors of the platform or the disk. */
   async check(signal: AbortSignal): Promise<void> {
-    const { host, source, identity, gossipKeys } = this.#parts;
+    const { host, source, identity, gossipKeys } = this.#dependencies;
     const { places } = source;
     const own = identity.credentials!.authorities;
     const published = await source.authorities(signal);
@@ -81,7 +81,7 @@ export class RootKeeper {
       host.log.info("Published the cluster's CA certificate", { place: places.authorities });
     }
     const root = parseRoot(stored.value, places.root, host.wallTime());
-    if (root === undefined && this.#hadRoot && !this.#parts.isRootOffline) {
+    if (root === undefined && this.#hadRoot && !this.#dependencies.isRootOffline) {
       host.log.warn("The root CA key is missing, so sclerotia cannot get an intermediate CA", {
         remedy: `Store ca.key and ca.pem in ${places.root}.`,
       });
@@ -96,7 +96,7 @@ export class RootKeeper {
   }
 
   async #renewIntermediate(root: Root): Promise<void> {
-    const { host, identity: { self, credentials }, files } = this.#parts;
+    const { host, identity: { self, credentials }, files } = this.#dependencies;
     const text = await readTextIfExists(files.intermediate);
     if (text !== undefined) {
       const [present] = parsePem(text, files.intermediate);

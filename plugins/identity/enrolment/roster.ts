@@ -4,7 +4,7 @@ import type { Peers } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { EnrolmentRecord } from "./slots.ts";
 
-export interface RosterParts {
+export interface RosterDependencies {
   readonly host: Host;
   /** This node's id. */
   readonly self: string;
@@ -17,15 +17,15 @@ export interface RosterParts {
 
 /** Lists workloads, and forgets those that the platform says are gone. */
 export class Roster {
-  readonly #parts: RosterParts;
+  readonly #dependencies: RosterDependencies;
 
-  constructor(parts: RosterParts) {
-    this.#parts = parts;
+  constructor(dependencies: RosterDependencies) {
+    this.#dependencies = dependencies;
   }
 
   /** The ids of all known workloads. */
   ids(): readonly string[] {
-    const { memberships, records, isWorkload } = this.#parts;
+    const { memberships, records, isWorkload } = this.#dependencies;
     const members = [...memberships].flatMap((it) => it.members());
     const gossiping = members.filter((it) => isWorkload(it.tags)).map((it) => it.id);
     return [...new Set([...gossiping, ...[...records].flatMap((it) => it.enrolled())])];
@@ -40,14 +40,14 @@ export class Roster {
 
   /** Whether a node has no link to this one, and has failed, left or never been a member. */
   isDown(id: string): boolean {
-    const { self, peers } = this.#parts;
+    const { self, peers } = this.#dependencies;
     const state = this.#member(id)?.state ?? "dead";
     return id !== self && (state === "dead" || state === "left") && peers.link(id) === undefined;
   }
 
   /** Takes a node that is down out of every node's member list, and out of this node's record. */
   async forget(id: string): Promise<void> {
-    const { host, memberships, records } = this.#parts;
+    const { host, memberships, records } = this.#dependencies;
     if (!this.isDown(id)) return;
     for (const record of records) record.forget(id);
     for (const membership of memberships) {
@@ -58,6 +58,6 @@ export class Roster {
   }
 
   #member(id: string): Member | undefined {
-    return [...this.#parts.memberships][0]?.member(id);
+    return [...this.#dependencies.memberships][0]?.member(id);
   }
 }

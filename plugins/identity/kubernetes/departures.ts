@@ -16,7 +16,7 @@ import type { JoinApi, Pod } from "./api.ts";
 /** The most pods that one sweep reads. The others are drawn in later sweeps. */
 export const maxChecked = 100;
 
-export interface DeparturesParts {
+export interface DeparturesDependencies {
   readonly host: Host;
   readonly api: Pick<JoinApi, "get">;
   /** This node's id. */
@@ -32,17 +32,17 @@ interface StatefulSet {
 
 /** Takes departed pods out of the member list, the Raft group and the record of certificates. */
 export class Departures {
-  readonly #parts: DeparturesParts;
+  readonly #dependencies: DeparturesDependencies;
   readonly #log: RareLog;
 
-  constructor(parts: DeparturesParts) {
-    this.#parts = parts;
-    this.#log = new RareLog(parts.host);
+  constructor(dependencies: DeparturesDependencies) {
+    this.#dependencies = dependencies;
+    this.#log = new RareLog(dependencies.host);
   }
 
   /** Runs one sweep. It sends no request while all nodes are up. @throws if a request fails. */
   async sweep(signal: AbortSignal): Promise<void> {
-    const { host, self, roster } = this.#parts;
+    const { host, self, roster } = this.#dependencies;
     const own = ordinalOf(self);
     const isSibling = (id: string) => own !== undefined && ordinalOf(id)?.set === own.set;
     const workers = roster.downWorkers().filter((id) => !isSibling(id))
@@ -56,7 +56,7 @@ export class Departures {
   }
 
   async #sweepSclerotia(ids: readonly string[], signal: AbortSignal): Promise<void> {
-    const { host, api, self, hooks, roster } = this.#parts;
+    const { host, api, self, hooks, roster } = this.#dependencies;
     const set = await api.get<StatefulSet>("statefulsets", ordinalOf(self)!.set, signal);
     if (set === undefined) return; // It may be recreated, to change a field that is immutable.
     const { replicas = 1, ordinals: { start = 0 } = {} } = set.spec;
@@ -75,7 +75,7 @@ export class Departures {
 
   /** The Raft group may name a node that gossip has forgotten, as after a restart of all others. */
   async #raftMembers(signal: AbortSignal): Promise<readonly string[]> {
-    for (const group of this.#parts.groups) {
+    for (const group of this.#dependencies.groups) {
       const status = await group.status({ signal, timeout: 2000 }).catch(() => undefined);
       if (status !== undefined) return [...status.voters, ...status.learners];
     }
@@ -83,10 +83,10 @@ export class Departures {
   }
 
   async #isGone(id: string, signal: AbortSignal): Promise<boolean> {
-    const pod = await this.#parts.api.get<Pod>("pods", id, signal);
+    const pod = await this.#dependencies.api.get<Pod>("pods", id, signal);
     // An evicted pod stays as an object, and never runs again.
     const hasEnded = pod === undefined || ["Failed", "Succeeded"].includes(pod.status?.phase ?? "");
-    return hasEnded && this.#parts.roster.isDown(id);
+    return hasEnded && this.#dependencies.roster.isDown(id);
   }
 }
 

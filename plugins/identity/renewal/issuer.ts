@@ -43,21 +43,21 @@ const maxNames = 32;
 const hostName = /^[A-Za-z0-9*.:_-]{1,253}$/;
 
 /** How long certificates are valid, in ms. */
-export interface Lives {
+export interface CertificateLifetimes {
   /** For sclerotia and rhizomorphs. */
   readonly nodeLife: number;
   /** For hyphae. */
   readonly clientLife: number;
 }
 
-export interface IssuerParts {
+export interface IssuerDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly databases: Databases;
   readonly paths: Pick<NodePaths, "intermediate" | "intermediateKey">;
   /** Where to look for the root CA's key. */
   readonly root: ClusterPaths;
-  readonly lives: () => Lives;
+  readonly lives: () => CertificateLifetimes;
   /** Maximum rows in the database. Default 100,000. */
   readonly maxIssued?: number;
 }
@@ -68,11 +68,11 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     freeMethods(this);
   }
 
-  readonly #parts: IssuerParts;
+  readonly #dependencies: IssuerDependencies;
   #record: OpenedDatabase | undefined;
 
-  constructor(parts: IssuerParts) {
-    this.#parts = parts;
+  constructor(dependencies: IssuerDependencies) {
+    this.#dependencies = dependencies;
   }
 
   async check(): Promise<number> {
@@ -83,7 +83,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
 
   async issue(request: CertificateRequest): Promise<IssuedCertificate> {
     checkRequest(request);
-    const { host, identity, lives } = this.#parts;
+    const { host, identity, lives } = this.#dependencies;
     const { id, type, publicKey, names = [], removals = 0, tags = {} } = request;
     const authority = await this.#authority();
     const { nodeLife, clientLife } = lives();
@@ -115,7 +115,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
 
   /** Whether this node has the root CA's key, which issues intermediate CAs. */
   async hasRoot(): Promise<boolean> {
-    return await readTextIfExists(this.#parts.root.authorityKey) !== undefined;
+    return await readTextIfExists(this.#dependencies.root.authorityKey) !== undefined;
   }
 
   /**
@@ -128,7 +128,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     publicKey: Uint8Array,
     removals = 0,
   ): Promise<string> {
-    const { host, identity, root } = this.#parts;
+    const { host, identity, root } = this.#dependencies;
     const { id, type } = principal;
     const request = { id, type, publicKey, replace: true };
     checkRequest(request);
@@ -197,14 +197,16 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
 
   /** The table is created with its first row, so other clusters' records keep their layout. */
   #hasEnrolled(): boolean {
-    if (this.#record === undefined && !this.#parts.databases.exists("issued.db")) return false;
+    if (this.#record === undefined && !this.#dependencies.databases.exists("issued.db")) {
+      return false;
+    }
     return this.#open().prepare("SELECT 1 FROM sqlite_master WHERE name = 'enrolled'").get() !==
       undefined;
   }
 
   /** Reads the intermediate CA from its files. */
   async #authority(): Promise<SigningAuthority> {
-    const { host, identity, paths } = this.#parts;
+    const { host, identity, paths } = this.#dependencies;
     const { credentials, self } = identity;
     if (credentials === undefined) {
       throw new MycnetError(
@@ -229,7 +231,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
 
   #open(): OpenedDatabase["database"] {
     if (this.#record === undefined) {
-      const opened = this.#parts.databases.open("issued.db");
+      const opened = this.#dependencies.databases.open("issued.db");
       try {
         opened.database.exec(
           "CREATE TABLE IF NOT EXISTS issued (authority TEXT, id TEXT, key TEXT, type TEXT, " +
@@ -252,7 +254,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     authority: string,
     until: number,
   ): void {
-    const { host, identity, maxIssued = 100_000 } = this.#parts;
+    const { host, identity, maxIssued = 100_000 } = this.#dependencies;
     const key = fingerprint(publicKey);
     const now = Math.floor(host.wallTime());
     const { removals } = identity;

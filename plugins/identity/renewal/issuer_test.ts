@@ -14,7 +14,7 @@ import databasesPlugin from "../../stores/databases.ts";
 import { checkChain } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { generatePrivateKey, publicKeyOf } from "../keys.ts";
-import { type IssuerParts, NodeIssuer } from "./issuer.ts";
+import { type IssuerDependencies, NodeIssuer } from "./issuer.ts";
 
 const day = 86_400_000;
 const nodeA = { id: "node-a", type: "sclerotia" } as const;
@@ -29,7 +29,7 @@ const newNode = (over: Partial<CertificateRequest> = {}): CertificateRequest => 
 /** The issuer of node-a, started. */
 async function startIssuer(
   authority: TestAuthority,
-  over: Partial<IssuerParts> = {},
+  over: Partial<IssuerDependencies> = {},
   type: NodeType = nodeA.type,
 ) {
   const { stateDir } = authority;

@@ -105,7 +105,7 @@ export class Renewal {
     this.#host = host;
     this.#subject = subject;
     this.what = subject.what;
-    this.#share = this.#draw();
+    this.#share = this.#randomShare();
   }
 
   /**
@@ -141,7 +141,7 @@ export class Renewal {
       await this.#subject.renew();
       this.#failures = 0;
       this.problem = undefined;
-      this.#share = this.#draw();
+      this.#share = this.#randomShare();
       // Gives the identity plugin time to load the new file.
       return longestWaitMs / 6;
     } catch (error) {
@@ -169,12 +169,12 @@ export class Renewal {
     return this.#waitMs;
   }
 
-  #draw(): number {
+  #randomShare(): number {
     return renewalShare + renewalSpread * this.#host.random();
   }
 }
 
-export interface RenewerParts {
+export interface RenewerDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly issuer: Pick<NodeIssuer, "hasRoot" | "issue" | "issueAuthority">;
@@ -196,16 +196,16 @@ export class Renewer implements AsyncDisposable {
   readonly certificate: Renewal;
   /** The node's intermediate CA. Only full nodes have one. */
   readonly authority: Renewal;
-  readonly #parts: RenewerParts;
+  readonly #dependencies: RenewerDependencies;
   readonly #stop = new DisposableStack();
   #timer: Timer | undefined;
-  #looking: Promise<void> = Promise.resolve();
-  #isLooking = false;
+  #checking: Promise<void> = Promise.resolve();
+  #isChecking = false;
   #ended = false;
 
-  constructor(parts: RenewerParts) {
-    this.#parts = parts;
-    const { host } = parts;
+  constructor(dependencies: RenewerDependencies) {
+    this.#dependencies = dependencies;
+    const { host } = dependencies;
     this.authority = new Renewal(host, {
       what: "the node's intermediate CA",
       span: () => this.#authoritySpan(),
@@ -219,13 +219,13 @@ export class Renewer implements AsyncDisposable {
     // A check in flight may have missed the event, so both handlers wait for it to end.
     this.#stop.use(host.on(linkUp, async ({ peer }) => {
       if (peer.type !== "sclerotia") return;
-      await this.#looking;
+      await this.#checking;
       const failed = [this.authority, this.certificate].filter((it) => it.hurry());
       if (failed.length > 0) this.#schedule(1000 * host.random());
     }));
     // This node's issuer may be among the removed nodes.
     this.#stop.use(host.on(nodesRemoved, async () => {
-      await this.#looking;
+      await this.#checking;
       this.#schedule(1000 * host.random());
     }));
     // Jitter, because a whole cluster starts at once after a power cut.
@@ -236,20 +236,20 @@ export class Renewer implements AsyncDisposable {
     this.#ended = true;
     this.#stop.dispose();
     this.#timer?.[Symbol.dispose]();
-    await this.#looking;
+    await this.#checking;
   }
 
   #schedule(waitMs: number): void {
-    if (this.#ended || this.#isLooking) return;
+    if (this.#ended || this.#isChecking) return;
     this.#timer?.[Symbol.dispose]();
-    this.#timer = this.#parts.host.after(waitMs, () => this.#looking = this.#look());
+    this.#timer = this.#dependencies.host.after(waitMs, () => this.#checking = this.#check());
   }
 
-  async #look(): Promise<void> {
-    this.#isLooking = true;
+  async #check(): Promise<void> {
+    this.#isChecking = true;
     const first = await this.authority.look();
     const second = this.#ended ? first : await this.certificate.look();
-    this.#isLooking = false;
+    this.#isChecking = false;
     this.#schedule(Math.max(1000, Math.min(longestWaitMs, first, second)));
   }
 
@@ -258,7 +258,7 @@ export class Renewer implements AsyncDisposable {
    * is managed externally.
    */
   async #certificateSpan(): Promise<Span | undefined> {
-    const { identity, stateDir, config } = this.#parts;
+    const { identity, stateDir, config } = this.#dependencies;
     const { credentials, self } = identity;
     const path = nodePaths(stateDir, self.id).certificate;
     if (!config.renew || credentials === undefined) return undefined;
@@ -275,7 +275,7 @@ export class Renewer implements AsyncDisposable {
   }
 
   async #renewCertificate(): Promise<void> {
-    const { host, identity, stateDir, config } = this.#parts;
+    const { host, identity, stateDir, config } = this.#dependencies;
     const { self } = identity;
     if (self.type === "sclerotia") {
       try {
@@ -304,7 +304,7 @@ export class Renewer implements AsyncDisposable {
   }
 
   async #authoritySpan(): Promise<Span | undefined> {
-    const { identity, stateDir, config } = this.#parts;
+    const { identity, stateDir, config } = this.#dependencies;
     if (!config.renew || identity.self.type !== "sclerotia") return undefined;
     // An intermediate CA is useless if the node trusts other roots than those in the state folder.
     const roots = await readTextIfExists(clusterPaths(stateDir).authority);
@@ -319,7 +319,7 @@ export class Renewer implements AsyncDisposable {
   }
 
   async #renewAuthority(): Promise<void> {
-    const { host, identity, issuer, stateDir } = this.#parts;
+    const { host, identity, issuer, stateDir } = this.#dependencies;
     const { self } = identity;
     const paths = nodePaths(stateDir, self.id);
     let privateKey = await readSecret(paths.intermediateKey);
@@ -352,7 +352,7 @@ export class Renewer implements AsyncDisposable {
     wanted: { readonly authority?: Uint8Array },
     accept: (certificate: string, from: string) => Promise<void>,
   ): Promise<void> {
-    const { host, identity, messenger } = this.#parts;
+    const { host, identity, messenger } = this.#dependencies;
     const body = encode({ purpose, ...wanted });
     const { signature, chain } = identity.sign(body);
     const bytes = encode([body, signature, chain]);
@@ -375,7 +375,7 @@ export class Renewer implements AsyncDisposable {
 
   /** The full nodes to ask: linked ones first, otherwise in random order to spread the load. */
   #fullNodes(): readonly string[] {
-    const { host, peers } = this.#parts;
+    const { host, peers } = this.#dependencies;
     return peers.list()
       .filter(({ type, state }) => type === "sclerotia" && state !== "left" && state !== "dead")
       .map(({ id, links }) => ({ id, order: host.random() - (links.length > 0 ? 1 : 0) }))
@@ -392,7 +392,7 @@ export class Renewer implements AsyncDisposable {
 export async function answerRenewal(
   bytes: Uint8Array,
   { from }: Pick<MessageContext, "from">,
-  { identity, issuer }: Pick<RenewerParts, "identity" | "issuer">,
+  { identity, issuer }: Pick<RenewerDependencies, "identity" | "issuer">,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const request = parse(requestSchema, bytes);
   const [body, signature, chain] = request;

@@ -16,7 +16,7 @@ import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 
 /** The environment shared by all machines of a node. */
-export interface Site {
+export interface VmEnvironment {
   readonly host: Host;
   readonly linux: Linux;
   /** The base of relative paths. */
@@ -99,12 +99,12 @@ export function checked<T>(schema: z.ZodType<T>, value: unknown): T {
 }
 
 /** Chooses the hardware of a new machine. */
-export async function design(
-  site: Site,
+export async function chooseHardware(
+  environment: VmEnvironment,
   options: z.output<typeof optionsSchema>,
   imageBytes: number,
 ): Promise<Hardware> {
-  const { host, linux, config } = site;
+  const { host, linux, config } = environment;
   const { kernel, initrd, bridge } = options;
   // Without these CPU flags, /dev/kvm may exist but cannot boot an ordinary kernel.
   const hasKvm = /\b(vmx|svm)\b/.test(linux.proc("cpuinfo")) && linux.mayOpen("/dev/kvm");
@@ -113,33 +113,33 @@ export async function design(
     ...options,
     id: host.id().slice(0, 10),
     diskBytes: Math.ceil(imageBytes / pageBytes) * pageBytes,
-    kernel: kernel && { path: kernel, sha256: await digest(site, "kernel", kernel) },
-    initrd: initrd && { path: initrd, sha256: await digest(site, "initrd", initrd) },
+    kernel: kernel && { path: kernel, sha256: await digest(environment, "kernel", kernel) },
+    initrd: initrd && { path: initrd, sha256: await digest(environment, "initrd", initrd) },
     network: bridge !== undefined && mayMakeTaps(linux) ? "tap" : "user",
     accelerator,
-    platform: await platformOf(site, accelerator),
+    platform: await platformOf(environment, accelerator),
   });
 }
 
 /** @throws if this node cannot take over a machine with this hardware. */
-export async function checkFits(site: Site, hardware: Hardware): Promise<void> {
+export async function checkFits(environment: VmEnvironment, hardware: Hardware): Promise<void> {
   const unfit = (why: string) => new MycnetError("unavailable", `"${hardware.name}" ${why}`);
-  const platform = await platformOf(site, hardware.accelerator);
+  const platform = await platformOf(environment, hardware.accelerator);
   if (platform !== hardware.platform) {
     throw unfit(`requires ${hardware.platform}, but this node has ${platform}`);
   }
-  if (hardware.network === "tap" && !mayMakeTaps(site.linux)) {
+  if (hardware.network === "tap" && !mayMakeTaps(environment.linux)) {
     throw unfit("needs a tap device, which requires CAP_NET_ADMIN and /dev/net/tun");
   }
   for (const field of ["kernel", "initrd"] as const) {
     const file = hardware[field];
-    if (file === undefined || await digest(site, field, file.path) === file.sha256) continue;
+    if (file === undefined || await digest(environment, field, file.path) === file.sha256) continue;
     throw unfit(`was started with a different ${file.path}: copy the file from its primary`);
   }
 }
 
 /** Warnings about a machine's hardware, for its status. */
-export function notesOf({ network, bridge, publish, accelerator }: Hardware): string[] {
+export function warningsOf({ network, bridge, publish, accelerator }: Hardware): string[] {
   return [
     network === "user" && bridge !== undefined &&
     `Not attached to ${bridge}: a tap device requires CAP_NET_ADMIN and access to /dev/net/tun.`,
@@ -153,8 +153,12 @@ export function notesOf({ network, bridge, publish, accelerator }: Hardware): st
 }
 
 /** Runs one of QEMU's programs and returns its standard output. */
-export async function tool(site: Site, program: string, ...args: string[]): Promise<string> {
-  const { baseDir: cwd, signal } = site;
+export async function tool(
+  environment: VmEnvironment,
+  program: string,
+  ...args: string[]
+): Promise<string> {
+  const { baseDir: cwd, signal } = environment;
   let output: Deno.CommandOutput;
   try {
     output = await new Deno.Command(program, { args, cwd, signal }).output();
@@ -168,13 +172,18 @@ export async function tool(site: Site, program: string, ...args: string[]): Prom
 }
 
 /** Describes the QEMU version and CPU model, which must match between primary and backup. */
-async function platformOf(site: Site, accelerator: Hardware["accelerator"]): Promise<string> {
-  const qemu = `QEMU ${/\d+\.\d+/.exec(await tool(site, site.config.qemu, "-version"))?.[0]}`;
+async function platformOf(
+  environment: VmEnvironment,
+  accelerator: Hardware["accelerator"],
+): Promise<string> {
+  const qemu = `QEMU ${
+    /\d+\.\d+/.exec(await tool(environment, environment.config.qemu, "-version"))?.[0]
+  }`;
   if (accelerator === "tcg") return qemu;
-  return `${qemu} on ${/^model name\s*: (.*)/m.exec(site.linux.proc("cpuinfo"))?.[1]}`;
+  return `${qemu} on ${/^model name\s*: (.*)/m.exec(environment.linux.proc("cpuinfo"))?.[1]}`;
 }
 
-async function digest({ baseDir }: Site, field: string, named: string): Promise<string> {
+async function digest({ baseDir }: VmEnvironment, field: string, named: string): Promise<string> {
   const path = resolve(baseDir, named);
   const hash = createHash("sha256");
   try {

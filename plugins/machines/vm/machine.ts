@@ -19,7 +19,7 @@ import type { ConsoleOutput, GuestStatus } from "../../../core/contracts/vm.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
 import { orAborted, within } from "../../../core/kit/within.ts";
-import { type Hardware, notesOf, type Site } from "./hardware.ts";
+import { type Hardware, type VmEnvironment, warningsOf } from "./hardware.ts";
 import type { Image } from "./image.ts";
 import { GuestMemory } from "./memory.ts";
 import { Qemu } from "./qemu.ts";
@@ -51,7 +51,7 @@ const nothing = { devices: new Uint8Array(), frames: new Uint8Array() };
 /** One node's replica of a virtual machine (Cully et al., "Remus", NSDI 2008). */
 export class Machine implements Replica {
   readonly hardware: Hardware;
-  readonly #site: Site;
+  readonly #environment: VmEnvironment;
   readonly #closing = new AbortController();
   readonly #halted = Promise.withResolvers<void>();
   #memory!: GuestMemory;
@@ -73,24 +73,24 @@ export class Machine implements Replica {
    * receives.
    */
   static async prepare(
-    site: Site,
+    environment: VmEnvironment,
     hardware: Hardware,
     role: "boot" | "standby",
     image?: Image,
   ): Promise<Machine> {
-    const machine = new Machine(site, hardware);
+    const machine = new Machine(environment, hardware);
     await using undo = new AsyncDisposableStack();
     machine.#memory = undo.use(
-      await GuestMemory.create(site, hardware, () => machine.isBacked, image),
+      await GuestMemory.create(environment, hardware, () => machine.isBacked, image),
     );
-    machine.#qemu = undo.use(await Qemu.launch(site, hardware, machine.#memory, role));
-    site.signal.throwIfAborted();
+    machine.#qemu = undo.use(await Qemu.launch(environment, hardware, machine.#memory, role));
+    environment.signal.throwIfAborted();
     undo.move();
     return machine;
   }
 
-  private constructor(site: Site, hardware: Hardware) {
-    this.#site = site;
+  private constructor(environment: VmEnvironment, hardware: Hardware) {
+    this.#environment = environment;
     this.hardware = hardware;
   }
 
@@ -133,7 +133,9 @@ export class Machine implements Replica {
         new MycnetError("unavailable", "another node has already taken over"),
       );
     });
-    if (this.#last.devices.length > 0) await this.#site.host.sleep(headStartMs, this.closing);
+    if (this.#last.devices.length > 0) {
+      await this.#environment.host.sleep(headStartMs, this.closing);
+    }
   }
 
   status(): GuestStatus {
@@ -149,7 +151,7 @@ export class Machine implements Replica {
       unwatched &&
       "Each checkpoint compares all guest memory, which is slow. Dirty page tracking " +
         `requires Linux 6.7, ptrace and userfaultfd (${unwatched}).`,
-      ...notesOf(this.hardware),
+      ...warningsOf(this.hardware),
     ];
     return {
       state: state === "reset" ? "running" : state,
@@ -176,7 +178,7 @@ export class Machine implements Replica {
   async shutDown(): Promise<void> {
     if (!this.#qemu.gone.aborted) await this.#qemu.pressPowerButton();
     const what = "the guest to the power button (--force skips the graceful shutdown)";
-    const limit = { host: this.#site.host, ms: shutdownMs, what, signal: this.closing };
+    const limit = { host: this.#environment.host, ms: shutdownMs, what, signal: this.closing };
     await within(limit, (signal) => orAborted(this.#halted.promise, signal));
   }
 
@@ -194,7 +196,7 @@ export class Machine implements Replica {
   }
 
   async #lead(primary: Primary, signal: AbortSignal): Promise<void> {
-    const { host } = this.#site;
+    const { host } = this.#environment;
     try {
       while (this.#last.state === "running" || this.#last.state === "reset") {
         await this.#begin();
@@ -224,28 +226,28 @@ export class Machine implements Replica {
     if (this.#last.state === "reset") {
       // Reboot in a new process, because a former standby has no firmware to start from.
       await this.#qemu[Symbol.asyncDispose]();
-      this.#qemu = await Qemu.launch(this.#site, this.hardware, this.#memory, "boot");
+      this.#qemu = await Qemu.launch(this.#environment, this.hardware, this.#memory, "boot");
       this.#memory.activate();
       this.#last = { ...this.#last, ...nothing, state: "running" };
       this.#log("info", "Guest rebooting.");
     }
     const { devices, frames } = this.#last;
-    const beganAt = this.#site.host.now();
+    const beganAt = this.#environment.host.now();
     this.#qemu.plugIn();
     await (devices.length > 0 ? this.#qemu.restore(devices) : this.#qemu.resume());
     await this.#qemu.release(frames);
-    const afterMs = Math.round(this.#site.host.now() - beganAt);
+    const afterMs = Math.round(this.#environment.host.now() - beganAt);
     this.#log("info", "Guest running on this node.", { epoch: this.#primary!.epoch, afterMs });
     if (this.hardware.network === "user") await this.#publish(this.hardware.publish);
   }
 
   /** Takes checkpoints until the guest halts. */
   async #run(primary: Primary, deposed: AbortSignal): Promise<void> {
-    const { host } = this.#site;
+    const { host } = this.#environment;
     const { interval } = this.hardware;
     const [qemu, memory] = [this.#qemu, this.#memory];
     const signal = AbortSignal.any([deposed, qemu.gone]);
-    using _pulse = qemu.feelPulse(memory);
+    using _polling = qemu.pollProcess(memory);
     let resumedAt = host.now();
     for (let runMs = firstIntervalMs; this.#last.state === "running"; runMs *= 1.5) {
       runMs = Math.min(runMs, interval);
@@ -276,7 +278,7 @@ export class Machine implements Replica {
 
   /** Keeps the guest paused while it writes faster than a backup can be filled. */
   async #room(primary: Primary, signal: AbortSignal): Promise<void> {
-    while (primary.full) await this.#site.host.sleep(firstIntervalMs, signal);
+    while (primary.full) await this.#environment.host.sleep(firstIntervalMs, signal);
   }
 
   /**
@@ -296,7 +298,7 @@ export class Machine implements Replica {
     });
     while (primary.backup !== undefined) {
       await this.#handOver(primary, signal);
-      await this.#site.host.sleep(restMs, signal);
+      await this.#environment.host.sleep(restMs, signal);
     }
     await explained;
     this.#last = { ...this.#last, state: "failed" };
@@ -313,6 +315,6 @@ export class Machine implements Replica {
   }
 
   #log(level: "info" | "error", message: string, fields: object = {}): void {
-    this.#site.host.log[level](message, { name: this.hardware.name, ...fields });
+    this.#environment.host.log[level](message, { name: this.hardware.name, ...fields });
   }
 }

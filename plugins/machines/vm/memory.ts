@@ -12,7 +12,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { changedPages } from "../../shared/written_pages.ts";
 import { consoleBytes, ConsoleRing } from "./console.ts";
 import type { Disk } from "./disk.ts";
-import { type Hardware, type Site, tool } from "./hardware.ts";
+import { type Hardware, tool, type VmEnvironment } from "./hardware.ts";
 import type { Image } from "./image.ts";
 import type { Descriptor } from "./linux.ts";
 import { type Watch, watchChild } from "./watch.ts";
@@ -34,7 +34,7 @@ export class GuestMemory implements AsyncDisposable {
   readonly ramFile: Descriptor;
   readonly console: ConsoleRing;
   readonly disk: Disk;
-  readonly #site: Site;
+  readonly #environment: VmEnvironment;
   readonly #hardware: Hardware;
   readonly #owned: DisposableStack;
   readonly #ram: Uint8Array;
@@ -51,28 +51,29 @@ export class GuestMemory implements AsyncDisposable {
    * @throws `overloaded` if memory or disk space is insufficient.
    */
   static async create(
-    site: Site,
+    environment: VmEnvironment,
     hardware: Hardware,
     isBacked: () => boolean,
     image?: Image,
   ): Promise<GuestMemory> {
     const { memory, diskBytes } = hardware;
-    const freeBytes = 1024 * Number(/^MemAvailable:\s*(\d+)/m.exec(site.linux.proc("meminfo"))![1]);
+    const freeBytes = 1024 *
+      Number(/^MemAvailable:\s*(\d+)/m.exec(environment.linux.proc("meminfo"))![1]);
     if (memory > freeBytes) throw noRoom("memory", memory, `${mebibytes(freeBytes)} are free`);
-    if (diskBytes === 0) return new GuestMemory(site, hardware, isBacked, undefined);
-    await Deno.mkdir(site.folder, { recursive: true, mode: 0o700 });
+    if (diskBytes === 0) return new GuestMemory(environment, hardware, isBacked, undefined);
+    await Deno.mkdir(environment.folder, { recursive: true, mode: 0o700 });
     // Remove the stale disk from when this node was primary, to make room for the current one.
-    await Deno.remove(diskPathOf(site, hardware)).catch(() => {});
+    await Deno.remove(diskPathOf(environment, hardware)).catch(() => {});
     // Check first: a failed attempt would fill the file system that also holds the node's state.
-    const room = Math.max(0, site.linux.freeBytes(site.folder) - reserveBytes);
+    const room = Math.max(0, environment.linux.freeBytes(environment.folder) - reserveBytes);
     if (diskBytes > room) {
-      throw noRoom("image", diskBytes, `${site.folder} can spare ${mebibytes(room)}`);
+      throw noRoom("image", diskBytes, `${environment.folder} can spare ${mebibytes(room)}`);
     }
-    const path = await Deno.makeTempFile({ dir: site.folder, suffix: spareSuffix });
+    const path = await Deno.makeTempFile({ dir: environment.folder, suffix: spareSuffix });
     try {
       if (image !== undefined) {
         await tool(
-          site,
+          environment,
           "qemu-img",
           "convert",
           "-f",
@@ -83,16 +84,23 @@ export class GuestMemory implements AsyncDisposable {
           path,
         );
       }
-      return new GuestMemory(site, hardware, isBacked, path);
+      return new GuestMemory(environment, hardware, isBacked, path);
     } catch (error) {
       await Deno.remove(path);
       const isFull = ["ENOSPC", "EFBIG", "EDQUOT"].includes(codeOf(error) ?? "");
-      throw isFull ? noRoom("image", diskBytes, `${site.folder} has too little free space`) : error;
+      throw isFull
+        ? noRoom("image", diskBytes, `${environment.folder} has too little free space`)
+        : error;
     }
   }
 
-  private constructor(site: Site, hardware: Hardware, isBacked: () => boolean, diskPath?: string) {
-    const { linux } = this.#site = site;
+  private constructor(
+    environment: VmEnvironment,
+    hardware: Hardware,
+    isBacked: () => boolean,
+    diskPath?: string,
+  ) {
+    const { linux } = this.#environment = environment;
     const { memory, diskBytes } = this.#hardware = hardware;
     using owned = new DisposableStack();
     this.diskPath = diskPath;
@@ -136,8 +144,8 @@ export class GuestMemory implements AsyncDisposable {
     this.#written = undefined;
     if (this.unwatched !== undefined) return;
     try {
-      if (!this.#site.config.ptrace) throw new Error("vm.ptrace is false");
-      this.#written = await watchChild(this.#site, pid, ramName, this.#ram.length);
+      if (!this.#environment.config.ptrace) throw new Error("vm.ptrace is false");
+      this.#written = await watchChild(this.#environment, pid, ramName, this.#ram.length);
     } catch (error) {
       this.unwatched = textOf(error);
     }
@@ -146,7 +154,7 @@ export class GuestMemory implements AsyncDisposable {
   /** Prepares for a guest to run. Without dirty page tracking, creates the copy to compare with. */
   activate(): void {
     if (this.unwatched === undefined || this.bytes.buffer !== this.#ram.buffer) return;
-    const { linux } = this.#site;
+    const { linux } = this.#environment;
     using copy = linux.memoryFile("copy", this.#ram.length);
     this.bytes = this.#owned.use(linux.map([[copy, this.#ram.length], ...this.#rest])).bytes;
     this.bytes.set(this.#ram);
@@ -170,7 +178,7 @@ export class GuestMemory implements AsyncDisposable {
   /** Gives the disk file its permanent name, so that it outlives this object. */
   async keepDisk(): Promise<void> {
     if (this.diskPath === undefined) return;
-    const path = diskPathOf(this.#site, this.#hardware);
+    const path = diskPathOf(this.#environment, this.#hardware);
     this.#keepsDisk = true;
     await Deno.rename(this.diskPath, path);
     this.diskPath = path;
@@ -192,7 +200,8 @@ export class GuestMemory implements AsyncDisposable {
   }
 }
 
-const diskPathOf = ({ folder }: Site, { name, id }: Hardware) => join(folder, `${name}-${id}.raw`);
+const diskPathOf = ({ folder }: VmEnvironment, { name, id }: Hardware) =>
+  join(folder, `${name}-${id}.raw`);
 const mebibytes = (bytes: number) => `${Math.round(bytes / 2 ** 20)} MiB`;
 
 function noRoom(field: string, bytes: number, there: string): MycnetError {

@@ -16,7 +16,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { orAborted } from "../../../core/kit/within.ts";
 import { serveDisk } from "./disk.ts";
-import type { Hardware, Site } from "./hardware.ts";
+import type { Hardware, VmEnvironment } from "./hardware.ts";
 import type { Descriptor } from "./linux.ts";
 import type { GuestMemory } from "./memory.ts";
 import { Monitor, type MonitorEvent } from "./monitor.ts";
@@ -25,7 +25,7 @@ import { bringUp, joinBridge } from "./tap.ts";
 
 /** How long QEMU may take to respond before it is killed. */
 const patienceSeconds = 20;
-const pulseMs = 10;
+const pollIntervalMs = 10;
 /** Maximum frame bytes buffered per checkpoint. Further frames are dropped, as by a full switch. */
 const maxHeldBytes = 4 * 2 ** 20;
 /** A guest that has written this much since a checkpoint is paused until the next. */
@@ -43,7 +43,7 @@ export function socketsPrefix(folder: string): string {
 }
 
 /** A paused guest's device state, and its output since the previous pause. */
-export interface Still {
+export interface PauseSnapshot {
   readonly devices: Uint8Array;
   readonly serial: Uint8Array;
   /** Length-prefixed frames, in the filter's format. */
@@ -58,7 +58,7 @@ export class Qemu implements AsyncDisposable {
   pauseMs = 0;
   /** True while the guest is paused before its checkpoint because it wrote too much. */
   isHeldBack = false;
-  readonly #site: Site;
+  readonly #environment: VmEnvironment;
   readonly #hardware: Hardware;
   readonly #owned = new AsyncDisposableStack();
   readonly #gone = new AbortController();
@@ -73,19 +73,19 @@ export class Qemu implements AsyncDisposable {
   #frames: Uint8Array[] = [];
   #heldBytes = 0;
   #stoppedAt = 0;
-  #complaints = "";
+  #stderr = "";
   #disposed: Promise<void> | undefined;
 
   /**
    * Starts a paused QEMU. Call {@linkcode resume} to boot it, or {@linkcode restore} on a standby.
    */
   static async launch(
-    site: Site,
+    environment: VmEnvironment,
     hardware: Hardware,
     memory: GuestMemory,
     role: "boot" | "standby",
   ): Promise<Qemu> {
-    const qemu = new Qemu(site, hardware);
+    const qemu = new Qemu(environment, hardware);
     try {
       await qemu.#start(memory, role);
       await memory.watch(qemu.pid);
@@ -98,12 +98,12 @@ export class Qemu implements AsyncDisposable {
     }
   }
 
-  private constructor(site: Site, hardware: Hardware) {
-    this.#site = site;
+  private constructor(environment: VmEnvironment, hardware: Hardware) {
+    this.#environment = environment;
     this.#hardware = hardware;
-    this.#serial = this.#owned.use(site.linux.memoryFile("serial"));
-    this.#devices = this.#owned.use(site.linux.memoryFile("devices"));
-    this.#tap = `myc${site.host.id().slice(0, 10)}`;
+    this.#serial = this.#owned.use(environment.linux.memoryFile("serial"));
+    this.#devices = this.#owned.use(environment.linux.memoryFile("devices"));
+    this.#tap = `myc${environment.host.id().slice(0, 10)}`;
   }
 
   get pid(): number {
@@ -118,7 +118,7 @@ export class Qemu implements AsyncDisposable {
   /** Resumes a standby from saved device state. The guest then announces itself to the network. */
   async restore(devices: Uint8Array): Promise<void> {
     const written = this.#incoming.write(devices, emptyDescription);
-    await this.#timely(Promise.all([written, this.#resumed.promise]));
+    await this.#withTimeout(Promise.all([written, this.#resumed.promise]));
   }
 
   /**
@@ -129,9 +129,9 @@ export class Qemu implements AsyncDisposable {
    * - To pause a guest that writes faster than its backup receives. Otherwise each checkpoint would
    *   be larger than the last, until both nodes held the whole disk in memory.
    */
-  feelPulse(memory: GuestMemory): Disposable {
-    const { host, linux } = this.#site;
-    return host.every(pulseMs, () => {
+  pollProcess(memory: GuestMemory): Disposable {
+    const { host, linux } = this.#environment;
+    return host.every(pollIntervalMs, () => {
       if (linux.isDying(this.pid)) this.kill(new Error("QEMU exited"));
       if (this.gone.aborted || this.isHeldBack) return;
       this.isHeldBack = memory.otherBytes > maxDiskBytes ||
@@ -142,7 +142,7 @@ export class Qemu implements AsyncDisposable {
 
   /** Brings up the tap device, if there is one. */
   plugIn(): void {
-    if (this.#hardware.network === "tap") bringUp(this.#site.linux, this.#tap);
+    if (this.#hardware.network === "tap") bringUp(this.#environment.linux, this.#tap);
   }
 
   /** Forwards a host port on the user network. Returns false if the port is in use. */
@@ -153,9 +153,9 @@ export class Qemu implements AsyncDisposable {
   }
 
   /** Stops the guest. */
-  async pause(): Promise<Still> {
-    const { linux } = this.#site;
-    await this.#timely(Promise.all([
+  async pause(): Promise<PauseSnapshot> {
+    const { linux } = this.#environment;
+    await this.#withTimeout(Promise.all([
       this.#monitor.ask("stop"),
       this.#monitor.ask("xen-save-devices-state", { filename: this.#devices.path, live: false }),
     ]));
@@ -179,7 +179,7 @@ export class Qemu implements AsyncDisposable {
 
   /** Sends buffered frames to the network. */
   async release(frames: Uint8Array): Promise<void> {
-    if (frames.length > 0) await this.#timely(this.#network.write(frames));
+    if (frames.length > 0) await this.#withTimeout(this.#network.write(frames));
   }
 
   /** Asks the guest to shut down. */
@@ -201,7 +201,7 @@ export class Qemu implements AsyncDisposable {
   /** Kills the process, and describes the error together with QEMU's last stderr output. */
   async explain(error: unknown): Promise<string> {
     await this[Symbol.asyncDispose]();
-    return [textOf(error), this.#complaints.trim()].filter((it) => it !== "").join(": ");
+    return [textOf(error), this.#stderr.trim()].filter((it) => it !== "").join(": ");
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -210,11 +210,11 @@ export class Qemu implements AsyncDisposable {
   }
 
   async #start(memory: GuestMemory, role: "boot" | "standby"): Promise<void> {
-    const { host, linux } = this.#site;
+    const { host, linux } = this.#environment;
     const { diskBytes, network, bridge } = this.#hardware;
     // The sockets have names only until QEMU has connected.
     await using meanwhile = new AsyncDisposableStack();
-    const folder = await Deno.makeTempDir({ prefix: socketsPrefix(this.#site.folder) });
+    const folder = await Deno.makeTempDir({ prefix: socketsPrefix(this.#environment.folder) });
     meanwhile.defer(() => Deno.remove(folder, { recursive: true }));
     const serve = (name: string, by: (pipe: Pipe) => Promise<unknown>) =>
       meanwhile.use(Deno.listen({ transport: "unix", path: `${folder}/${name}` })).accept()
@@ -223,7 +223,7 @@ export class Qemu implements AsyncDisposable {
     const connected = Promise.all([
       serve(
         "monitor",
-        (pipe) => (this.#monitor = new Monitor(pipe)).listen((it) => this.#heard(it)),
+        (pipe) => (this.#monitor = new Monitor(pipe)).listen((it) => this.#handleEvent(it)),
       ),
       serve("held", (pipe) => this.#holdFrames(pipe)),
       serve("released", (pipe) => Promise.resolve(this.#network = pipe)),
@@ -233,7 +233,7 @@ export class Qemu implements AsyncDisposable {
       ...this.#options(folder, memory.ramFile.path),
       ...role === "boot" ? ["-S"] : ["-incoming", "defer"],
     ]);
-    await this.#timely(connected);
+    await this.#withTimeout(connected);
     // With "oob", QEMU reads the next command while it executes one, which shortens each pause.
     await this.#ask("qmp_capabilities", { enable: ["oob"] });
     if (network === "tap") joinBridge(linux, this.#tap, bridge!, host.randomBytes(5));
@@ -284,7 +284,7 @@ export class Qemu implements AsyncDisposable {
   }
 
   #spawn(options: readonly string[]): void {
-    const { baseDir, config } = this.#site;
+    const { baseDir, config } = this.#environment;
     const child = this.#child = new Deno.Command("setpriv", {
       args: ["--pdeathsig", "KILL", "--", config.qemu, ...options],
       cwd: baseDir,
@@ -294,7 +294,7 @@ export class Qemu implements AsyncDisposable {
     }).spawn();
     const ended = (async () => {
       for await (const text of child.stderr.pipeThrough(new TextDecoderStream())) {
-        this.#complaints = (this.#complaints + text).slice(-1000);
+        this.#stderr = (this.#stderr + text).slice(-1000);
       }
       await child.status;
       this.kill(new Error("QEMU exited"));
@@ -302,7 +302,7 @@ export class Qemu implements AsyncDisposable {
     this.#owned.defer(() => ended);
   }
 
-  #heard({ event, data, timestamp }: MonitorEvent): void {
+  #handleEvent({ event, data, timestamp }: MonitorEvent): void {
     const at = timestamp.seconds * 1000 + timestamp.microseconds / 1000;
     if (event === "STOP") this.#stoppedAt = at;
     else if (event === "RESUME") {
@@ -327,14 +327,14 @@ export class Qemu implements AsyncDisposable {
   }
 
   #ask(command: string, args?: object): Promise<unknown> {
-    return this.#timely(this.#monitor.ask(command, args));
+    return this.#withTimeout(this.#monitor.ask(command, args));
   }
 
-  async #timely<T>(work: Promise<T>): Promise<T> {
+  async #withTimeout<T>(work: Promise<T>): Promise<T> {
     // Count ticks instead of elapsed time, so that a pause of this process does not count against
     // QEMU.
     let seconds = 0;
-    using _beat = this.#site.host.every(1000, () => {
+    using _beat = this.#environment.host.every(1000, () => {
       if (++seconds >= patienceSeconds) {
         this.kill(new Error(`QEMU did not respond for ${seconds} s`));
       }

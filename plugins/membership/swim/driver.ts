@@ -22,7 +22,7 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 import type { GossipPort } from "./failover_port.ts";
 import type { Layer } from "./layer.ts";
 
-export interface DriverParts {
+export interface DriverDependencies {
   readonly host: Host;
   readonly port: GossipPort;
   /** How often the lag is measured, in ms. */
@@ -59,7 +59,7 @@ export class GossipDriver implements Disposable {
   #lagRoundsLeft = lagMeterRounds;
   #ended = false;
 
-  constructor({ host, port, lagEveryMs }: DriverParts) {
+  constructor({ host, port, lagEveryMs }: DriverDependencies) {
     this.#host = host;
     this.#port = port;
     this.#lagEveryMs = lagEveryMs;
@@ -191,7 +191,7 @@ export class GossipDriver implements Disposable {
  */
 const maxAccepted = 64;
 
-export interface StreamParts {
+export interface StreamDependencies {
   readonly host: Host;
   readonly port: Pick<Port, "dial">;
   /**
@@ -202,16 +202,16 @@ export interface StreamParts {
 
 /** Drives the streams of one machine. */
 export class StreamDriver implements Disposable {
-  readonly #parts: StreamParts;
+  readonly #dependencies: StreamDependencies;
   readonly #running = new Set<RunningStream>();
   readonly #newcomers: PendingHandshakes;
   readonly #shortage: Disposable;
   #ended = false;
 
-  constructor(parts: StreamParts) {
-    this.#parts = parts;
-    const newcomers = this.#newcomers = new PendingHandshakes(parts.host, () => maxAccepted);
-    this.#shortage = parts.host.on(
+  constructor(dependencies: StreamDependencies) {
+    this.#dependencies = dependencies;
+    const newcomers = this.#newcomers = new PendingHandshakes(dependencies.host, () => maxAccepted);
+    this.#shortage = dependencies.host.on(
       resourcesExhausted,
       () => newcomers.evictTo(newcomers.size >> 1),
     );
@@ -245,7 +245,7 @@ export class StreamDriver implements Disposable {
   }
 
   #start(stream: SwimStream, gone: () => void): RunningStream {
-    const running = new RunningStream(this.#parts, stream, () => {
+    const running = new RunningStream(this.#dependencies, stream, () => {
       this.#running.delete(running);
       gone();
     });
@@ -256,7 +256,7 @@ export class StreamDriver implements Disposable {
 
 class RunningStream {
   receivedBytes = 0;
-  readonly #parts: StreamParts;
+  readonly #dependencies: StreamDependencies;
   readonly #stream: SwimStream;
   readonly #gone: () => void;
   readonly #dialling = new AbortController();
@@ -265,17 +265,17 @@ class RunningStream {
   #writing = false;
   #over = false;
 
-  constructor(parts: StreamParts, stream: SwimStream, gone: () => void) {
-    this.#parts = parts;
+  constructor(dependencies: StreamDependencies, stream: SwimStream, gone: () => void) {
+    this.#dependencies = dependencies;
     this.#stream = stream;
     this.#gone = gone;
-    const { host } = parts;
+    const { host } = dependencies;
     const leftMs = Math.max(0, stream.deadlineMs - host.now());
     this.#timer = host.after(leftMs, () => this.fail("timed out"));
   }
 
   async dial(): Promise<void> {
-    const { host, port } = this.#parts;
+    const { host, port } = this.#dependencies;
     const { to, deadlineMs } = this.#stream;
     try {
       const connection = await port.dial(to, {
@@ -348,6 +348,6 @@ class RunningStream {
 
   /** Ends the stream if the machine throws. */
   #enter(run: (nowMs: number) => void): void {
-    if (!this.#parts.enter(run)) this.end();
+    if (!this.#dependencies.enter(run)) this.end();
   }
 }

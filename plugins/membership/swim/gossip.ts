@@ -31,10 +31,16 @@ import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
 import { type KeySource, parseKey } from "./keys.ts";
 import { endpointOf, type Layer, type LayerHandler, type LayerMember } from "./layer.ts";
-import { followCoalesced, type MemberHints, PhiBoard, repliesOf, shownMember } from "./members.ts";
+import {
+  followCoalesced,
+  type MemberHints,
+  PhiDetectors,
+  repliesOf,
+  shownMember,
+} from "./members.ts";
 import type { GossipMemory } from "./memory.ts";
 import { Reclaimer } from "./reclaim.ts";
-import { generationOf, type Spoken, succeeds, type Tags } from "./tags.ts";
+import { generationOf, supersedes, type TagAnnouncement, type Tags } from "./tags.ts";
 
 /** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
 const longPauseProbes = 4;
@@ -45,7 +51,7 @@ type TagChanges = Readonly<Record<string, string | undefined>>;
 /** Maximum addresses in one `join` call. */
 const maxJoined = 256;
 
-interface GossipParts {
+interface GossipDependencies {
   readonly host: Host;
   /** This node's id. */
   readonly self: string;
@@ -76,8 +82,8 @@ export class Gossip implements Membership, MemberStates {
 
   readonly layer: Layer;
   readonly reclaimer: Reclaimer;
-  readonly #parts: GossipParts;
-  readonly #phi = new PhiBoard();
+  readonly #dependencies: GossipDependencies;
+  readonly #phi = new PhiDetectors();
   readonly #handlers: UserHandlers;
   readonly #rareLog: RareLog;
   readonly #memberLog: RareLog;
@@ -92,19 +98,22 @@ export class Gossip implements Membership, MemberStates {
   /** When this node last stopped being the only member. */
   #companyMs = 0;
 
-  constructor(parts: GossipParts) {
-    this.#parts = parts;
-    this.#rareLog = new RareLog(parts.host);
-    this.#memberLog = new RareLog(parts.host, clusterEvents);
-    this.#pauseLog = new RareLog(parts.host, { burst: 2, everyMs: 60_000 });
-    this.#handlers = new UserHandlers(parts.host, (run) => void parts.driver.enter(run));
-    this.#toldTags = JSON.stringify(parts.tags(parts.tagChanges));
+  constructor(dependencies: GossipDependencies) {
+    this.#dependencies = dependencies;
+    this.#rareLog = new RareLog(dependencies.host);
+    this.#memberLog = new RareLog(dependencies.host, clusterEvents);
+    this.#pauseLog = new RareLog(dependencies.host, { burst: 2, everyMs: 60_000 });
+    this.#handlers = new UserHandlers(
+      dependencies.host,
+      (run) => void dependencies.driver.enter(run),
+    );
+    this.#toldTags = JSON.stringify(dependencies.tags(dependencies.tagChanges));
     this.reclaimer = new Reclaimer({
-      host: parts.host,
+      host: dependencies.host,
       ask: () => this.#askAnyMember(),
       reclaim: (generation) => this.#reclaim(generation),
     });
-    this.layer = parts.layer(this.#handler());
+    this.layer = dependencies.layer(this.#handler());
   }
 
   /** True when the cluster has decided that this node's id belongs to another. */
@@ -119,8 +128,8 @@ export class Gossip implements Membership, MemberStates {
   get unreached(): boolean {
     const { swim } = this.layer;
     const sinceMs = Math.max(this.#companyMs, swim.probedMs);
-    const silentMs = this.#parts.host.now() - sinceMs;
-    return swim.liveCount > 1 && silentMs > unprobedPeriods * this.#parts.probeIntervalMs;
+    const silentMs = this.#dependencies.host.now() - sinceMs;
+    return swim.liveCount > 1 && silentMs > unprobedPeriods * this.#dependencies.probeIntervalMs;
   }
 
   /** True once this node was told to leave. */
@@ -142,11 +151,11 @@ export class Gossip implements Membership, MemberStates {
   }
 
   phi(id: string): number | undefined {
-    return this.#phi.phi(id, this.#parts.host.now());
+    return this.#phi.phi(id, this.#dependencies.host.now());
   }
 
   doubt(id: string): void {
-    this.#parts.driver.enter((nowMs) => void this.layer.swim.doubt(id, nowMs));
+    this.#dependencies.driver.enter((nowMs) => void this.layer.swim.doubt(id, nowMs));
   }
 
   async join(addresses: readonly string[]): Promise<number> {
@@ -159,7 +168,9 @@ export class Gossip implements Membership, MemberStates {
       );
     }
     const { contacted, errors } = await new Promise<SerfJoinReply>((done) =>
-      this.#parts.driver.command(({ protocol }, nowMs) => protocol.join(wanted, nowMs, { done }))
+      this.#dependencies.driver.command(({ protocol }, nowMs) =>
+        protocol.join(wanted, nowMs, { done })
+      )
     );
     if (contacted > 0 || wanted.length === 0) return contacted;
     const reasons = Object.entries(errors).slice(0, 5).map(([at, why]) => `${at}: ${why}`);
@@ -167,14 +178,14 @@ export class Gossip implements Membership, MemberStates {
   }
 
   async leave(): Promise<void> {
-    this.#parts.memory.left();
+    this.#dependencies.memory.left();
     await this.depart();
   }
 
   /** Leaves gracefully without persisting the leave, so the next run rejoins the known members. */
   depart(): Promise<void> {
     return this.#left ??= new Promise((resolve) =>
-      this.#parts.driver.command((layer, nowMs) => layer.leave(nowMs, resolve))
+      this.#dependencies.driver.command((layer, nowMs) => layer.leave(nowMs, resolve))
     );
   }
 
@@ -183,20 +194,22 @@ export class Gossip implements Membership, MemberStates {
     if (this.layer.member(id) === undefined) {
       throw noMember(id, this.members());
     }
-    this.#parts.driver.command(({ protocol }, nowMs) => protocol.forceLeave(id, nowMs, prune));
-    this.#parts.memory.forget(id);
+    this.#dependencies.driver.command(({ protocol }, nowMs) =>
+      protocol.forceLeave(id, nowMs, prune)
+    );
+    this.#dependencies.memory.forget(id);
   }
 
   setTags(tags: TagChanges): void {
-    const changes = { ...this.#parts.tagChanges, ...tags };
-    const all = this.#parts.tags(changes);
+    const changes = { ...this.#dependencies.tagChanges, ...tags };
+    const all = this.#dependencies.tags(changes);
     const told = JSON.stringify(all);
     // Unchanged tags would cost every member a needless broadcast.
     if (told !== this.#toldTags) {
-      this.#parts.driver.command((layer, nowMs) => layer.setTags(all, nowMs));
+      this.#dependencies.driver.command((layer, nowMs) => layer.setTags(all, nowMs));
     }
     this.#toldTags = told;
-    Object.assign(this.#parts.tagChanges, tags);
+    Object.assign(this.#dependencies.tagChanges, tags);
   }
 
   /** Gossips the runtime's own tags if they have changed. Returns true if so. */
@@ -208,13 +221,13 @@ export class Gossip implements Membership, MemberStates {
 
   /** Advertises a new gossip address. */
   move(address: string): void {
-    this.#parts.driver.command((layer, nowMs) =>
+    this.#dependencies.driver.command((layer, nowMs) =>
       layer.swim.updateAddress(...endpointOf(address), nowMs)
     );
   }
 
   event(name: string, payload: Uint8Array, coalesce = false): void {
-    this.#parts.driver.command(({ protocol }, nowMs) =>
+    this.#dependencies.driver.command(({ protocol }, nowMs) =>
       protocol.event(name, payload, nowMs, coalesce)
     );
   }
@@ -227,7 +240,7 @@ export class Gossip implements Membership, MemberStates {
     const request = { name, payload, ack, nodes, tags, timeoutMs };
     return repliesOf(
       (listener) =>
-        this.#parts.driver.command(({ protocol }, nowMs) =>
+        this.#dependencies.driver.command(({ protocol }, nowMs) =>
           protocol.query(request, listener, nowMs)
         ),
       signal,
@@ -235,11 +248,11 @@ export class Gossip implements Membership, MemberStates {
   }
 
   onMember(handler: (event: MemberEvent) => void): Disposable {
-    return this.#parts.host.on(memberEvent, handler);
+    return this.#dependencies.host.on(memberEvent, handler);
   }
 
   onMembers(handler: (changes: MemberChanges) => void, times: CoalesceTimes = {}): Disposable {
-    return followCoalesced(this.#parts.host, handler, times);
+    return followCoalesced(this.#dependencies.host, handler, times);
   }
 
   onEvent(name: string, handler: (message: GossipMessage) => void): Disposable {
@@ -260,7 +273,7 @@ export class Gossip implements Membership, MemberStates {
     }
     const { members, replies, failures, keys, primaryKeys } = await new Promise<KeyringReply>(
       (resolve) =>
-        this.#parts.driver.command(({ protocol }, nowMs) =>
+        this.#dependencies.driver.command(({ protocol }, nowMs) =>
           protocol.keys(operation, bytes, nowMs, resolve)
         ),
     );
@@ -282,13 +295,13 @@ export class Gossip implements Membership, MemberStates {
   metrics(): Readonly<Record<string, number>> {
     return topologyMetrics(this.layer, {
       partitions: this.#partitions,
-      dropped: this.#parts.driver.dropped,
+      dropped: this.#dependencies.driver.dropped,
       conflicts: this.#conflicts,
     });
   }
 
   #shown(member: LayerMember): Member {
-    const { host, self } = this.#parts;
+    const { host, self } = this.#dependencies;
     const other = member.name !== self;
     return shownMember(host, member, {
       phi: other ? this.#phi.phi(member.name, host.now()) : undefined,
@@ -297,14 +310,14 @@ export class Gossip implements Membership, MemberStates {
   }
 
   #handler(): LayerHandler {
-    const { host, driver, memory, keyring, keys, self, cluster } = this.#parts;
+    const { host, driver, memory, keyring, keys, self, cluster } = this.#dependencies;
     return {
       packet: (to, bytes) => driver.packet(to, bytes),
       open: (stream) => driver.open(stream),
       member: (type, member) => this.#memberChanged(type, member),
       answered: (name, nowMs) => {
         const others = Math.max(1, this.layer.swim.liveCount - 1);
-        this.#phi.heard(name, nowMs, others * this.#parts.probeIntervalMs);
+        this.#phi.heard(name, nowMs, others * this.#dependencies.probeIntervalMs);
       },
       paused: (ms) => {
         this.#phi.excuse(ms);
@@ -314,7 +327,7 @@ export class Gossip implements Membership, MemberStates {
           "This process was paused; the pause does not count against other members.",
           { ms },
           // Short pauses must not hide one that can outlast a suspicion.
-          ms >= longPauseProbes * this.#parts.probeIntervalMs ? "long" : "",
+          ms >= longPauseProbes * this.#dependencies.probeIntervalMs ? "long" : "",
         );
       },
       incarnation: (incarnation) => memory.incarnated(incarnation),
@@ -353,7 +366,7 @@ export class Gossip implements Membership, MemberStates {
         });
       },
       nameKept: () => void (this.#nameLost = false),
-      succeeds: (other, known) => this.#succeeds(other, known),
+      succeeds: (other, known) => this.#supersedes(other, known),
       admit: (name, tags) =>
         tags.cluster === undefined || tags.cluster === cluster
           ? undefined
@@ -361,28 +374,33 @@ export class Gossip implements Membership, MemberStates {
     };
   }
 
-  #succeeds(other: Spoken, known: Spoken): boolean | undefined {
-    const isLater = succeeds(other, known);
-    if (isLater && known.name === this.#parts.self) this.reclaimer.outranked(generationOf(other)!);
+  #supersedes(other: TagAnnouncement, known: TagAnnouncement): boolean | undefined {
+    const isLater = supersedes(other, known);
+    if (isLater && known.name === this.#dependencies.self) {
+      this.reclaimer.outranked(generationOf(other)!);
+    }
     return isLater;
   }
 
   async #askAnyMember(): Promise<boolean> {
-    const { host, self } = this.#parts;
+    const { host, self } = this.#dependencies;
     const others = this.layer.members().filter((it) => it.name !== self && it.state !== "left");
     const chosen = others[Math.floor(host.random() * others.length)];
     return chosen !== undefined && !this.leaving && await this.join([chosen.address]) > 0;
   }
 
   #reclaim(generation: number): void {
-    if (this.leaving || !this.#parts.surpass(generation)) return;
+    if (this.leaving || !this.#dependencies.surpass(generation)) return;
     this.#nameLost = false;
-    this.#companyMs = this.#parts.host.now(); // Members have probed the other process meanwhile.
-    this.#parts.host.log.warn("The other process with this node's id is gone; reclaimed the id.");
+    // Members have probed the other process meanwhile.
+    this.#companyMs = this.#dependencies.host.now();
+    this.#dependencies.host.log.warn(
+      "The other process with this node's id is gone; reclaimed the id.",
+    );
   }
 
   #memberChanged(type: MemberEvent["type"], member: LayerMember): void {
-    const { host, self, memory, hints, port } = this.#parts;
+    const { host, self, memory, hints, port } = this.#dependencies;
     const { name, address, state } = member;
     if (type === "joined" || type === "recovered" || type === "updated") {
       // This node itself is reported while the layer is being constructed.
@@ -408,7 +426,7 @@ export class Gossip implements Membership, MemberStates {
    * `partitionWithinMs`.
    */
   #noteFailure(name: string): void {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     const now = host.now();
     const { liveCount } = this.layer.swim;
     for (const [earlier, atMs] of this.#failedTogether) {

@@ -41,7 +41,7 @@ const keyRemedy =
   "list` on a member, then `mycnet keyring install` and `use` with its primary key here; or " +
   "copy its gossip.keyring and restart this node";
 
-interface JoinerParts {
+interface JoinerDependencies {
   readonly host: Host;
   readonly layer: Layer;
   /** This node's current gossip address, `host:port`. */
@@ -63,7 +63,7 @@ interface JoinerParts {
 
 /** Joins configured, discovered and previously known members, retrying with backoff. */
 export class Joiner implements Disposable {
-  readonly #parts: JoinerParts;
+  readonly #dependencies: JoinerDependencies;
   /** Seeds that answered since this node was last alone. */
   readonly #reached = new Set<string>();
   #timer: Timer | undefined;
@@ -76,16 +76,16 @@ export class Joiner implements Disposable {
   /** The candidate addresses that are only guesses. */
   #guesses: ReadonlySet<string> = new Set();
   #guessTold = false;
-  #trouble: string | undefined;
-  #keyTrouble: string | undefined;
+  #problem: string | undefined;
+  #keyProblem: string | undefined;
 
-  constructor(parts: JoinerParts) {
-    this.#parts = parts;
+  constructor(dependencies: JoinerDependencies) {
+    this.#dependencies = dependencies;
   }
 
   /** Why this node cannot join the members that it was given, or undefined. */
   get trouble(): string | undefined {
-    return this.#keyTrouble ?? (this.#alone ? this.#trouble : undefined);
+    return this.#keyProblem ?? (this.#alone ? this.#problem : undefined);
   }
 
   /** Starts a round at once and resets the backoff. Called when a join may succeed now. */
@@ -102,7 +102,7 @@ export class Joiner implements Disposable {
    * mostly it is about to join, and in a large cluster a needless push/pull is expensive.
    */
   strangerLinked(): void {
-    const { host, layer: { swim: { liveCount } } } = this.#parts;
+    const { host, layer: { swim: { liveCount } } } = this.#dependencies;
     if (liveCount <= smallClusterNodes) return this.start();
     if (this.#ended) return;
     this.#graceTimer ??= host.after(Math.min(maxGraceMs, graceMsPerMember * liveCount), () => {
@@ -118,18 +118,18 @@ export class Joiner implements Disposable {
   }
 
   get #alone(): boolean {
-    return this.#parts.layer.swim.liveCount <= 1;
+    return this.#dependencies.layer.swim.liveCount <= 1;
   }
 
   #round(): void {
-    const { host, layer, enter, active } = this.#parts;
+    const { host, layer, enter, active } = this.#dependencies;
     this.#timer = undefined;
     if (this.#ended || !active()) return;
     const alone = this.#alone;
-    const targets = alone ? this.#everybody() : this.#missing();
+    const targets = alone ? this.#initialTargets() : this.#missing();
     if (targets.length === 0) {
-      this.#trouble = this.#keyTrouble = undefined;
-      return this.#later(alone);
+      this.#problem = this.#keyProblem = undefined;
+      return this.#scheduleRound(alone);
     }
     this.#busy = true;
     this.#tried = targets;
@@ -137,47 +137,53 @@ export class Joiner implements Disposable {
       this.#busy = false;
       if (this.#ended) return;
       for (const address of this.#tried) if (!(address in errors)) this.#reached.add(address);
-      const removed = new Set(this.#parts.removed?.());
+      const removed = new Set(this.#dependencies.removed?.());
       const failures = Object.entries(errors).filter(([address]) => !removed.has(address));
-      this.#judgeKeys(failures);
-      this.#trouble = contacted > 0 ? undefined : this.#judge(failures);
-      this.#later(this.#alone);
+      this.#diagnoseKeys(failures);
+      this.#problem = contacted > 0 ? undefined : this.#diagnose(failures);
+      this.#scheduleRound(this.#alone);
     };
     enter(() => layer.protocol.join(targets, host.now(), { done }));
   }
 
   /** The health problem that these failures indicate, if any. */
-  #judge(errors: readonly (readonly [address: string, reason: string])[]): string | undefined {
+  #diagnose(errors: readonly (readonly [address: string, reason: string])[]): string | undefined {
     const first = errors.find(([address]) => !this.#guesses.has(address));
     if (first !== undefined) return `failed to join any member; ${first[0]}: ${first[1]}`;
     if (errors.length > 0 && this.#alone && !this.#guessTold) {
       this.#guessTold = true;
-      this.#parts.host.log.info("No member responded at the guessed gossip address; retrying.", {
-        address: errors[0]![0],
-        reason: errors[0]![1],
-        remedy: "If a member should be there, list its gossip address in the join option.",
-      });
+      this.#dependencies.host.log.info(
+        "No member responded at the guessed gossip address; retrying.",
+        {
+          address: errors[0]![0],
+          reason: errors[0]![1],
+          remedy: "If a member should be there, list its gossip address in the join option.",
+        },
+      );
     }
     return undefined;
   }
 
   /** Detects failures caused by an unknown gossip key. */
-  #judgeKeys(errors: readonly (readonly [address: string, reason: string])[]): void {
+  #diagnoseKeys(errors: readonly (readonly [address: string, reason: string])[]): void {
     const address = errors.find(([, why]) => why.includes(foreignKey))?.[0];
-    const known = this.#keyTrouble !== undefined;
-    this.#keyTrouble = address === undefined
+    const known = this.#keyProblem !== undefined;
+    this.#keyProblem = address === undefined
       ? undefined
       : `${address} uses a gossip key that this node does not have, so this node missed a key ` +
         `rotation: ${keyRemedy}`;
     if (address === undefined || known) return;
-    this.#parts.host.log.warn("Other members use a gossip key that this node does not have.", {
-      address,
-      remedy: keyRemedy,
-    });
+    this.#dependencies.host.log.warn(
+      "Other members use a gossip key that this node does not have.",
+      {
+        address,
+        remedy: keyRemedy,
+      },
+    );
   }
 
-  #later(alone: boolean): void {
-    const { host, intervalMs } = this.#parts;
+  #scheduleRound(alone: boolean): void {
+    const { host, intervalMs } = this.#dependencies;
     const initial = alone ? firstRetryMs : intervalMs;
     this.#rounds = alone ? this.#rounds + 1 : 0;
     // Jitter, so that the nodes of a cluster that lost power do not retry in lockstep.
@@ -187,20 +193,20 @@ export class Joiner implements Disposable {
   }
 
   /** The targets while this is the only member: a random sample of all candidates. */
-  #everybody(): string[] {
-    const { address, seeds, known } = this.#parts;
+  #initialTargets(): string[] {
+    const { address, seeds, known } = this.#dependencies;
     this.#reached.clear();
     const { told, guessed } = seeds();
     const sure = new Set([...told, ...known().map(([, at]) => at)]);
     this.#guesses = new Set(guessed).difference(sure);
     const all = sure.union(this.#guesses);
     all.delete(address());
-    return this.#choice([...all], maxAtOnce);
+    return this.#sample([...all], maxAtOnce);
   }
 
   /** The targets while there are other members: a random sample of the missing ones. */
   #missing(): string[] {
-    const { address, layer, seeds, known } = this.#parts;
+    const { address, layer, seeds, known } = this.#dependencies;
     const { swim } = layer;
     const { told, guessed } = seeds();
     const silent = [...new Set([...told, ...guessed])].filter((it) =>
@@ -213,13 +219,13 @@ export class Joiner implements Disposable {
           swim.memberAt(at) === undefined;
       })
       .map(([, at]) => at);
-    const chosen = [...this.#choice(silent, maxInCompany), ...this.#choice(lost, maxInCompany)];
+    const chosen = [...this.#sample(silent, maxInCompany), ...this.#sample(lost, maxInCompany)];
     return [...new Set(chosen)];
   }
 
   /** A random sample of at most `count` addresses. */
-  #choice(from: readonly string[], count: number): string[] {
-    const { host } = this.#parts;
+  #sample(from: readonly string[], count: number): string[] {
+    const { host } = this.#dependencies;
     const left = [...from];
     const chosen: string[] = [];
     while (left.length > 0 && chosen.length < count) {
@@ -241,7 +247,7 @@ const maxAddresses = 256;
 const retryMs = 30_000;
 
 /** Maps a link port to the corresponding gossip port, or undefined if there is none. */
-type GossipPort = (linkPort: number) => number | undefined;
+type GossipPortMapping = (linkPort: number) => number | undefined;
 
 /** Gossip addresses to try. */
 export interface Candidates {
@@ -252,7 +258,7 @@ export interface Candidates {
 }
 
 /** The candidate addresses of a discovered node. Never throws. */
-export function candidatesOf(node: DiscoveredNode, gossipPort: GossipPort): Candidates {
+export function candidatesOf(node: DiscoveredNode, gossipPort: GossipPortMapping): Candidates {
   const told = node.metadata?.gossip;
   return told === undefined
     ? { told: [], guessed: guessedFrom(node.addresses, gossipPort) }
@@ -260,7 +266,7 @@ export function candidatesOf(node: DiscoveredNode, gossipPort: GossipPort): Cand
 }
 
 /** Guesses gossip addresses from link addresses. Never throws. */
-function guessedFrom(addresses: readonly string[], gossipPort: GossipPort): string[] {
+function guessedFrom(addresses: readonly string[], gossipPort: GossipPortMapping): string[] {
   const found = new Set<string>();
   for (const address of addresses) {
     try {
@@ -274,21 +280,21 @@ function guessedFrom(addresses: readonly string[], gossipPort: GossipPort): stri
   return [...found];
 }
 
-interface FollowParts {
+interface FollowDependencies {
   readonly host: Host;
   readonly source: Discovery;
   /** The id of this node, which is left out. */
   readonly self: string;
   /** Guesses the port of nodes that report no gossip address. */
-  readonly gossipPort: GossipPort;
+  readonly gossipPort: GossipPortMapping;
   /** Called with the whole list, initially and at every change. */
   readonly found: (candidates: Candidates) => void;
 }
 
 /** Watches a discovery source until disposed of. */
-export function followSource(parts: FollowParts): AsyncDisposable {
+export function followSource(dependencies: FollowDependencies): AsyncDisposable {
   const abort = new AbortController();
-  const done = run(parts, abort.signal);
+  const done = run(dependencies, abort.signal);
   return {
     async [Symbol.asyncDispose]() {
       abort.abort();
@@ -297,8 +303,8 @@ export function followSource(parts: FollowParts): AsyncDisposable {
   };
 }
 
-async function run(parts: FollowParts, signal: AbortSignal): Promise<void> {
-  const { host, source, self, gossipPort, found } = parts;
+async function run(dependencies: FollowDependencies, signal: AbortSignal): Promise<void> {
+  const { host, source, self, gossipPort, found } = dependencies;
   while (!signal.aborted) {
     try {
       for await (const nodes of source.watch(signal)) {
@@ -332,17 +338,17 @@ async function run(parts: FollowParts, signal: AbortSignal): Promise<void> {
 const maxStrangers = 16;
 
 /** The inputs of {@linkcode candidatesNow}. */
-interface LinkedParts {
+interface CandidateSources {
   readonly peers: readonly PeerInfo[];
   /** The candidates from discovery, one entry per source. */
   readonly found: Iterable<Candidates>;
   /** A node's state in gossip, or undefined if it is unknown. */
   readonly stateOf: (id: string) => SerfMember["state"] | undefined;
-  readonly gossipPort: GossipPort;
+  readonly gossipPort: GossipPortMapping;
 }
 
 /** Whether a peer should be a member but is unknown to gossip or considered dead. */
-export function isStranger(
+export function isMissingMember(
   type: PeerInfo["type"],
   state: SerfMember["state"] | undefined,
 ): boolean {
@@ -350,7 +356,7 @@ export function isStranger(
 }
 
 /** Combines the candidates from discovery and from linked non-members. */
-export function candidatesNow({ peers, found, stateOf, gossipPort }: LinkedParts): Candidates {
+export function candidatesNow({ peers, found, stateOf, gossipPort }: CandidateSources): Candidates {
   const told = new Set<string>();
   const guessed = new Set<string>();
   for (const source of found) {
@@ -362,7 +368,7 @@ export function candidatesNow({ peers, found, stateOf, gossipPort }: LinkedParts
   for (const { id, type, addresses, links, gossipAddress } of peers) {
     if (links.length === 0) continue;
     const beside = guessedFrom(addresses, gossipPort);
-    const stranger = isStranger(type, stateOf(id));
+    const stranger = isMissingMember(type, stateOf(id));
     if (!stranger || gossipAddress !== undefined) settled.push(...beside);
     if (!stranger || strangers++ >= maxStrangers) continue;
     if (gossipAddress !== undefined) told.add(gossipAddress);

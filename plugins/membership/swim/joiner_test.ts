@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import type { DiscoveredNode, Discovery } from "../../../core/contracts/discovery.ts";
 import { FakeHost } from "../../../core/kernel/fakes.ts";
-import { portBeside } from "./place.ts";
+import { defaultGossipPort } from "./advertised_address.ts";
 import { type Candidates, candidatesNow, candidatesOf, followSource } from "./joiner.ts";
 import type { LinkInfo, PeerInfo } from "../../../core/contracts/peers.ts";
 
 Deno.test("a node gossips where its source says, else beside where it takes links", () => {
   const told = { addresses: ["x:1"], metadata: { gossip: "y:2" } };
-  assert.deepEqual(candidatesOf(told, portBeside), { told: ["y:2"], guessed: [] });
+  assert.deepEqual(candidatesOf(told, defaultGossipPort), { told: ["y:2"], guessed: [] });
   const addresses = [
     "tls://10.0.0.1:7000",
     "quic://10.0.0.1:7001",
@@ -16,7 +16,7 @@ Deno.test("a node gossips where its source says, else beside where it takes link
     ":7000",
     "far:65000",
   ];
-  const beside = candidatesOf({ addresses }, portBeside);
+  const beside = candidatesOf({ addresses }, defaultGossipPort);
   assert.deepEqual(beside.told, []);
   assert.deepEqual(beside.guessed, [
     "10.0.0.1:7946",
@@ -88,7 +88,7 @@ function candidates(
 ) {
   const found = [{ told: ["source:1"], guessed }];
   const stateOf = (id: string) => states[id];
-  return candidatesNow({ peers, found, stateOf, gossipPort: portBeside });
+  return candidatesNow({ peers, found, stateOf, gossipPort: defaultGossipPort });
 }
 
 Deno.test("a linked peer is looked for where its hello says, and where it may be only without that", () => {

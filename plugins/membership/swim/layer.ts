@@ -21,7 +21,7 @@ import {
 } from "@mycnet/protocols/swim";
 import type { MemberEvent } from "../../../core/contracts/membership.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
-import type { Spoken, Tags } from "./tags.ts";
+import type { TagAnnouncement, Tags } from "./tags.ts";
 
 /** The fields of a member that both layers know. */
 export type LayerMember = Pick<
@@ -61,13 +61,13 @@ export interface LayerHandler {
    * Whether an announcement from another address supersedes the known one. Undefined if that is
    * unknown.
    */
-  succeeds(other: Spoken, known: Spoken): boolean | undefined;
+  succeeds(other: TagAnnouncement, known: TagAnnouncement): boolean | undefined;
   /** Returns why a node may not be a member, or undefined to admit it. */
   admit(name: string, tags: Tags): string | undefined;
 }
 
 /** The options of a layer. */
-export interface LayerParts {
+export interface LayerOptions {
   readonly name: string;
   /** The advertised `host:port`. The host is an IP address. */
   readonly address: string;

@@ -28,10 +28,10 @@ import {
   type Layer,
   type LayerHandler,
   type LayerMember,
-  type LayerParts,
+  type LayerOptions,
   type LayerProtocol,
 } from "./layer.ts";
-import type { Spoken, Tags } from "./tags.ts";
+import type { TagAnnouncement, Tags } from "./tags.ts";
 
 /** memberlist's defaults: protocol versions 1 to 5, speaking 2, and no delegate protocol. */
 const memberlistVersions: Versions = [1, 5, 2, 0, 0, 0];
@@ -66,11 +66,11 @@ export class MemberlistLayer implements Layer, LayerProtocol {
   readonly #leaving: (() => void)[] = [];
   #nowMs: number;
 
-  constructor(parts: LayerParts, handler: LayerHandler) {
-    const { name, config, incarnation, tags, keyring, random, nowMs } = parts;
-    const [ip, port] = endpointOf(parts.address);
+  constructor(dependencies: LayerOptions, handler: LayerHandler) {
+    const { name, config, incarnation, tags, keyring, random, nowMs } = dependencies;
+    const [ip, port] = endpointOf(dependencies.address);
     const self = { name, ip, port, meta: encodeTags(tags) };
-    this.clocks = parts.clocks;
+    this.clocks = dependencies.clocks;
     this.#handler = handler;
     this.#keyring = keyring;
     this.#startMs = this.#nowMs = nowMs;
@@ -85,7 +85,7 @@ export class MemberlistLayer implements Layer, LayerProtocol {
       {
         pingComplete: ({ name }, _rttMs, _payload, nowMs) => handler.answered(name, nowMs),
         notifyAlive: ({ name, meta }) => handler.admit(name, decodeTags(meta)),
-        succeeds: (other, known) => handler.succeeds(spokenBy(other), spokenBy(known)),
+        succeeds: (other, known) => handler.succeeds(announcementOf(other), announcementOf(known)),
       },
     );
   }
@@ -231,7 +231,7 @@ export class MemberlistLayer implements Layer, LayerProtocol {
   }
 }
 
-function spokenBy({ name, meta, incarnation }: SwimMember): Spoken {
+function announcementOf({ name, meta, incarnation }: SwimMember): TagAnnouncement {
   return { name, tags: decodeTags(meta), incarnation };
 }
 

@@ -181,19 +181,19 @@ export class MemberHints implements Disposable {
   readonly #log: Logger;
   readonly #held = new Map<string, MemberHint>();
 
-  /** @param parts Members of a cluster other than `cluster` get no hints. */
+  /** @param dependencies Members of a cluster other than `cluster` get no hints. */
   constructor(
-    parts: {
+    dependencies: {
       readonly self: string;
       readonly cluster: string;
       readonly learn: (hint: PeerHint) => Disposable;
       readonly log: Logger;
     },
   ) {
-    this.#self = parts.self;
-    this.#cluster = parts.cluster;
-    this.#learn = parts.learn;
-    this.#log = parts.log;
+    this.#self = dependencies.self;
+    this.#cluster = dependencies.cluster;
+    this.#learn = dependencies.learn;
+    this.#log = dependencies.log;
   }
 
   /** Adds, replaces or withdraws a member's hint. */
@@ -249,7 +249,7 @@ const window = 32;
 const jitterShare = 0.5;
 
 /** Keeps a phi accrual failure detector for each member. */
-export class PhiBoard {
+export class PhiDetectors {
   readonly #detectors = new Map<string, PhiAccrualDetector>();
 
   /** Records an ack. `usualMs` is the expected interval between acks. */

@@ -17,7 +17,7 @@ const pauseMs = 3000;
  */
 const quietAnswers = 3;
 
-interface ReclaimerParts {
+interface ReclaimerDependencies {
   readonly host: Host;
   /** Does a push/pull with one member. Resolves with whether it answered. */
   ask(): Promise<boolean>;
@@ -27,21 +27,21 @@ interface ReclaimerParts {
 
 /** Watches the process that has outranked this one. Idle until there is one. */
 export class Reclaimer implements Disposable {
-  readonly #parts: ReclaimerParts;
+  readonly #dependencies: ReclaimerDependencies;
   readonly #timer: LazyTimer;
   /** The other process, and the number of answers since it was last reported alive. */
   #rival: { readonly generation: number; quiet: number } | undefined;
   #isAsking = false;
 
-  constructor(parts: ReclaimerParts) {
-    this.#parts = parts;
-    this.#timer = new LazyTimer(parts.host, () => void this.#ask());
+  constructor(dependencies: ReclaimerDependencies) {
+    this.#dependencies = dependencies;
+    this.#timer = new LazyTimer(dependencies.host, () => void this.#ask());
   }
 
   /** A member has reported a later process of this node as alive. */
   outranked(generation: number): void {
     this.#rival = { generation: Math.max(generation, this.#rival?.generation ?? 0), quiet: 0 };
-    if (!this.#isAsking) this.#timer.by(this.#parts.host.now() + pauseMs);
+    if (!this.#isAsking) this.#timer.by(this.#dependencies.host.now() + pauseMs);
   }
 
   [Symbol.dispose](): void {
@@ -50,7 +50,7 @@ export class Reclaimer implements Disposable {
   }
 
   async #ask(): Promise<void> {
-    const { host, ask, reclaim } = this.#parts;
+    const { host, ask, reclaim } = this.#dependencies;
     const rival = this.#rival;
     this.#isAsking = true;
     const isAnswered = await ask().catch(() => false);

@@ -42,7 +42,7 @@ const bodies = {
   ),
 };
 
-export interface RouteParts {
+export interface RouteDependencies {
   readonly host: Host;
   readonly membership: Membership;
   /** Returns this node's gossip address, health and counters. */
@@ -84,7 +84,7 @@ export function shownReply(reply: QueryReply): Record<string, unknown> {
 
 /** Sends a query and streams its replies as server-sent events. */
 function streamQuery(
-  { host, membership, signal }: RouteParts,
+  { host, membership, signal }: RouteDependencies,
   { request, body }: AdminRouteInput<z.output<typeof bodies.query>>,
 ): Response {
   const ended = AbortSignal.any([request.signal, signal]);
@@ -137,14 +137,14 @@ function memberRoutes(membership: Membership): AdminRoutes {
   ]);
 }
 
-function gossipRoutes(parts: RouteParts): AdminRoutes {
-  const { membership } = parts;
+function gossipRoutes(dependencies: RouteDependencies): AdminRoutes {
+  const { membership } = dependencies;
   const path = `${root}/gossip`;
   return routeGroup(path, [
     route("GET", path, {
       summary: "Shows this node's gossip state.",
       view: "gossip",
-      handler: () => parts.own(),
+      handler: () => dependencies.own(),
     }),
     route("GET", `${path}/rtt`, {
       summary: "Estimates the round-trip time between the members ?from= and &to=.",
@@ -190,12 +190,12 @@ function gossipRoutes(parts: RouteParts): AdminRoutes {
     route("POST", `${path}/query`, {
       summary: "Sends a query to all members.",
       body: bodies.query,
-      handler: (input) => streamQuery(parts, input),
+      handler: (input) => streamQuery(dependencies, input),
     }),
   ]);
 }
 
 /** Creates the route groups. */
-export function membershipRoutes(parts: RouteParts): readonly AdminRoutes[] {
-  return [memberRoutes(parts.membership), gossipRoutes(parts)];
+export function membershipRoutes(dependencies: RouteDependencies): readonly AdminRoutes[] {
+  return [memberRoutes(dependencies.membership), gossipRoutes(dependencies)];
 }

@@ -14,7 +14,7 @@ import {
   endpointOf,
   type Layer,
   type LayerHandler,
-  type LayerParts,
+  type LayerOptions,
 } from "./layer.ts";
 import type { Tags } from "./tags.ts";
 
@@ -27,9 +27,9 @@ export class SerfLayer implements Layer {
   #started = false;
   #leaving: (() => void)[] = [];
 
-  constructor(parts: LayerParts, handler: LayerHandler) {
-    const { name, config, incarnation, tags, keyring, clocks, random, nowMs } = parts;
-    const [ip, port] = endpointOf(parts.address);
+  constructor(dependencies: LayerOptions, handler: LayerHandler) {
+    const { name, config, incarnation, tags, keyring, clocks, random, nowMs } = dependencies;
+    const [ip, port] = endpointOf(dependencies.address);
     this.#handler = handler;
     this.#nowMs = nowMs;
     const encrypted = keyring.keys.length > 0;
@@ -47,9 +47,9 @@ export class SerfLayer implements Layer {
           maxMembers: config.maxMembers,
           maxRelaysPerSecond: config.maxRelaysPerSecond ?? config.maxFavoursPerSecond,
           joinTimeoutMs: config.streamTimeoutMs + 5000,
-          reconnectIntervalMs: parts.reconnectIntervalMs,
-          reconnectTimeoutMs: parts.reconnectTimeoutMs,
-          tombstoneMs: parts.tombstoneMs,
+          reconnectIntervalMs: dependencies.reconnectIntervalMs,
+          reconnectTimeoutMs: dependencies.reconnectTimeoutMs,
+          tombstoneMs: dependencies.tombstoneMs,
         },
       },
       {

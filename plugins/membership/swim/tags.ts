@@ -38,7 +38,7 @@ export interface NodeFacts {
   readonly version: string;
   /** The hash of the node's service record. */
   readonly services?: string | undefined;
-  /** The generation of this run. `readTags` omits it: see {@linkcode succeeds}. */
+  /** The generation of this run. `readTags` omits it: see {@linkcode supersedes}. */
   readonly generation?: number | undefined;
 }
 
@@ -118,14 +118,14 @@ export function nodeTags(facts: NodeFacts, users: Tags): Tags {
 }
 
 /** A member's announcement of its tags at one incarnation. */
-export interface Spoken {
+export interface TagAnnouncement {
   readonly name?: string;
   readonly tags: Tags;
   readonly incarnation: number;
 }
 
 /** The generation of the announcing process, if its tags have one. */
-export function generationOf({ tags: { gen = "" } }: Spoken): number | undefined {
+export function generationOf({ tags: { gen = "" } }: TagAnnouncement): number | undefined {
   return /^[0-9a-z]{1,11}$/.test(gen) ? parseInt(gen, 36) : undefined;
 }
 
@@ -133,7 +133,7 @@ export function generationOf({ tags: { gen = "" } }: Spoken): number | undefined
  * Whether one announcement is later than another: by generation, and then by incarnation. Undefined
  * if either has no generation.
  */
-export function succeeds(one: Spoken, other: Spoken): boolean | undefined {
+export function supersedes(one: TagAnnouncement, other: TagAnnouncement): boolean | undefined {
   const [generation, otherGeneration] = [one, other].map(generationOf);
   if (generation === undefined || otherGeneration === undefined) return undefined;
   return generation === otherGeneration
@@ -195,15 +195,15 @@ const everyMs = 1000;
  */
 export class TagUpdates implements Disposable {
   readonly #host: Host;
-  readonly #say: () => boolean;
+  readonly #announce: () => boolean;
   #timer: Timer | undefined;
   #again = false;
   #ended = false;
 
-  /** @param say gossips the current tags, and returns false if they are unchanged. Must not throw. */
-  constructor(host: Host, say: () => boolean) {
+  /** @param announce gossips the tags, and returns false if they are unchanged. Must not throw. */
+  constructor(host: Host, announce: () => boolean) {
     this.#host = host;
-    this.#say = say;
+    this.#announce = announce;
   }
 
   /** Reports that the tags may have changed. */
@@ -214,7 +214,7 @@ export class TagUpdates implements Disposable {
       return;
     }
     // The services that a node registers as it starts then share the broadcast of its join.
-    if (!this.#say()) return;
+    if (!this.#announce()) return;
     this.#timer = this.#host.after(everyMs, () => {
       this.#timer = undefined;
       if (!this.#again) return;

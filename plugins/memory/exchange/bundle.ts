@@ -35,7 +35,7 @@ export interface BundleSetup {
 }
 
 /** The links to one address. */
-interface Way {
+interface NetworkPath {
   readonly links: Set<PrivateLink>;
   /** Aborts when the address is no longer dialled. */
   readonly wanted: AbortController;
@@ -55,7 +55,7 @@ export class Bundle {
   /** Signalled when a link comes up, and when chunks are sent or acknowledged. */
   readonly progress = new Condition();
   readonly #setup: BundleSetup;
-  readonly #ways = new Map<string, Way>();
+  readonly #paths = new Map<string, NetworkPath>();
   readonly #links = new Map<PeerLink, PrivateLink>();
   readonly #over = new AbortController();
   readonly #timers = new DisposableStack();
@@ -76,16 +76,16 @@ export class Bundle {
     this.#timers.use(regularly(host, () => config.healthCheckInterval, () => this.#check()));
     this.#timers.use(regularly(host, () => config.bandwidthMonitorInterval, () => {
       this.#measure();
-      this.#findWays();
+      this.#findPaths();
     }));
-    this.#findWays();
+    this.#findPaths();
   }
 
   /** Resolves once a link is up. @throws `no_connections_available`. */
   async linked(): Promise<void> {
     await this.progress.until(() => this.#links.size > 0 || this.#dials === 0, this.#over.signal);
     if (this.#links.size > 0) return;
-    const reasons = [...this.#ways].map(([address, { problem }]) => `${address}: ${problem}`);
+    const reasons = [...this.#paths].map(([address, { problem }]) => `${address}: ${problem}`);
     throw new MycnetError(
       "no_connections_available",
       `no path to "${this.#setup.node}": ${reasons.join("; ") || "no address is known"}`,
@@ -132,7 +132,7 @@ export class Bundle {
     this.#timers.dispose();
     this.#setup.ended();
     for (const channel of this.channels.values()) channel.end(error);
-    for (const { wanted } of this.#ways.values()) wanted.abort();
+    for (const { wanted } of this.#paths.values()) wanted.abort();
     // Deferred, so that the last channel's `memory.end` is sent first.
     void this.#setup.host.barrier().then(() => {
       for (const link of this.#links.values()) void link.destroy(error.message);
@@ -140,7 +140,7 @@ export class Bundle {
   }
 
   ways(): PathStatus[] {
-    return [...this.#ways].map(([address, { links, pastBytes, throughput, problem }]) => {
+    return [...this.#paths].map(([address, { links, pastBytes, throughput, problem }]) => {
       const all = [...links].map((link) => this.striping.figures(link));
       const has = (health: string) => all.some((it) => it.health === health);
       return {
@@ -166,8 +166,8 @@ export class Bundle {
     if (![...transports].some(({ scheme }) => scheme === "relay")) return straight;
     // Keep working relays, and replace failed ones with untried ones.
     const rank = (address: string) => {
-      const way = this.#ways.get(address);
-      return way === undefined ? 1 : way.links.size > 0 || way.problem === undefined ? 0 : 2;
+      const path = this.#paths.get(address);
+      return path === undefined ? 1 : path.links.size > 0 || path.problem === undefined ? 0 : 2;
     };
     const relays = peers.list()
       .filter(({ id, type, state }) => type === "rhizomorph" && state === "alive" && id !== node)
@@ -176,19 +176,25 @@ export class Bundle {
     return [...straight, ...relays.slice(0, config.maxRelays)];
   }
 
-  #findWays(): void {
+  #findPaths(): void {
     const addresses = this.#addresses();
-    for (const [address, { links, wanted }] of this.#ways) {
+    for (const [address, { links, wanted }] of this.#paths) {
       if (links.size > 0 || addresses.includes(address)) continue;
       wanted.abort();
-      this.#ways.delete(address);
+      this.#paths.delete(address);
     }
     for (const address of addresses) {
-      if (this.#ways.has(address)) continue;
+      if (this.#paths.has(address)) continue;
       const wanted = new AbortController();
-      const way: Way = { links: new Set(), wanted, pastBytes: 0, measuredBytes: 0, throughput: 0 };
-      this.#ways.set(address, way);
-      void this.#keepLink(address, way, this.#setup.config.maxConnectionsPerNode - 1);
+      const path: NetworkPath = {
+        links: new Set(),
+        wanted,
+        pastBytes: 0,
+        measuredBytes: 0,
+        throughput: 0,
+      };
+      this.#paths.set(address, path);
+      void this.#keepLink(address, path, this.#setup.config.maxConnectionsPerNode - 1);
     }
   }
 
@@ -196,20 +202,20 @@ export class Bundle {
    * Keeps one link dialled. @param more Further links to start once this one is up; their
    * handshakes would delay it.
    */
-  async #keepLink(address: string, way: Way, more = 0): Promise<void> {
+  async #keepLink(address: string, path: NetworkPath, more = 0): Promise<void> {
     const { host, peers, node, config } = this.#setup;
-    const { signal } = way.wanted;
+    const { signal } = path.wanted;
     for (let failures = 0; !signal.aborted; failures++) {
       this.#dials++;
       const link = await peers.dialPrivate(node, address, config.connectionTimeout)
-        .catch((error) => void (way.problem = textOf(error)));
+        .catch((error) => void (path.problem = textOf(error)));
       this.#dials--;
       if (link === undefined || signal.aborted) {
         void link?.destroy("the link is no longer needed");
         this.progress.changed();
       } else {
-        for (; more > 0; more--) void this.#keepLink(address, way);
-        await this.#use(link, way);
+        for (; more > 0; more--) void this.#keepLink(address, path);
+        await this.#use(link, path);
         failures = 0;
       }
       const { retryInterval, backoffMultiplier: factor, maxRetryAttempts } = config.recovery;
@@ -219,16 +225,16 @@ export class Bundle {
   }
 
   /** Sends over a link until it is gone. */
-  async #use(link: PrivateLink, way: Way): Promise<void> {
-    const [twin] = way.links;
-    way.links.add(link);
+  async #use(link: PrivateLink, path: NetworkPath): Promise<void> {
+    const [twin] = path.links;
+    path.links.add(link);
     this.#links.set(link, link);
     this.striping.add(link, this.#setup.host.now(), twin);
     this.#send(link, "memory.check", encode([...this.channels.keys()]));
     this.flush();
     await link.gone;
-    way.links.delete(link);
-    way.pastBytes += this.striping.figures(link).bytes;
+    path.links.delete(link);
+    path.pastBytes += this.striping.figures(link).bytes;
     this.#links.delete(link);
     this.striping.remove(link);
     if (this.#links.size === 0) this.#lost("the last link was closed");
@@ -247,9 +253,9 @@ export class Bundle {
   #measure(): void {
     const nowMs = this.#setup.host.now();
     for (const { address, bytes } of this.ways()) {
-      const way = this.#ways.get(address)!;
-      way.throughput = (bytes - way.measuredBytes) * 1000 / (nowMs - this.#measuredMs);
-      way.measuredBytes = bytes;
+      const path = this.#paths.get(address)!;
+      path.throughput = (bytes - path.measuredBytes) * 1000 / (nowMs - this.#measuredMs);
+      path.measuredBytes = bytes;
     }
     this.#measuredMs = nowMs;
   }

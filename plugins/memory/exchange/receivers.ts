@@ -21,7 +21,7 @@ import { zstd } from "./zstd.ts";
 const maxChannels = 1024;
 const unknown = "the receiver does not accept pages on this channel";
 
-interface Inlet {
+interface IncomingChannel {
   readonly node: string;
   readonly id: string;
   readonly target: PageTarget;
@@ -39,7 +39,7 @@ export class Receivers implements Disposable {
   readonly #host: Host;
   readonly #config: ExchangeConfig;
   /** By node and id. */
-  readonly #inlets = new Map<string, Inlet>();
+  readonly #channels = new Map<string, IncomingChannel>();
   /** The links that have delivered messages, with the number not yet acknowledged. */
   readonly #links = new Map<PeerLink, { owed: number; isBroken: boolean }>();
   /**
@@ -56,14 +56,14 @@ export class Receivers implements Disposable {
   accept(node: string, id: string, target: PageTarget): Disposable {
     const config = this.#config;
     const timer = regularly(this.#host, () => config.healthCheckInterval, () => {
-      inlet.silentMs += config.healthCheckInterval;
-      const limitMs = config.silenceTimeout + (inlet.isHeard ? 0 : config.connectionTimeout);
-      if (inlet.silentMs > limitMs) {
+      channel.silentMs += config.healthCheckInterval;
+      const limitMs = config.silenceTimeout + (channel.isHeard ? 0 : config.connectionTimeout);
+      if (channel.silentMs > limitMs) {
         this.lose(node, id, `no message from "${node}" for ${limitMs} ms`);
       }
     });
     const receiver = new PageReceiver(target.bytes, zstd, (...it) => target.applied(...it));
-    const inlet: Inlet = {
+    const channel: IncomingChannel = {
       node,
       id,
       target,
@@ -73,24 +73,24 @@ export class Receivers implements Disposable {
       isHeard: false,
       silentMs: 0,
     };
-    this.#inlets.set(`${node} ${id}`, inlet);
+    this.#channels.set(`${node} ${id}`, channel);
     return { [Symbol.dispose]: () => void this.#close(node, id) };
   }
 
   handleChunk(link: PeerLink, id: string, bytes: Uint8Array): void {
     this.#count(link);
     try {
-      const inlet = this.#heard(link, id);
-      if (inlet === undefined) return;
-      inlet.receiver.handleChunk(bytes);
-      const more = inlet.receiver.excessBytes - inlet.excessBytes;
-      if (more < 0) this.#excess.give(inlet.node, -more);
-      if (more > 0 && !this.#excess.take(inlet.node, more)) {
-        throw new RangeError(`too many pending chunks from "${inlet.node}"`);
+      const channel = this.#markActive(link, id);
+      if (channel === undefined) return;
+      channel.receiver.handleChunk(bytes);
+      const more = channel.receiver.excessBytes - channel.excessBytes;
+      if (more < 0) this.#excess.give(channel.node, -more);
+      if (more > 0 && !this.#excess.take(channel.node, more)) {
+        throw new RangeError(`too many pending chunks from "${channel.node}"`);
       }
-      inlet.excessBytes += more;
+      channel.excessBytes += more;
     } catch (error) {
-      this.#say(link, "memory.end", textOf(error), id);
+      this.#send(link, "memory.end", textOf(error), id);
       this.lose(link.peer.id, id, textOf(error));
     }
   }
@@ -99,7 +99,7 @@ export class Receivers implements Disposable {
     this.#count(link);
     const ids = decode(body);
     if (!Array.isArray(ids)) return;
-    for (const id of ids.slice(0, maxChannels)) this.#heard(link, textOf(id));
+    for (const id of ids.slice(0, maxChannels)) this.#markActive(link, textOf(id));
   }
 
   /** Closes a channel, and tells its target why. */
@@ -108,23 +108,23 @@ export class Receivers implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const { node, id } of this.#inlets.values()) this.#close(node, id);
+    for (const { node, id } of this.#channels.values()) this.#close(node, id);
   }
 
-  #close(node: string, id: string): Inlet | undefined {
-    const inlet = this.#inlets.get(`${node} ${id}`);
-    this.#inlets.delete(`${node} ${id}`);
-    inlet?.timer[Symbol.dispose]();
-    this.#excess.give(node, inlet?.excessBytes ?? 0);
-    return inlet;
+  #close(node: string, id: string): IncomingChannel | undefined {
+    const channel = this.#channels.get(`${node} ${id}`);
+    this.#channels.delete(`${node} ${id}`);
+    channel?.timer[Symbol.dispose]();
+    this.#excess.give(node, channel?.excessBytes ?? 0);
+    return channel;
   }
 
-  #heard(link: PeerLink, id: string): Inlet | undefined {
-    const inlet = this.#inlets.get(`${link.peer.id} ${id}`);
-    if (inlet === undefined) return void this.#say(link, "memory.end", unknown, id);
-    inlet.isHeard = true;
-    inlet.silentMs = 0;
-    return inlet;
+  #markActive(link: PeerLink, id: string): IncomingChannel | undefined {
+    const channel = this.#channels.get(`${link.peer.id} ${id}`);
+    if (channel === undefined) return void this.#send(link, "memory.end", unknown, id);
+    channel.isHeard = true;
+    channel.silentMs = 0;
+    return channel;
   }
 
   /**
@@ -132,22 +132,22 @@ export class Receivers implements Disposable {
    * reading a chunk.
    */
   #count(link: PeerLink): void {
-    const account = this.#links.get(link) ?? this.#meet(link);
+    const account = this.#links.get(link) ?? this.#addLink(link);
     if (account.owed++ > 0) return;
     void this.#host.barrier().then(() => {
-      this.#say(link, "memory.receipt", account.owed);
+      this.#send(link, "memory.receipt", account.owed);
       account.owed = 0;
     });
   }
 
-  #meet(link: PeerLink) {
+  #addLink(link: PeerLink) {
     const account = { owed: 0, isBroken: false };
     const node = link.peer.id;
     this.#links.set(link, account);
     void link.gone?.then(() => {
       this.#links.delete(link);
       if (this.#links.keys().some(({ peer }) => peer.id === node)) return;
-      for (const it of [...this.#inlets.values()]) {
+      for (const it of [...this.#channels.values()]) {
         if (it.node === node && it.isHeard) this.lose(node, it.id, `all links to "${node}" closed`);
       }
     });
@@ -158,7 +158,7 @@ export class Receivers implements Disposable {
    * Sends a message. After a failed send nothing more is sent, because a later receipt would be
    * misread.
    */
-  #say(link: PeerLink, name: keyof typeof messageTypes, value: unknown, route?: string): void {
+  #send(link: PeerLink, name: keyof typeof messageTypes, value: unknown, route?: string): void {
     const account = this.#links.get(link);
     if (account === undefined || account.isBroken) return;
     try {

@@ -29,7 +29,7 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/within.ts";
 import { CheckpointMeter } from "./meter.ts";
-import type { Ask } from "./questions.ts";
+import type { Ask } from "./control_messages.ts";
 import type { MemoryRecord, Records } from "./records.ts";
 
 /** The backoff between searches for a backup. */
@@ -38,7 +38,7 @@ const searches = { initial: 250, cap: 5000, least: 0.5 };
 const askedAtOnce = 8;
 
 /** The dependencies shared by the classes of this plugin. */
-export interface Parts {
+export interface ReplicationDependencies {
   readonly host: Host;
   readonly self: NodeDescription;
   readonly peers: Peers;
@@ -83,7 +83,7 @@ export const channelId = (replica: string, epoch: number) => `${replica}.${epoch
 /** Sends checkpoints, awaits their acks, and keeps a backup. */
 export class Leadership implements Primary {
   readonly epoch: number;
-  readonly #parts: Parts;
+  readonly #dependencies: ReplicationDependencies;
   readonly #setup: LeadershipSetup;
   readonly #name: string;
   readonly #id: string;
@@ -102,8 +102,8 @@ export class Leadership implements Primary {
   #isRecruiting = false;
   #isLeaving = false;
 
-  constructor(parts: Parts, setup: LeadershipSetup) {
-    this.#parts = parts;
+  constructor(dependencies: ReplicationDependencies, setup: LeadershipSetup) {
+    this.#dependencies = dependencies;
     this.#setup = setup;
     this.#record = setup.record;
     this.epoch = setup.record.epoch;
@@ -111,7 +111,7 @@ export class Leadership implements Primary {
     this.#id = setup.record.primary.id;
     this.#number = setup.checkpoint;
     this.#suspect = setup.suspect;
-    this.#meter = new CheckpointMeter(parts.host);
+    this.#meter = new CheckpointMeter(dependencies.host);
   }
 
   get backup(): string | undefined {
@@ -169,8 +169,8 @@ export class Leadership implements Primary {
     }
     this.signal.throwIfAborted();
     await replica.lead(this);
-    this.#keepBacked().catch(() => {}); // It ends with the signal.
-    if (this.#record.version < this.#parts.records.recovery) void this.verify();
+    this.#maintainBackup().catch(() => {}); // It ends with the signal.
+    if (this.#record.version < this.#dependencies.records.recovery) void this.verify();
   }
 
   async checkpoint(pages: readonly number[], attachment?: Uint8Array): Promise<number> {
@@ -221,12 +221,12 @@ export class Leadership implements Primary {
   async handOver(): Promise<void> {
     this.signal.throwIfAborted();
     const { replica } = this.#setup;
-    const heir = this.#backup?.id;
+    const successor = this.#backup?.id;
     const swap = replica.idle === true;
-    if (heir !== undefined) {
+    if (successor !== undefined) {
       this.#isLeaving = true;
       await this.#released;
-      await this.#write((record) => takenOver(record, heir, swap));
+      await this.#write((record) => takenOver(record, successor, swap));
       if (this.signal.aborted) return;
       this.#isLeaving = false;
       replica.checkpointWanted?.(); // A checkpoint may have been refused meanwhile.
@@ -242,7 +242,7 @@ export class Leadership implements Primary {
   /** Applies a changed policy or configuration to the backup. */
   police(): void {
     for (const { holder, channel } of this.#feeds) {
-      if (this.#parts.policy.refusal(holder, "hold", this.#name)) channel[Symbol.dispose]();
+      if (this.#dependencies.policy.refusal(holder, "hold", this.#name)) channel[Symbol.dispose]();
     }
     // The last search says nothing about the new rules, so commits wait for the next one.
     this.#problem = undefined;
@@ -251,7 +251,7 @@ export class Leadership implements Primary {
 
   /** Returns why a node's datacenter rules it out as the backup. */
   #misplaced({ datacenter }: Pick<PeerInfo, "datacenter">): string | undefined {
-    const { self, needsRemoteBackup } = this.#parts;
+    const { self, needsRemoteBackup } = this.#dependencies;
     if (!needsRemoteBackup?.()) return undefined;
     if (self.datacenter === undefined) return "minDatacenters is 2, but node.datacenter is not set";
     if (datacenter !== undefined && datacenter !== self.datacenter) return undefined;
@@ -272,7 +272,7 @@ export class Leadership implements Primary {
   end(reason: MycnetError): void {
     if (this.signal.aborted) return;
     abortFor(this.#over, reason, (error) => {
-      this.#parts.host.log.error("Abort listener of a memory threw.", errorFields(error));
+      this.#dependencies.host.log.error("Abort listener of a memory threw.", errorFields(error));
     });
     for (const { channel } of this.#feeds) channel[Symbol.dispose]();
     this.tell("memory_given_up");
@@ -281,7 +281,7 @@ export class Leadership implements Primary {
   /** Emits an event about this memory. */
   tell(type: MemoryEvent["type"]): void {
     const { epoch, backup } = this;
-    this.#parts.host.emit(memoryChanged, { type, name: this.#name, epoch, backup });
+    this.#dependencies.host.emit(memoryChanged, { type, name: this.#name, epoch, backup });
   }
 
   /** Resolves if a checkpoint may be released although this feed did not acknowledge it. */
@@ -299,7 +299,7 @@ export class Leadership implements Primary {
   #write(change: (record: MemoryRecord) => MemoryRecord | undefined): Promise<void> {
     const isMine = (record?: MemoryRecord) =>
       record?.primary.id === this.#id && record.epoch === this.epoch;
-    const { records } = this.#parts;
+    const { records } = this.#dependencies;
     const mend = (found: MemoryRecord) => {
       if (!isMine(found)) return undefined;
       // Renew a record from before a recovery while the backup can still confirm it.
@@ -321,7 +321,7 @@ export class Leadership implements Primary {
    * this memory.
    */
   async #holder(node: string): Promise<NodeDescription> {
-    const { peers, policy } = this.#parts;
+    const { peers, policy } = this.#dependencies;
     const { peer } = await peers.connect(node, { signal: this.signal });
     const reason = policy.refusal(peer, "hold", this.#name);
     if (reason === undefined) return peer;
@@ -330,7 +330,7 @@ export class Leadership implements Primary {
 
   async #feed({ node, id }: ReplicaName, mayBeNamed: boolean): Promise<Feed> {
     const holder = await this.#holder(node);
-    const channel = await this.#parts.exchange.connect(
+    const channel = await this.#dependencies.exchange.connect(
       node,
       channelId(id, this.epoch),
       this.signal,
@@ -354,7 +354,7 @@ export class Leadership implements Primary {
     if (this.#backup !== feed || this.signal.aborted) return;
     this.#backup = undefined;
     this.#suspect = feed.node;
-    this.#parts.host.log.warn("Memory lost its backup.", {
+    this.#dependencies.host.log.warn("Memory lost its backup.", {
       memory: this.#name,
       reason: textOf(feed.channel.signal.reason),
     });
@@ -362,7 +362,7 @@ export class Leadership implements Primary {
     this.#state.changed();
   }
 
-  async #keepBacked(): Promise<never> {
+  async #maintainBackup(): Promise<never> {
     for (let failures = 0;;) {
       await this.#state.until(() => !this.hasRequiredBackup, this.signal);
       const refusals = await this.#search();
@@ -372,16 +372,16 @@ export class Leadership implements Primary {
       }
       this.signal.throwIfAborted();
       const reason = refusals.slice(0, 3).join("; ") ||
-        (this.#misplaced(this.#parts.self) ?? "there is no other node");
+        (this.#misplaced(this.#dependencies.self) ?? "there is no other node");
       if (this.#problem === undefined) {
-        this.#parts.host.log.warn("No backup node is available for a memory.", {
+        this.#dependencies.host.log.warn("No backup node is available for a memory.", {
           memory: this.#name,
           reason,
         });
       }
       this.#problem = reason;
       this.#state.changed();
-      await backOff(this.#parts.host, searches, failures++, this.signal);
+      await backOff(this.#dependencies.host, searches, failures++, this.signal);
     }
   }
 
@@ -394,7 +394,7 @@ export class Leadership implements Primary {
     const refusals: string[] = [];
     for (const nodes = this.#candidates(); nodes.length > 0 && !this.signal.aborted;) {
       const offers = nodes.splice(0, askedAtOnce).map((node) => {
-        const offer = this.#parts.ask(node, { do: "offer", name, kind }, this.signal);
+        const offer = this.#dependencies.ask(node, { do: "offer", name, kind }, this.signal);
         offer.catch(() => {}); // It may never be awaited.
         return { node, offer };
       });
@@ -417,7 +417,7 @@ export class Leadership implements Primary {
    * The backup candidates, best first: near enough to be fast, but unlikely to fail with this node.
    */
   #candidates(): string[] {
-    const { host, self, peers } = this.#parts;
+    const { host, self, peers } = this.#dependencies;
     const flaws = (peer: PeerInfo) => [
       peer.id === this.#suspect || peer.state === "suspect",
       peer.id !== this.#setup.favourite,
@@ -437,7 +437,7 @@ export class Leadership implements Primary {
   async #recruit(node: string, isWanted: () => boolean): Promise<void> {
     while (this.#isRecruiting) await this.#state.until(() => !this.#isRecruiting, this.signal);
     if (!isWanted()) return;
-    const { host, ask } = this.#parts;
+    const { host, ask } = this.#dependencies;
     const id = host.id();
     let spare: Feed | undefined;
     this.#isRecruiting = true;

@@ -7,9 +7,9 @@
  * it back unchanged.
  *
  * The lost change may have been one replica removing the other. So a record from before the last
- * recovery is changed only when no other node knows a later one (witnesses.ts), and it then gets a
- * version above that recovery. Each write is conditional on the recovery mark, so none relies on
- * outdated state.
+ * recovery is changed only when no other node knows a later one (restore_verifier.ts), and it then
+ * gets a version above that recovery. Each write is conditional on the recovery mark, so none
+ * relies on outdated state.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
@@ -25,7 +25,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RareLog } from "../../../core/kit/rare_log.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import type { Witnesses } from "./witnesses.ts";
+import type { RestoreVerifier } from "./restore_verifier.ts";
 
 const table = "memory";
 const retries = { initial: 50, cap: 1000, least: 0.5 };
@@ -88,15 +88,15 @@ export class Records {
   /** Why a change is still pending, by memory name. */
   readonly undecided = new Map<string, string>();
   readonly #host: Host;
-  readonly #witnesses: Witnesses;
+  readonly #verifier: RestoreVerifier;
   readonly #engine: Coordination;
   readonly #log: RareLog;
   /** The entries from the watch, which may be stale. */
   readonly #watched = new Map<string, { readonly value: Uint8Array; readonly revision: number }>();
   #recovery = 0;
 
-  constructor(host: Host, engine: Coordination, witnesses: Witnesses) {
-    this.#witnesses = witnesses;
+  constructor(host: Host, engine: Coordination, verifier: RestoreVerifier) {
+    this.#verifier = verifier;
     this.#host = host;
     this.#engine = engine;
     this.#log = new RareLog(host);
@@ -224,7 +224,7 @@ export class Records {
           return record;
         }
         if (next !== record) {
-          if (version < recovery) await this.#witnesses.confirm(record, next, recovery, signal);
+          if (version < recovery) await this.#verifier.confirm(record, next, recovery, signal);
           next = { ...next, version: Math.max(version, recovery) + 1 };
         }
         if (await this.#write(found, next, signal)) return next;

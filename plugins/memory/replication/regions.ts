@@ -17,9 +17,9 @@ import type {
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { anySignal, orAborted } from "../../../core/kit/within.ts";
-import type { Parts } from "./leadership.ts";
-import { type Memories, rolesChanged } from "./memories.ts";
-import type { Prospect } from "./questions.ts";
+import type { ReplicationDependencies } from "./leadership.ts";
+import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
+import type { Prospect } from "./control_messages.ts";
 import { checkSpec } from "./records.ts";
 import { OpenRegion } from "./region.ts";
 
@@ -41,21 +41,26 @@ export interface RegionsConfig {
 
 /** Opens regions by making this node the primary of their replicated memory. */
 export class Regions {
-  readonly #parts: Parts;
-  readonly #memories: Memories;
+  readonly #dependencies: ReplicationDependencies;
+  readonly #replicas: ReplicaManager;
   readonly #config: RegionsConfig;
   readonly #stopping: AbortSignal;
   /** The names of regions that are open or being opened on this node. */
   readonly #claimed = new Set<string>();
   readonly #images = new Set<Replica>();
 
-  constructor(parts: Parts, memories: Memories, config: RegionsConfig, stopping: AbortSignal) {
-    this.#parts = parts;
-    this.#memories = memories;
+  constructor(
+    dependencies: ReplicationDependencies,
+    replicas: ReplicaManager,
+    config: RegionsConfig,
+    stopping: AbortSignal,
+  ) {
+    this.#dependencies = dependencies;
+    this.#replicas = replicas;
     this.#config = config;
     this.#stopping = stopping;
-    memories.keep(kind, (spec) => this.#blank(spec));
-    memories.resume(kind, (name, bytes) => this.#image(name, bytes));
+    replicas.keep(kind, (spec) => this.#blank(spec));
+    replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
   }
 
   /** See `Node.memory`. */
@@ -65,11 +70,11 @@ export class Regions {
       throw new MycnetError("invalid_argument", "bytes: must be at most 4 GiB");
     }
     const { commitEvery } = options;
-    const requireBackup = () => options.requireBackup || !!this.#parts.needsRemoteBackup?.();
+    const requireBackup = () => options.requireBackup || !!this.#dependencies.needsRemoteBackup?.();
     const everyMs = commitEvery === undefined
       ? undefined
       : parseDuration(commitEvery, "commitEvery");
-    if (this.#parts.self.type === "hyphae") {
+    if (this.#dependencies.self.type === "hyphae") {
       throw new MycnetError("permission_denied", "hyphae (client nodes) cannot hold regions");
     }
     if (this.#claimed.has(name)) {
@@ -81,7 +86,7 @@ export class Regions {
     const closed = () => void this.#claimed.delete(name);
     try {
       const held = await this.#acquire(spec, options);
-      const { host } = this.#parts;
+      const { host } = this.#dependencies;
       const { tracking } = this.#config;
       return await OpenRegion.of({ ...held, host, name, tracking, everyMs, requireBackup, closed });
     } catch (error) {
@@ -92,7 +97,7 @@ export class Regions {
 
   /** Waits until this node is the primary. */
   async #acquire(spec: MemorySpec, options: RegionOptions) {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     const { wait = 0, signal } = options;
     const untilMs = host.now() + (wait === Infinity ? wait : parseDuration(wait, "wait"));
     for (let answeredMs = host.now();;) {
@@ -100,10 +105,10 @@ export class Regions {
       if (this.#stopping.aborted) {
         throw new MycnetError("closed", "this node is stopping or reloading");
       }
-      const holding = this.#memories.holding(spec.name);
-      if (holding?.leadership?.isLeaving === false) {
-        checkFit(spec, holding.spec);
-        return { primary: holding.leadership, image: holding.replica.bytes };
+      const local = this.#replicas.replicaOf(spec.name);
+      if (local?.leadership?.isLeaving === false) {
+        checkFit(spec, local.spec);
+        return { primary: local.leadership, image: local.replica.bytes };
       }
       const news = new AbortController();
       using round = new DisposableStack();
@@ -125,23 +130,23 @@ export class Regions {
   /** Creates the region, or requests it from its primary. @throws if no handover has started. */
   async #ask(spec: MemorySpec, options: RegionOptions, waits: boolean, signal: AbortSignal) {
     const { name } = spec;
-    const found = await this.#parts.records.read(name, signal);
+    const found = await this.#dependencies.records.read(name, signal);
     if (found.record === undefined) return await this.#create(spec, options);
     const { node } = found.record.primary;
-    if (await this.#memories.isLost(found)) {
+    if (await this.#replicas.isLost(found)) {
       if (options.ifLost === "empty") return await this.#create(spec, options);
       throw new MycnetError("memory_lost", `all replicas of region "${name}" were lost`);
     }
     checkFit(spec, found.record);
-    if (this.#memories.holding(name) === undefined) this.#checkRoom(spec);
+    if (this.#replicas.replicaOf(name) === undefined) this.#checkRoom(spec);
     const unavailable = (why: string) =>
       new MycnetError("unavailable", `"${node}" did not hand over region "${name}": ${why}`, {
         remedy:
           "Restart that node or its backup, and check their health. If both are permanently " +
           "lost, run `mycnet memory remove`.",
       });
-    if (node === this.#parts.self.id) throw unavailable("its backup has not taken over yet");
-    const prospect = await this.#parts.ask(node, { do: "want", name, waits }, signal)
+    if (node === this.#dependencies.self.id) throw unavailable("its backup has not taken over yet");
+    const prospect = await this.#dependencies.ask(node, { do: "want", name, waits }, signal)
       .catch((error) => {
         throw codeOf(error) === "permission_denied" ? error : unavailable(textOf(error));
       }) as Prospect;
@@ -155,7 +160,7 @@ export class Regions {
 
   async #create(spec: MemorySpec, { backup }: RegionOptions): Promise<void> {
     await using failing = new AsyncDisposableStack();
-    await this.#memories.create(spec, failing.use(this.#blank(spec)), backup);
+    await this.#replicas.create(spec, failing.use(this.#blank(spec)), backup);
     failing.move();
   }
 
@@ -188,7 +193,7 @@ export class Regions {
     if (bytes <= free) return;
     throw new MycnetError(
       "overloaded",
-      `region "${name}" needs ${bytes} bytes, but "${this.#parts.self.id}" has only ${free} ` +
+      `region "${name}" needs ${bytes} bytes, but "${this.#dependencies.self.id}" has only ${free} ` +
         "available",
       { remedy: "Raise plugins.replication.maxRegionBytes, or remove another region." },
     );

@@ -4,7 +4,7 @@ import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { Leadership } from "./leadership.ts";
-import type { Memories } from "./memories.ts";
+import type { ReplicaManager } from "./replica_manager.ts";
 import type { Records } from "./records.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
@@ -12,31 +12,31 @@ const path = "/api/v1/memory";
 const named = z.strictObject({ name: z.string().min(1).max(200) });
 
 /** Creates the admin routes. */
-export function memoryRoutes(memories: Memories): AdminRoutes {
+export function memoryRoutes(replicas: ReplicaManager): AdminRoutes {
   return routeGroup(path, [
     route("GET", path, {
       summary: "Lists replicated memories with their replicas and lag.",
       view: "memories",
       handler: async () => ({
-        memories: (await memories.list()).map(({ details: _, ...it }) => it),
+        memories: (await replicas.list()).map(({ details: _, ...it }) => it),
       }),
     }),
     route("POST", `${path}/failover`, {
       summary: "Fails a memory over to its backup.",
       body: named,
-      handler: ({ body }) => memories.failOver(body.name).then(() => ({})),
+      handler: ({ body }) => replicas.failOver(body.name).then(() => ({})),
     }),
     route("POST", `${path}/remove`, {
       summary: "Removes a memory.",
       body: named,
-      handler: ({ body }) => memories.remove(body.name).then(() => ({})),
+      handler: ({ body }) => replicas.remove(body.name).then(() => ({})),
     }),
   ]);
 }
 
 /** Degraded while this node has the only copy of a memory, or cannot tell who holds one. */
-export function memoryHealth(memories: Memories, { undecided }: Records): HealthReport {
-  const reasons = memories.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
+export function memoryHealth(replicas: ReplicaManager, { undecided }: Records): HealthReport {
+  const reasons = replicas.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
     .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`);
   for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
   if (reasons.length === 0) return { status: "healthy" };
@@ -44,7 +44,7 @@ export function memoryHealth(memories: Memories, { undecided }: Records): Health
 }
 
 /** The metrics of each memory of which this node is the primary. */
-export function memoryFamilies(memories: Memories): MetricFamily[] {
+export function memoryFamilies(replicas: ReplicaManager): MetricFamily[] {
   const family = (
     name: string,
     help: string,
@@ -54,7 +54,7 @@ export function memoryFamilies(memories: Memories): MetricFamily[] {
     help,
     type: name.endsWith("_total") ? "counter" : "gauge",
     read: () =>
-      memories.led()
+      replicas.led()
         .map(([memory, it]) => ({ labels: { memory }, value: value(it.status(), it) ?? 0 })),
   });
   return [

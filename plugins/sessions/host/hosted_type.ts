@@ -16,14 +16,14 @@ import {
   type SessionCallContext,
 } from "../../../core/kit/session_call.ts";
 import { Deadlines, TurnClock } from "../../../core/kit/time.ts";
-import type { TransactionParts } from "../participant/shard_participant.ts";
+import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { SessionMethod, SessionType } from "./session_type.ts";
-import { type Primary, Shard, type ShardParts } from "./shard.ts";
+import { type Primary, Shard, type ShardDependencies } from "./shard.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
@@ -34,7 +34,7 @@ const defaultShards = 32;
 const reportedHotKeys = 10;
 
 /** The dependencies of a hosted session type. */
-export interface HostParts extends TransactionParts {
+export interface HostedTypeDependencies extends TransactionDependencies {
   readonly services: Services;
   readonly log: ReplicationLog;
   /** Returns the database. @throws `unavailable` while there is none. */
@@ -58,7 +58,7 @@ export interface TypeStatistics extends Readonly<Counters> {
 /** Hosts a session type until disposed. */
 export class HostedType implements AsyncDisposable {
   readonly #type: SessionType;
-  readonly #parts: ShardParts;
+  readonly #dependencies: ShardDependencies;
   readonly #shards: (Shard | undefined)[] = [];
   readonly #hotKeys = new HotKeys();
   readonly #clock: TurnClock;
@@ -69,13 +69,13 @@ export class HostedType implements AsyncDisposable {
   #isStopping = false;
 
   /** @throws as `Services.serve` and `ReplicationLog.host`. */
-  constructor(type: SessionType, node: HostParts, options: HostSessionOptions) {
+  constructor(type: SessionType, node: HostedTypeDependencies, options: HostSessionOptions) {
     const { allow, rate, maxConcurrentTimers = Infinity } = options;
     const { name, host, definition } = type;
     const { shards, durability, ifLost } = definition.session;
     this.#type = type;
     this.#clock = new TurnClock(host);
-    this.#parts = {
+    this.#dependencies = {
       type,
       self: node.self,
       transactions: node.transactions,
@@ -127,7 +127,7 @@ export class HostedType implements AsyncDisposable {
       sessionsInMemory: sum((it) => it.copy.countSessions()),
       unwrittenBytes: sum((it) => it.copy.dirtyBytes),
       subscribers: sum((it) => it.primary?.subscriptions.size ?? 0),
-      ...this.#parts.counters,
+      ...this.#dependencies.counters,
       hotKeys: this.#hotKeys.top(reportedHotKeys, this.#type.host.now()),
     };
   }
@@ -142,7 +142,7 @@ export class HostedType implements AsyncDisposable {
   /** Hands the shards over first, so that callers are redirected rather than refused. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopping = true;
-    using _deadlines = this.#parts.deadlines;
+    using _deadlines = this.#dependencies.deadlines;
     await using _served = this.#served;
     await this.#hosted[Symbol.asyncDispose]();
   }
@@ -154,7 +154,7 @@ export class HostedType implements AsyncDisposable {
     const budget = budgetBytes / (definition.session.shards ?? defaultShards);
     const checkpoint = await stored.open();
     const copy = new ShardCopy(stored, checkpoint, host, Math.max(minShardBudgetBytes, budget));
-    return this.#shards[number] = new Shard(this.#parts, copy);
+    return this.#shards[number] = new Shard(this.#dependencies, copy);
   }
 
   #handlers(): Record<string, unknown> {

@@ -42,7 +42,7 @@ const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
 const neverAborted = new AbortController().signal;
 
 /** The dependencies of a term's scheduler. */
-export interface SchedulerParts {
+export interface SchedulerDependencies {
   readonly type: SessionType;
   readonly term: Term;
   readonly calls: Calls;
@@ -57,25 +57,25 @@ export interface SchedulerParts {
 
 /** The scheduler of one term. It has no host timer while no row has a due time. */
 export class Scheduler {
-  readonly #parts: SchedulerParts;
+  readonly #dependencies: SchedulerDependencies;
   readonly #host: Host;
   readonly #timer: LazyTimer;
   readonly #active = new Set<string>();
   /** The wall clock minus the monotonic one, and since when it has been about that. */
   #clock = { offsetMs: Infinity, sinceMs: 0 };
 
-  constructor(parts: SchedulerParts) {
-    this.#parts = parts;
-    this.#host = parts.type.host;
+  constructor(dependencies: SchedulerDependencies) {
+    this.#dependencies = dependencies;
+    this.#host = dependencies.type.host;
     this.#timer = new LazyTimer(this.#host, () => outsideCalls(() => this.#scan()));
     const stop = (): void => this.#timer[Symbol.dispose]();
-    parts.term.primary.signal.addEventListener("abort", stop, { once: true });
+    dependencies.term.primary.signal.addEventListener("abort", stop, { once: true });
     this.scanAt(1);
   }
 
   /** Makes sure of a scan at a wall-clock time. 0 means never. */
   scanAt(due: number): void {
-    if (due === 0 || !this.#parts.term.isOpen) return;
+    if (due === 0 || !this.#dependencies.term.isOpen) return;
     const delay = Math.min(maxSleepMs, Math.max(scanGapMs, due - this.#wallTime()));
     this.#timer.by(this.#host.now() + delay);
   }
@@ -91,7 +91,7 @@ export class Scheduler {
   }
 
   #scan(): void {
-    const { term } = this.#parts;
+    const { term } = this.#dependencies;
     if (!term.isOpen) return;
     const time = this.#host.wallTime();
     try {
@@ -106,7 +106,7 @@ export class Scheduler {
   }
 
   async #handle(row: string): Promise<void> {
-    const { term } = this.#parts;
+    const { term } = this.#dependencies;
     this.#active.add(row);
     try {
       const key = sessionOfRow(row);
@@ -122,7 +122,7 @@ export class Scheduler {
   }
 
   #expireResult(key: string): void {
-    const { term } = this.#parts;
+    const { term } = this.#dependencies;
     const time = this.#wallTime();
     const stored = term.read(key);
     if (stored === undefined) return;
@@ -138,7 +138,7 @@ export class Scheduler {
 
   /** Takes a key's lock and a timer slot. It never holds one during a long wait for the other. */
   async #lockWithSlot(key: string): Promise<Disposable> {
-    const { type, term, timerSlots } = this.#parts;
+    const { type, term, timerSlots } = this.#dependencies;
     await term.locks.acquire(key);
     for (;;) {
       term.locks.release(key);
@@ -160,7 +160,7 @@ export class Scheduler {
   }
 
   async #handleSession(key: string): Promise<void> {
-    const { type, term } = this.#parts;
+    const { type, term } = this.#dependencies;
     using _slot = await this.#lockWithSlot(key);
     try {
       // This also keeps a former primary that was paused from running handlers.
@@ -181,7 +181,7 @@ export class Scheduler {
   }
 
   #expire(key: string, record: SessionRecord, time: number): void {
-    const { term, subscriptions, counters } = this.#parts;
+    const { term, subscriptions, counters } = this.#dependencies;
     const rows: Row[] = [];
     deleteSession(key, record.events, term.read, rows);
     term.append({ time, rows, onCommit: () => subscriptions.end(key) });
@@ -189,7 +189,7 @@ export class Scheduler {
   }
 
   async #fire(key: string, record: SessionRecord, timer: StoredTimer): Promise<void> {
-    const { type, term, calls, counters } = this.#parts;
+    const { type, term, calls, counters } = this.#dependencies;
     const method = type.methods.get(timer[2]);
     let isTooOld = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== timer);
@@ -231,7 +231,7 @@ export class Scheduler {
 
   /** Reports a failed run, and returns the timer that retries it, if any. */
   #afterFailure(key: string, timer: StoredTimer, error: unknown, counts: boolean): StoredTimer[] {
-    const { type, counters, log } = this.#parts;
+    const { type, counters, log } = this.#dependencies;
     const [name, , method, , failures] = timer;
     const time = this.#host.wallTime();
     const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
@@ -253,9 +253,9 @@ export class Scheduler {
   #contextOf({ name, timeout }: SessionMethod): CallContext {
     const deadlineAt = this.#host.now() + parseDuration(timeout ?? defaultTimeoutMs);
     return {
-      service: this.#parts.type.name,
+      service: this.#dependencies.type.name,
       method: name,
-      caller: this.#parts.self(),
+      caller: this.#dependencies.self(),
       signal: neverAborted,
       metadata: {},
       priority: "normal",
@@ -266,7 +266,7 @@ export class Scheduler {
   }
 
   #report(error: unknown): void {
-    const { type, log } = this.#parts;
+    const { type, log } = this.#dependencies;
     const fields = { type: type.name, ...errorFields(error) };
     log.say("warn", "Session timers and expiry are delayed", fields, type.name);
   }

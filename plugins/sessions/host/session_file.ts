@@ -16,7 +16,7 @@ const scrubEveryMs = 24 * 60 * 60_000;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
 /** The dependencies of {@linkcode SessionFile}. */
-export interface SessionFileParts {
+export interface SessionFileDependencies {
   readonly host: Host;
   readonly databases: Databases;
   /** Resolves once no shard uses the present database any more. */
@@ -27,14 +27,14 @@ export interface SessionFileParts {
 export class SessionFile implements AsyncDisposable {
   /** Why there is no database for now. */
   problem: string | undefined;
-  readonly #parts: SessionFileParts;
+  readonly #dependencies: SessionFileDependencies;
   readonly #stopped = new AbortController();
   readonly #running: Promise<void>;
   #database: SessionDatabase | undefined;
 
   /** @throws `unavailable`, `format_too_new`. */
-  constructor(parts: SessionFileParts) {
-    this.#parts = parts;
+  constructor(dependencies: SessionFileDependencies) {
+    this.#dependencies = dependencies;
     this.#open();
     this.#running = outsideCalls(() => this.#run());
   }
@@ -53,7 +53,7 @@ export class SessionFile implements AsyncDisposable {
   }
 
   #open(): void {
-    const { databases } = this.#parts;
+    const { databases } = this.#dependencies;
     // A repair was interrupted between its two renames.
     if (!databases.exists(fileName) && databases.exists(rebuiltName)) {
       databases.rename?.(rebuiltName, fileName);
@@ -68,7 +68,7 @@ export class SessionFile implements AsyncDisposable {
   }
 
   async #run(): Promise<void> {
-    const { host, release } = this.#parts;
+    const { host, release } = this.#dependencies;
     const { signal } = this.#stopped;
     for (let failures = 0, damage = ""; !signal.aborted;) {
       if (this.problem === undefined) {
@@ -93,7 +93,7 @@ export class SessionFile implements AsyncDisposable {
   }
 
   async #scrubUntilDamaged(database: SessionDatabase): Promise<void> {
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     const signal = AbortSignal.any([this.#stopped.signal, database.damage]);
     while (!signal.aborted) {
       await scrub(database, host, signal).catch((error) => {
@@ -105,7 +105,7 @@ export class SessionFile implements AsyncDisposable {
 
   /** Replaces the file by one with its intact rows. A crash at any point leaves one of the two. */
   async #repair(damage: string): Promise<void> {
-    const { host, databases } = this.#parts;
+    const { host, databases } = this.#dependencies;
     if (databases.rename === undefined || databases.remove === undefined) {
       throw new MycnetError("unavailable", `the databases plugin cannot replace ${fileName}`, {
         remedy: "Stop the node, move the file away and start the node again.",

@@ -9,14 +9,14 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { outsideCalls } from "../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../core/kit/define_service.ts";
-import type { TransactionParts } from "../participant/shard_participant.ts";
+import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
 
 /** The dependencies of {@linkcode SessionHost}. */
-export interface NodeParts extends TransactionParts {
+export interface SessionHostDependencies extends TransactionDependencies {
   readonly host: Host;
   readonly services: Services;
   readonly log: ReplicationLog;
@@ -26,14 +26,14 @@ export interface NodeParts extends TransactionParts {
 
 /** Hosts session types. It opens no database until the first one is hosted. */
 export class SessionHost implements AsyncDisposable {
-  readonly #node: NodeParts;
+  readonly #node: SessionHostDependencies;
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: SessionFile | undefined;
   #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
   #closed = false;
 
-  constructor(node: NodeParts) {
+  constructor(node: SessionHostDependencies) {
     this.#node = node;
   }
 
@@ -52,8 +52,8 @@ export class SessionHost implements AsyncDisposable {
     const own = definition.session.durability === "memory" ? openInMemory() : undefined;
     let hosted: HostedType;
     try {
-      const parts = { ...this.#node, database: own ? () => own : this.#openDurable() };
-      hosted = outsideCalls(() => new HostedType(type, parts, options));
+      const dependencies = { ...this.#node, database: own ? () => own : this.#openDurable() };
+      hosted = outsideCalls(() => new HostedType(type, dependencies, options));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();
       throw error;

@@ -6,19 +6,22 @@ import type {
   ShardState,
 } from "../../../core/contracts/replication_log.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
-import { ShardParticipant, type TransactionParts } from "../participant/shard_participant.ts";
+import {
+  ShardParticipant,
+  type TransactionDependencies,
+} from "../participant/shard_participant.ts";
 import { Calls } from "./calls.ts";
 import { Reads } from "./reads.ts";
-import { Scheduler, type SchedulerParts } from "./scheduler.ts";
+import { Scheduler, type SchedulerDependencies } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
 import { Subscriptions } from "./subscriptions.ts";
 import { Term } from "./term.ts";
 
 /** The dependencies that all shards of a type share. */
-export interface ShardParts
+export interface ShardDependencies
   extends
-    TransactionParts,
-    Pick<SchedulerParts, "type" | "counters" | "log" | "self" | "timerSlots"> {
+    TransactionDependencies,
+    Pick<SchedulerDependencies, "type" | "counters" | "log" | "self" | "timerSlots"> {
   readonly deadlines: Deadlines;
 }
 
@@ -37,10 +40,10 @@ export class Shard implements ShardState {
   readonly sequence: number;
   readonly copy: ShardCopy;
   primary: Primary | undefined;
-  readonly #parts: ShardParts;
+  readonly #dependencies: ShardDependencies;
 
-  constructor(parts: ShardParts, copy: ShardCopy) {
-    this.#parts = parts;
+  constructor(dependencies: ShardDependencies, copy: ShardCopy) {
+    this.#dependencies = dependencies;
     this.copy = copy;
     this.sequence = copy.applied;
   }
@@ -73,12 +76,12 @@ export class Shard implements ShardState {
   lead(log: ShardPrimary): void {
     if (log.signal.aborted) return;
     this.copy.catchUp();
-    const { type, counters, deadlines } = this.#parts;
+    const { type, counters, deadlines } = this.#dependencies;
     const term = new Term(type, log, this.copy, deadlines);
     const subscriptions = new Subscriptions(type.name, term);
     const calls = new Calls(type, term, subscriptions, counters);
-    const participant = new ShardParticipant({ ...this.#parts, term, calls, subscriptions });
-    const scheduler = new Scheduler({ ...this.#parts, term, calls, subscriptions });
+    const participant = new ShardParticipant({ ...this.#dependencies, term, calls, subscriptions });
+    const scheduler = new Scheduler({ ...this.#dependencies, term, calls, subscriptions });
     const reads = new Reads(term, calls, participant);
     const primary = this.primary = { term, calls, reads, subscriptions, scheduler, participant };
     log.signal.addEventListener("abort", () => {

@@ -35,7 +35,7 @@ import {
 const keyed: ProgramClientOptions = { keyed: true };
 
 /** The dependencies of `tx.session`. */
-export interface BranchParts {
+export interface BranchDependencies {
   readonly host: Host;
   readonly services: Services;
   readonly log: ReplicationLog;
@@ -54,7 +54,7 @@ interface BodyCall {
 
 /** Returns the function that creates `tx.session` for an attempt. */
 export function transactionalSessions(
-  parts: BranchParts,
+  dependencies: BranchDependencies,
 ): (context: RemoteBranchContext) => TransactionContext["session"] {
   const clients = new WeakMap<SessionDefinition, KeyedClient>();
   const clientOf = (definition: SessionDefinition): KeyedClient => {
@@ -62,7 +62,7 @@ export function transactionalSessions(
     if (client !== undefined) return client;
     checkSessionType("tx.session", definition);
     checkDurable(definition);
-    client = parts.services.client(withControlMethod(definition), keyed) as KeyedClient;
+    client = dependencies.services.client(withControlMethod(definition), keyed) as KeyedClient;
     clients.set(definition, client);
     return client;
   };
@@ -75,8 +75,9 @@ export function transactionalSessions(
         if (method === "subscribe") continue;
         const run = async (input: unknown, options: CallOptions | undefined) => {
           const ambient = admit(context, `${definition.name}/${key}`, options);
-          const routes = parts.log.routes(definition.name);
-          const shard = routes.shardOf(key) ?? await shardOf(parts.host, routes, definition, key);
+          const routes = dependencies.log.routes(definition.name);
+          const shard = routes.shardOf(key) ??
+            await shardOf(dependencies.host, routes, definition, key);
           context.checkActive();
           const call = { definition, client, method, key, input, options, ambient };
           const name = participantName(definition.name, shard);

@@ -37,14 +37,14 @@ const markGraceMs = 10_000;
 const noResult = new Uint8Array();
 
 /** The dependencies that shards need to take part in transactions. */
-export interface TransactionParts {
+export interface TransactionDependencies {
   readonly transactions: LiveList<Transactions>;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
 
 /** The dependencies of a term's participant. */
-export interface ParticipantParts extends TransactionParts {
+export interface ParticipantDependencies extends TransactionDependencies {
   readonly type: SessionType;
   readonly term: Term;
   readonly calls: Calls;
@@ -72,7 +72,7 @@ interface Branch {
 
 /** The transactions of one term. */
 export class ShardParticipant {
-  readonly #parts: ParticipantParts;
+  readonly #dependencies: ParticipantDependencies;
   readonly #name: string;
   readonly #locks: ShardLocks;
   readonly #store: PreparedStore;
@@ -84,8 +84,8 @@ export class ShardParticipant {
   #recovery: DisposableStack | undefined;
 
   /** Locks the keys of prepared work. Call it before the term serves. */
-  constructor(parts: ParticipantParts) {
-    const { type, term } = this.#parts = parts;
+  constructor(dependencies: ParticipantDependencies) {
+    const { type, term } = this.#dependencies = dependencies;
     this.#name = participantName(type.name, term.primary.shard);
     this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
     this.#store = new PreparedStore(term, type.host);
@@ -106,7 +106,7 @@ export class ShardParticipant {
 
   /** Runs a call of a transaction on its branch. */
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const { term } = this.#parts;
+    const { term } = this.#dependencies;
     const header = parseHeader(context.sessionCall.transaction);
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
       await term.handlers.hold(method, context.deadline());
@@ -143,7 +143,7 @@ export class ShardParticipant {
       throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
     } else this.#finish(work, true);
     const isLost = verb === "abort" && (branch ?? work) === undefined && header.previous > 0;
-    return this.#parts.term.answer(!isLost);
+    return this.#dependencies.term.answer(!isLost);
   }
 
   /** Returns a promise while a prepared transaction that changes a key has no committed outcome. */
@@ -153,7 +153,7 @@ export class ShardParticipant {
 
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
   close(): void {
-    const moved = () => this.#parts.term.notOwner(true);
+    const moved = () => this.#dependencies.term.notOwner(true);
     for (const id of [...this.#branches.keys()]) this.#drop(id, "the shard is moving");
     for (const id of this.#prepared.keys()) this.#locks.release(id, moved);
     for (const outcome of this.#outcomes.values()) outcome.resolve();
@@ -171,7 +171,7 @@ export class ShardParticipant {
     const rows = recordsOf(work);
     const outcome = rows.length === 0 ? undefined : this.#outcomes.get(rows[0].key);
     if (outcome === undefined) return;
-    this.#parts.term.primary.committed().then(() => {
+    this.#dependencies.term.primary.committed().then(() => {
       for (const { key } of rows) {
         if (this.#outcomes.get(key) === outcome) this.#outcomes.delete(key);
       }
@@ -188,7 +188,7 @@ export class ShardParticipant {
   }
 
   #begin({ id, leftMs, previous }: CallHeader, context: SessionCallContext): Branch {
-    const { type, term, deadlines, transactions } = this.#parts;
+    const { type, term, deadlines, transactions } = this.#dependencies;
     const { client, sequence, acknowledged } = context.sessionCall;
     checkDurable(type.definition);
     if (transactions.size === 0) {
@@ -228,7 +228,7 @@ export class ShardParticipant {
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
-    const { term, calls } = this.#parts;
+    const { term, calls } = this.#dependencies;
     const { key } = context.sessionCall;
     const turn = this.#locks.acquire(branch.id, key);
     if (turn !== undefined) await turn;
@@ -248,11 +248,11 @@ export class ShardParticipant {
   }
 
   #read({ rows }: Branch, key: string): Uint8Array | undefined {
-    return rows.has(key) ? rows.get(key)!.value : this.#parts.term.read(key);
+    return rows.has(key) ? rows.get(key)!.value : this.#dependencies.term.read(key);
   }
 
   #stage(branch: Branch, invocation: Invocation, outcome: Outcome): void {
-    const { type } = this.#parts;
+    const { type } = this.#dependencies;
     const read = (key: string) => this.#read(branch, key);
     const rows = type.writesOf(invocation, outcome, type.host.wallTime(), read);
     const { key, effects: { events = [], lastEvent, deleted } } = invocation;
@@ -278,7 +278,7 @@ export class ShardParticipant {
   #prepare(branch: Branch | undefined, header: CallHeader, xid: string): void {
     const { id } = header;
     const fields = parseGlobalXid(globalXidOf(xid, this.#name) ?? "");
-    if (fields?.id !== id || fields.cluster !== xidTag(this.#parts.self().cluster)) {
+    if (fields?.id !== id || fields.cluster !== xidTag(this.#dependencies.self().cluster)) {
       throw new CallError("invalid_argument", `"${xid}" is not an xid of ${this.#name}`);
     }
     // All its calls were refused before they ran.
@@ -297,7 +297,7 @@ export class ShardParticipant {
 
   #finish(work: PreparedWork | undefined, commit: boolean): void {
     if (work === undefined) return;
-    const { subscriptions, counters } = this.#parts;
+    const { subscriptions, counters } = this.#dependencies;
     const notify = () => {
       for (const [key, last, events, deleted] of work.notices) {
         subscriptions.publish(key, last, events);
@@ -323,7 +323,7 @@ export class ShardParticipant {
 
   #startRecovery(): void {
     if (this.#recovery !== undefined) return;
-    const { type: { host }, term, transactions } = this.#parts;
+    const { type: { host }, term, transactions } = this.#dependencies;
     const idOf = (xid: string) => parseGlobalXid(globalXidOf(xid, this.#name) ?? "")?.id ?? "";
     const finish = async (xid: string, commit: boolean) => {
       if (!term.isOpen) throw term.notOwner(false);
@@ -343,7 +343,7 @@ export class ShardParticipant {
         if (coordinator === peer.id) this.#drop(id, "the link to its coordinator was lost");
       }
     }));
-    if (this.#parts.signal.aborted) return;
+    if (this.#dependencies.signal.aborted) return;
     // Unregistered at once, because the next term may start before the subscription has ended.
     const each = transactions.each((it) => {
       return stack.disposed ? undefined : stack.use(it.register(participant));

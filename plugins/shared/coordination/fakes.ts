@@ -19,7 +19,7 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { FakeHost } from "../../../core/kernel/fakes.ts";
 import { BoundedQueue } from "../../../core/kit/bounded_queue.ts";
-import { OwnLease } from "../../coordination/lease.ts";
+import { LocalLease } from "../../coordination/lease.ts";
 
 /** A session's time to live, in ms. */
 export const ttlMs = 10_000;
@@ -55,7 +55,7 @@ export class FakeGroup {
   }
 }
 
-class FakeLease extends OwnLease {
+class FakeLease extends LocalLease {
   constructor(host: FakeHost, readonly id: number) {
     super(host, ttlMs, host.now());
   }

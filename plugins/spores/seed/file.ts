@@ -23,12 +23,12 @@ import { codeOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { isFormatTooNew } from "../../shared/formats.ts";
 import { isKeyMissing } from "../../shared/record_cipher.ts";
-import type { Shelf } from "./shelf.ts";
+import type { SeedStorage } from "./storage.ts";
 
-interface Parts {
+interface SeedFileDependencies {
   readonly host: Host;
   readonly spores: Spores;
-  readonly shelf: Shelf;
+  readonly storage: SeedStorage;
   readonly cluster: string;
   readonly keep: number;
   readonly maxAgeMs: number;
@@ -50,28 +50,28 @@ function contentsOf(spores: readonly SignedSpore[]): string {
 export class SeedFile {
   /** Why the file was rejected at the last read, if it was. */
   flaw: SporeRefusal | undefined;
-  readonly #parts: Parts;
+  readonly #dependencies: SeedFileDependencies;
   #isForeign = false;
   #isReencoded = false;
   /** The file's first spore. */
   #head: Spore | undefined;
   #written: { head: string; said: string; atMs: number } | undefined;
 
-  constructor(parts: Parts) {
-    this.#parts = parts;
+  constructor(dependencies: SeedFileDependencies) {
+    this.#dependencies = dependencies;
   }
 
   /** Reports a file that is long overdue, which suggests that the elected writer is not working. */
   get neglect(): string | undefined {
-    const ageMs = this.#parts.host.wallTime() - (this.#head?.clock ?? Infinity) / 1000;
+    const ageMs = this.#dependencies.host.wallTime() - (this.#head?.clock ?? Infinity) / 1000;
     if (ageMs < 3 * refreshMs) return undefined;
     return `it has not been updated for ${Math.floor(ageMs / 3_600_000)} hours`;
   }
 
   /** Merges the file, or else its copies. */
   async read(signal: AbortSignal): Promise<SporeOutcome> {
-    const { spores, shelf, cluster } = this.#parts;
-    const file = await shelf.read("", signal).catch(async (error) => {
+    const { spores, storage, cluster } = this.#dependencies;
+    const file = await storage.read("", signal).catch(async (error) => {
       await this.#readCopies(signal);
       throw error;
     });
@@ -80,7 +80,7 @@ export class SeedFile {
     this.#isForeign = head !== undefined && head.cluster !== cluster;
     this.flaw = file && this.#flawOf(file);
     if (file !== undefined && this.flaw === undefined) {
-      return await spores.merge("seed", file, shelf.location);
+      return await spores.merge("seed", file, storage.location);
     }
     const outcome = await this.#readCopies(signal);
     if (this.flaw !== undefined) outcome.refused.unshift(this.flaw);
@@ -93,7 +93,7 @@ export class SeedFile {
    * @returns The number of spores written.
    */
   async write({ id, epoch }: History, revision: number, signal: AbortSignal): Promise<number> {
-    const { host, spores, shelf, keep, maxAgeMs } = this.#parts;
+    const { host, spores, storage, keep, maxAgeMs } = this.#dependencies;
     const drafts = nodeDrafts(spores.table);
     const said = hasher(encode([id, revision, drafts]));
     const last = this.#written;
@@ -124,25 +124,25 @@ export class SeedFile {
     if (new Set(file.slice(0, 2).map(([, , chain]) => hasher(encode(chain)))).size > 1) return 0;
     const copy = `.${(serial - 1) % keep + 1}`;
     // Another writer writes the copy first, and may have stopped before it replaced the file.
-    const isKept = await shelf.read(copy, signal).then(() => false, isProtected);
-    if (!isKept) await shelf.write(copy, file, signal);
-    await shelf.write("", file, signal);
+    const isKept = await storage.read(copy, signal).then(() => false, isProtected);
+    if (!isKept) await storage.write(copy, file, signal);
+    await storage.write("", file, signal);
     this.#written = { head: head.hash, said, atMs: host.now() };
     this.#head = head;
     this.flaw = undefined;
-    await spores.merge("seed", file, shelf.location);
+    await spores.merge("seed", file, storage.location);
     return file.length;
   }
 
   /** Converts the copies and address files to the configured form and key, once after the first write. */
   async reencode(signal: AbortSignal): Promise<void> {
     if (this.#isReencoded || this.#written === undefined) return;
-    const { spores, shelf, keep } = this.#parts;
+    const { spores, storage, keep } = this.#dependencies;
     const copies = Array.from({ length: keep }, (_, at) => `.${at + 1}`);
     const addresses = [...latestNodes(spores.table)].filter(([, it]) => it.type === "sclerotia")
       .map(([id]) => `.at-${id}`);
     for (const suffix of [...copies, ...addresses]) {
-      await shelf.reencode(suffix, signal).catch((error) => {
+      await storage.reencode(suffix, signal).catch((error) => {
         if (!isProtected(error)) throw error;
       });
     }
@@ -150,20 +150,20 @@ export class SeedFile {
   }
 
   async #readCopies(signal: AbortSignal): Promise<SporeOutcome> {
-    const { spores, shelf, keep } = this.#parts;
+    const { spores, storage, keep } = this.#dependencies;
     const copies: SignedSpore[][] = [];
     for (let at = 1; at <= keep && !signal.aborted; at++) {
-      const copy = await shelf.read(`.${at}`, signal).catch((error) => {
+      const copy = await storage.read(`.${at}`, signal).catch((error) => {
         if (codeOf(error) === "timeout") throw error; // The others would take as long.
         return undefined;
       });
       if (copy !== undefined && this.#flawOf(copy) === undefined) copies.push(copy);
     }
-    return await spores.merge("seed", copies.flat(), shelf.location);
+    return await spores.merge("seed", copies.flat(), storage.location);
   }
 
   #flawOf([first, ...rest]: readonly SignedSpore[]): SporeRefusal | undefined {
-    const { spores: { table, now }, cluster } = this.#parts;
+    const { spores: { table, now }, cluster } = this.#dependencies;
     const head = readSpore(first, hasher);
     const no = (check: SporeRefusal["check"], reason: string) => (
       { key: head?.key ?? "", check, reason, isFault: check !== "temporal" }

@@ -172,7 +172,7 @@ export class Tunnel implements Connection {
     if (item.length === 0 || item.length > itemBytes) {
       return this.fail("protocol", `relayed items must be 1 to ${itemBytes} bytes`);
     }
-    if (this.#flows && this.#held.length === 0) return this.#hand(item);
+    if (this.#flows && this.#held.length === 0) return this.#deliver(item);
     let block = this.#held.at(-1);
     if (block === undefined || block.length + item.length > itemBytes) {
       this.#held.push(block = { bytes: new Uint8Array(itemBytes), length: 0 });
@@ -184,12 +184,12 @@ export class Tunnel implements Connection {
   #flush(): void {
     while (this.#flows && this.#held.length > 0) {
       const { bytes, length } = this.#held.shift()!;
-      this.#hand(bytes.subarray(0, length));
+      this.#deliver(bytes.subarray(0, length));
     }
     if (this.#hasEnded && this.#held.length === 0) this.destroy();
   }
 
-  #hand(bytes: Uint8Array): void {
+  #deliver(bytes: Uint8Array): void {
     if (this.#closing === undefined) this.#handlers!.data(bytes);
     this.#exchange.grant(bytes.length);
   }

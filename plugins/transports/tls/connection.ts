@@ -21,7 +21,7 @@ import { Flow } from "./flow.ts";
 import { receive } from "./reads.ts";
 
 /** The underlying connection that carries the encrypted bytes. */
-export interface Beneath
+export interface Underlay
   extends Pick<Connection, "transport" | "localAddress" | "remoteAddress" | "via"> {
   readonly flow: Pick<Flow, "start" | "stop">;
   /** Delivers the data that the TLS socket decrypts. */
@@ -29,7 +29,7 @@ export interface Beneath
 }
 
 /** Wraps a connected TCP socket. @param transport The instance id of the transport. */
-export function overTcp(transport: string, raw: Socket): Beneath {
+export function overTcp(transport: string, raw: Socket): Underlay {
   return {
     transport,
     localAddress: formatHostPort(raw.localAddress ?? "", raw.localPort ?? 0),
@@ -42,7 +42,7 @@ export function overTcp(transport: string, raw: Socket): Beneath {
 export interface TlsConnectionOptions {
   readonly host: Host;
   readonly socket: TLSSocket;
-  readonly beneath: Beneath;
+  readonly underlay: Underlay;
   readonly trust: PeerTrust;
   readonly closeTimeoutMs: number;
   /** Called once when the socket has closed. */
@@ -60,7 +60,7 @@ export class TlsConnection implements Connection {
   readonly #trust: PeerTrust;
   readonly #host: Host;
   readonly #socket: TLSSocket;
-  readonly #beneath: Beneath;
+  readonly #underlay: Underlay;
   readonly #closeTimeoutMs: number;
   #handlers: ConnectionHandlers | undefined;
   #paused = false;
@@ -78,17 +78,17 @@ export class TlsConnection implements Connection {
   };
 
   constructor(options: TlsConnectionOptions) {
-    const { socket, beneath, gone } = options;
-    this.transport = beneath.transport;
+    const { socket, underlay, gone } = options;
+    this.transport = underlay.transport;
     this.#trust = options.trust;
     this.authentication = options.trust.authentication;
-    this.localAddress = beneath.localAddress;
-    this.remoteAddress = beneath.remoteAddress;
-    this.via = beneath.via;
+    this.localAddress = underlay.localAddress;
+    this.remoteAddress = underlay.remoteAddress;
+    this.via = underlay.via;
     this.#host = options.host;
     this.#socket = socket;
-    this.#beneath = beneath;
-    this.#beneath.flow.stop();
+    this.#underlay = underlay;
+    this.#underlay.flow.stop();
     this.#closeTimeoutMs = options.closeTimeoutMs;
     socket.setNoDelay(true);
     socket.on("error", (error) => this.#error ??= error);
@@ -107,10 +107,10 @@ export class TlsConnection implements Connection {
   open(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
     if (this.#gone) return this.#tellClosed();
-    this.#beneath.receive(this.#socket, (bytes) => {
+    this.#underlay.receive(this.#socket, (bytes) => {
       if (!this.#over) handlers.data(bytes);
     });
-    if (!this.#paused) this.#beneath.flow.start();
+    if (!this.#paused) this.#underlay.flow.start();
   }
 
   write(bytes: Uint8Array, written: () => void): void {
@@ -123,12 +123,12 @@ export class TlsConnection implements Connection {
 
   pause(): void {
     this.#paused = true;
-    this.#beneath.flow.stop();
+    this.#underlay.flow.stop();
   }
 
   resume(): void {
     this.#paused = false;
-    if (this.#handlers !== undefined) this.#beneath.flow.start();
+    if (this.#handlers !== undefined) this.#underlay.flow.start();
   }
 
   close(): void {
@@ -138,7 +138,7 @@ export class TlsConnection implements Connection {
     this.#socket.end();
     // Data is discarded from here on, but the end of the peer's stream must be seen.
     this.#socket.resume();
-    this.#beneath.flow.start();
+    this.#underlay.flow.start();
   }
 
   destroy(): void {

@@ -97,7 +97,7 @@ export function dialToJoin({ authorities, ...options }: JoinDialOptions): Promis
       new TlsConnection({
         host,
         socket,
-        beneath: overTcp("tls", raw),
+        underlay: overTcp("tls", raw),
         trust: new PeerTrust(socket, rules, host),
         closeTimeoutMs: 2000,
         gone: () => {},

@@ -1,7 +1,7 @@
 /**
  * The listening side of `tls`.
  *
- * A plain TCP server (front.ts) passes each socket to the TLS server, because only then can
+ * A plain TCP server (acceptor.ts) passes each socket to the TLS server, because only then can
  * unfinished handshakes be counted and ended. Each has `handshakeTimeoutMs`, and above
  * `maxHandshakes` those with the least progress are evicted. A failed handshake only closes its
  * socket and logs a debug line. New credentials replace the server's context; existing connections
@@ -22,7 +22,7 @@ import {
   resourcesExhausted,
 } from "../../shared/listening.ts";
 import { protocolNames, type TlsContext } from "./context.ts";
-import { Front } from "./front.ts";
+import { TcpAcceptor } from "./acceptor.ts";
 
 /** Maximum handshakes in flight, apart from brief bursts. */
 export const maxHandshakes = 256;
@@ -45,7 +45,7 @@ interface Handshake extends PendingHandshake {
 /** Listens, and does the server's side of the handshake. */
 export class TlsListener implements AsyncDisposable {
   readonly #options: TlsListenerOptions;
-  readonly #front: Front;
+  readonly #acceptor: TcpAcceptor;
   readonly #tls: TlsServer;
   /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
@@ -68,7 +68,11 @@ export class TlsListener implements AsyncDisposable {
       options.host.log.debug("TLS handshake failed", { error: error.message });
     });
     const { host, reception } = options;
-    this.#front = new Front({ host, reception, connected: (socket) => this.#connected(socket) });
+    this.#acceptor = new TcpAcceptor({
+      host,
+      reception,
+      connected: (socket) => this.#connected(socket),
+    });
     this.#newcomers = new PendingHandshakes(host, () => maxHandshakes);
     this.#shortage = host.on(
       resourcesExhausted,
@@ -78,7 +82,7 @@ export class TlsListener implements AsyncDisposable {
 
   /** Starts listening and returns the bound port. Rejects with the system's error. */
   listen(bind: HostPort): Promise<number> {
-    return this.#front.listen(bind);
+    return this.#acceptor.listen(bind);
   }
 
   /** New handshakes use these credentials. */
@@ -88,7 +92,7 @@ export class TlsListener implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#shortage[Symbol.dispose]();
-    const closed = this.#front[Symbol.asyncDispose]();
+    const closed = this.#acceptor[Symbol.asyncDispose]();
     this.#newcomers[Symbol.dispose]();
     await closed;
   }

@@ -3,7 +3,7 @@ import { Duplex } from "node:stream";
 import { connect, createServer, type TLSSocket } from "node:tls";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { attempt, type AttemptOptions } from "../../shared/dialling.ts";
-import type { Beneath } from "./connection.ts";
+import type { Underlay } from "./connection.ts";
 import { protocolName, type TlsContext } from "./context.ts";
 import { plain } from "./reads.ts";
 
@@ -11,16 +11,16 @@ interface NestedOptions extends Omit<AttemptOptions, "address"> {
   readonly role: "dialer" | "acceptor";
   readonly context: TlsContext;
   /** Creates the connection after the handshake. */
-  readonly wrap: (socket: TLSSocket, beneath: Beneath) => Connection;
+  readonly wrap: (socket: TLSSocket, underlay: Underlay) => Connection;
 }
 
 /** See `Transport.secure`. */
-export async function shakeHandsIn(
+export async function handshakeOver(
   carrier: Connection,
   options: NestedOptions,
 ): Promise<Connection> {
   const { transport, localAddress, remoteAddress, via } = carrier;
-  const beneath: Beneath = {
+  const underlay: Underlay = {
     transport,
     localAddress,
     remoteAddress,
@@ -38,7 +38,7 @@ export async function shakeHandsIn(
       const secured = (socket: TLSSocket) => {
         socket.once("close", () => stream.destroy());
         if (attempt.signal.aborted) socket.destroy();
-        else attempt.succeed(options.wrap(socket, beneath));
+        else attempt.succeed(options.wrap(socket, underlay));
       };
       stream.on("error", attempt.fail);
       stream.once("close", () => attempt.fail(new Error("the peer closed the connection")));

@@ -54,14 +54,14 @@ export function receive(
 ): void {
   const held: Uint8Array | null = socket.read();
   if (held !== null) data(plain(held));
-  reuseBeneath(handleOf(socket), handleOf(raw));
+  reuseRawBuffer(handleOf(socket), handleOf(raw));
   if (!reuse(socket, data)) socket.on("data", (bytes: Uint8Array) => data(plain(bytes)));
   // The socket must be flowing, or its end would not be seen.
   socket.resume();
 }
 
 /** Makes the TCP socket read into the shared buffer, which the TLS socket copies from. */
-function reuseBeneath(tls: StreamHandle | undefined, raw: StreamHandle | undefined): void {
+function reuseRawBuffer(tls: StreamHandle | undefined, raw: StreamHandle | undefined): void {
   const read = raw?.onread;
   const known = [tls?.receive, read, raw?.useUserBuffer, raw?.getBytesRead];
   if (!known.every((it) => typeof it === "function")) return;
@@ -84,8 +84,8 @@ function reuseBeneath(tls: StreamHandle | undefined, raw: StreamHandle | undefin
  */
 function reuse(socket: TLSSocket, data: (bytes: Uint8Array) => void): boolean {
   const handle = handleOf(socket);
-  const place = placeOf(socket, "kBuffer");
-  const callback = placeOf(socket, "kBufferCb");
+  const place = symbolNamed(socket, "kBuffer");
+  const callback = symbolNamed(socket, "kBufferCb");
   if (typeof handle?.useUserBuffer !== "function" || !place || !callback) return false;
   const buffer = decrypted ??= new Uint8Array(bufferBytes);
   // The properties that the `onread` option sets, and that the socket uses after each read.
@@ -104,7 +104,7 @@ function handleOf(socket: Socket): StreamHandle | undefined {
   return handle ?? undefined;
 }
 
-function placeOf(socket: TLSSocket, name: string): symbol | undefined {
+function symbolNamed(socket: TLSSocket, name: string): symbol | undefined {
   return Object.getOwnPropertySymbols(socket).find(({ description }) => description === name);
 }
 

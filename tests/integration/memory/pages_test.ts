@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { pageBytes } from "@mycnet/protocols/pages";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { changedPages } from "../../../plugins/shared/written_pages.ts";
-import { design, optionsSchema } from "../../../plugins/machines/vm/hardware.ts";
+import { chooseHardware, optionsSchema } from "../../../plugins/machines/vm/hardware.ts";
 import { inspectImage } from "../../../plugins/machines/vm/image.ts";
 import { Linux } from "../../../plugins/machines/vm/linux.ts";
 import { GuestMemory } from "../../../plugins/machines/vm/memory.ts";
@@ -24,7 +24,7 @@ guestTest("the pages of a guest that boots", async (t) => {
   };
   const options = optionsSchema.parse({ name: "web", image: "disk.qcow2", memory: "128M" });
   const disk = await inspectImage(site.baseDir, options.image!);
-  const hardware = await design(site, options, disk.bytes);
+  const hardware = await chooseHardware(site, options, disk.bytes);
   await using memory = await GuestMemory.create(site, hardware, () => true, disk);
   await using qemu = await Qemu.launch(site, hardware, memory, "boot");
   const { bytes } = memory;

@@ -2,7 +2,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { coordination, spores } from "../../../plugin.ts";
-import { folderShelf } from "../../../plugins/spores/seed/shelf.ts";
+import { folderStorage } from "../../../plugins/spores/seed/storage.ts";
 import { sporeExchangeConformance } from "../../conformance/spore_exchange.ts";
 import { tempFolder } from "../../harness/processes.ts";
 
@@ -27,7 +27,7 @@ sporeExchangeConformance("primary", "primary", () =>
 sporeExchangeConformance("seed at a path", "seed", async () => {
   const folder = await tempFolder();
   const location = `${folder.path}/seed.json`;
-  const shelf = folderShelf(location, createHost({ log() {} }));
+  const shelf = folderStorage(location, createHost({ log() {} }));
   return {
     plugins: { seed: { location } },
     plant: (_, { signed }) => shelf.write("", [signed], new AbortController().signal),

@@ -10,9 +10,9 @@ import type { MemoryRoles } from "@mycnet/protocols/pages";
 import type { NodeRemoval, Policy } from "../../../core/contracts/identity.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Ask } from "./questions.ts";
+import type { Ask } from "./control_messages.ts";
 
-interface Parts {
+interface RestoreVerifierDependencies {
   readonly peers: Peers;
   readonly policy: Policy;
   readonly nodeRemoval: NodeRemoval;
@@ -20,11 +20,11 @@ interface Parts {
 }
 
 /** Asks other nodes whether they know a newer record than a restored store has. */
-export class Witnesses {
-  readonly #parts: Parts;
+export class RestoreVerifier {
+  readonly #dependencies: RestoreVerifierDependencies;
 
-  constructor(parts: Parts) {
-    this.#parts = parts;
+  constructor(dependencies: RestoreVerifierDependencies) {
+    this.#dependencies = dependencies;
   }
 
   /**
@@ -38,7 +38,7 @@ export class Witnesses {
     recovery: number,
     signal: AbortSignal,
   ): Promise<void> {
-    const { peers, policy, nodeRemoval, ask } = this.#parts;
+    const { peers, policy, nodeRemoval, ask } = this.#dependencies;
     const needed = [primary, backup, next.backup].flatMap((it) => it?.node ?? [])
       .filter((node) => !nodeRemoval.plan(node).isRemoved);
     const hear = async (node: string) => {

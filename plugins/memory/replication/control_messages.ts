@@ -9,7 +9,7 @@ import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 
 const name = z.string().max(200);
 const id = z.string().max(40);
-const questionSchema = z.discriminatedUnion("do", [
+const requestSchema = z.discriminatedUnion("do", [
   /** Asks whether the node hosts this kind of memory. Sent first, since preparing can be slow. */
   z.object({ do: z.literal("offer"), name, kind: name }),
   /** Tells the node to prepare a replica with this id, and to accept its channel. */
@@ -57,16 +57,16 @@ export const statusSchema = z.object({
 });
 
 /** A control request. */
-export type Question = z.infer<typeof questionSchema>;
+export type ControlRequest = z.infer<typeof requestSchema>;
 /**
  * Whether the requester will get a memory. `absent` means that the asked node is not its primary.
  */
 export type Prospect = "coming" | "busy" | "absent";
 /** Sends a control request. Rejects like `Messenger.request`. */
-export type Ask = (node: string, question: Question, signal: AbortSignal) => Promise<unknown>;
+export type Ask = (node: string, question: ControlRequest, signal: AbortSignal) => Promise<unknown>;
 
 /** Creates a function that sends control requests through the messenger. */
-export function asking(messenger: Messenger): Ask {
+export function controlClient(messenger: Messenger): Ask {
   return async (node, question, signal) => {
     const timeout = question.do === "prepare" || question.do === "take" ? 30_000 : 2000;
     const options = { timeout, signal, priority: "high" } as const;
@@ -78,12 +78,12 @@ export function asking(messenger: Messenger): Ask {
  * Creates the handler of control requests. It bypasses the messenger, which is paused while a node
  * drains.
  */
-export function answering(
-  answer: (from: Principal, question: Question) => unknown,
+export function controlHandler(
+  answer: (from: Principal, question: ControlRequest) => unknown,
 ): MessageHandler {
   return {
     request(exchange, _fields, body) {
-      Promise.try(() => answer(exchange.link.peer, questionSchema.parse(decode(body))))
+      Promise.try(() => answer(exchange.link.peer, requestSchema.parse(decode(body))))
         .then((value) => exchange.respond(encode(value ?? null)))
         .catch((error) => exchange.fail(encodeFailure(failureOf(error, textOf(error)))));
       return { item() {}, end() {}, writable() {}, closed() {} };

@@ -18,7 +18,7 @@ import { orAborted, within } from "../../../core/kit/within.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 
 /** Files named by a suffix of the location. All methods reject if the storage is unreachable. */
-export interface Shelf {
+export interface SeedStorage {
   readonly location: string;
   /**
    * Reads a file. Returns undefined if it is missing, and an empty list if it is torn or not a seed
@@ -82,7 +82,7 @@ interface JsonFiles {
   put(suffix: string, value: object, signal: AbortSignal): Promise<void>;
 }
 
-function shelfOf(location: string, cipher: RecordCipher, { get, put }: JsonFiles): Shelf {
+function storageOf(location: string, cipher: RecordCipher, { get, put }: JsonFiles): SeedStorage {
   return {
     location,
     async read(suffix, signal) {
@@ -101,11 +101,11 @@ function shelfOf(location: string, cipher: RecordCipher, { get, put }: JsonFiles
 }
 
 /** Stores the files in a folder, which is created if needed. */
-export function folderShelf(
+export function folderStorage(
   location: string,
   host: Host,
   cipher: RecordCipher = RecordCipher.of(host),
-): Shelf {
+): SeedStorage {
   // A hung mount blocks the calling thread, so only one operation runs at a time.
   const turns = new Turns(32, "reads and writes are already queued for the seed folder");
   const inTime = <T>(signal: AbortSignal, work: () => Promise<T>) =>
@@ -113,7 +113,7 @@ export function folderShelf(
       const done = turns.take(() => late.aborted ? Promise.reject(late.reason) : work());
       return orAborted(done, late).finally(() => atMost(host, graceMs, done, () => undefined));
     });
-  return shelfOf(location, cipher, {
+  return storageOf(location, cipher, {
     get: (suffix, signal) =>
       inTime(signal, async () => {
         try {
@@ -141,12 +141,12 @@ export function folderShelf(
 }
 
 /** Stores the files on an HTTP server. @param token Returns the bearer token, if any. */
-export function httpShelf(
+export function httpStorage(
   location: string,
   client: HttpClient,
   token: () => Promise<string | undefined>,
   cipher: RecordCipher,
-): Shelf {
+): SeedStorage {
   const ask = async (
     method: "GET" | "PUT",
     suffix: string,
@@ -160,7 +160,7 @@ export function httpShelf(
     if (answer.status < 300 || method === "GET" && answer.status === 404) return answer;
     throw new MycnetError("unavailable", `${method} ${url} returned HTTP ${answer.status}`);
   };
-  return shelfOf(location, cipher, {
+  return storageOf(location, cipher, {
     async get(suffix, signal) {
       try {
         const { status, body } = await ask("GET", suffix, signal);

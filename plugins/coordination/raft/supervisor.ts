@@ -41,7 +41,7 @@ import type { MembershipView, RaftParticipant } from "./formation.ts";
 import { checkBackupFormat, firstRecords, keepFormat, noRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
 import { Handover, rolesOf } from "./handover.ts";
-import { Member, stateOn } from "./member.ts";
+import { loadState, Member } from "./member.ts";
 import { OtherGroups } from "./other_groups.ts";
 import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
@@ -52,20 +52,20 @@ const messageName = "consensus.message/coordination";
 /** Carries idle heartbeats. Earlier releases have no handler for it, and so never answer one. */
 const idleMessageName = "consensus.message/coordination/idle";
 /** The interval of the membership check, in ms. A non-member checks four times as often. */
-const beatMs = 2000;
+const checkIntervalMs = 2000;
 /** How long the bootstrapping node looks for an existing group, in ms. */
-const listenMs = 1000;
+const groupLookupMs = 1000;
 /** How long a node looks for its group before health says that there is none, in ms. */
 const searchMs = 5000;
 /** How long a stopping leader waits for its successor, in ms. */
-const farewellMs = 1000;
+const leaderTransferMs = 1000;
 /** How long a backup waits for this member to catch up, in ms. */
 const catchUpMs = 10_000;
 /** The backoff between restarts of a failed member. */
 const restarts = { initial: 1000, cap: 60_000, least: 0.5 };
 
-/** The dependencies of {@linkcode Seat}. */
-export interface SeatSetup extends PlacementSetup {
+/** The dependencies of {@linkcode RaftSupervisor}. */
+export interface RaftSupervisorDependencies extends PlacementSetup {
   readonly policy: Policy;
   readonly messenger: Messenger;
   readonly store: Store;
@@ -73,17 +73,17 @@ export interface SeatSetup extends PlacementSetup {
   /** Whether a node answers on a link. */
   hears(node: string): boolean;
   /** This node is configured to bootstrap the group. */
-  readonly founds: boolean;
+  readonly bootstraps: boolean;
   /** Called once this node is a member, so that it never bootstraps again. */
-  founded(): Promise<void>;
+  onJoined(): Promise<void>;
 }
 
 /** Changes what is on disk before a member starts. */
 type DiskChange = (disk: RaftDisk, stored: RaftStored) => Promise<RaftStored>;
 
 /** Runs a full node's Raft member, joins it to the group, and manages membership while it leads. */
-export class Seat implements RaftParticipant, AsyncDisposable {
-  readonly #setup: SeatSetup;
+export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
+  readonly #setup: RaftSupervisorDependencies;
   readonly #closing = new AbortController();
   readonly #owned = new DisposableStack();
   readonly #work: Promise<unknown>;
@@ -96,7 +96,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   /** Resolves when a member is running or the node stops. */
   #ready = Promise.withResolvers<void>();
   /** A pending change to the disk, applied before the next member starts. */
-  #beginning: { readonly change: DiskChange } & PromiseWithResolvers<void> | undefined;
+  #pendingChange: { readonly change: DiskChange } & PromiseWithResolvers<void> | undefined;
   /** Stops the running member, so that a new one starts. */
   #restart = (_error?: unknown): void => {};
   readonly #placement: Placement;
@@ -108,7 +108,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   #isLeaving = false;
 
   /** Starts the member immediately. */
-  constructor(setup: SeatSetup) {
+  constructor(setup: RaftSupervisorDependencies) {
     const { host, messenger } = this.#setup = setup;
     for (const name of [messageName, idleMessageName]) {
       this.#owned.use(messenger.handle(name, (bytes, { from }) => {
@@ -131,7 +131,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       client: setup.client,
       signal: this.#closing.signal,
       member,
-      abandon: () => this.#begin((disk) => disk.begin()),
+      abandon: () => this.#restartWith((disk) => disk.begin()),
     });
     const admit = (id: number, node: string) => placement.admit(this.#member!, id, node);
     const handlers = this.#handlers = coordinationHandlers({ member, policy, admit });
@@ -151,7 +151,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         reachableMembers: () => forwarding.reachableMembers(),
       }),
     );
-    this.#work = Promise.all([this.#run(), this.#mind()]);
+    this.#work = Promise.all([this.#run(), this.#maintainMembership()]);
   }
 
   /** Reports a second group, a failed or rebuilding member, or the lack of a group. */
@@ -192,7 +192,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     if (member?.raft.role === "leader" && this.voters.length > 1 && this.#handsOver) {
       member.abdicate();
       const { host } = this.#setup;
-      const untilMs = host.now() + farewellMs;
+      const untilMs = host.now() + leaderTransferMs;
       while (member.raft.role === "leader" && host.now() < untilMs) await host.sleep(20);
     }
     this.#owned.dispose();
@@ -208,7 +208,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   membership(): MembershipView {
-    const { identity, founds: bootstraps } = this.#setup;
+    const { identity, bootstraps } = this.#setup;
     const member = this.#member;
     const own = { name: identity.self.id, id: member?.id, bootstraps };
     if (member === undefined) return { ...own, members: [], isChanging: false };
@@ -228,9 +228,10 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   async reconcile(): Promise<void> {
     const member = this.#member;
     if (member === undefined || this.#closing.signal.aborted) return;
-    if (!this.#isMember) return await this.#offer(member).catch(() => {}); // The caller retries.
+    // The caller retries after a failure.
+    if (!this.#isMember) return await this.#requestToJoin(member).catch(() => {});
     if (member.raft.role === "leader") this.#placement.regroup(member);
-    await this.#serve();
+    await this.#updateService();
   }
 
   /**
@@ -246,7 +247,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     this.#isLeaving = true;
     const reason = await this.#handover.release(node, timeoutMs);
     this.#isLeaving = reason === undefined;
-    await this.#serve();
+    await this.#updateService();
     return reason;
   }
 
@@ -271,22 +272,22 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       let failure: unknown;
       try {
         this.#member = await this.#start(ended.resolve);
-        this.#beginning?.resolve();
-        this.#beginning = undefined;
-        await this.#serve(); // It may be a member already, and soon lead.
+        this.#pendingChange?.resolve();
+        this.#pendingChange = undefined;
+        await this.#updateService(); // It may be a member already, and soon lead.
         this.#ready.resolve();
         failure = await ended.promise;
       } catch (error) {
         failure = error;
-        this.#beginning?.reject(error);
-        this.#beginning = undefined;
+        this.#pendingChange?.reject(error);
+        this.#pendingChange = undefined;
       }
       signal.removeEventListener("abort", end);
       const member = this.#member;
       this.#member = undefined;
       // If the member failed to start, the promise is still pending and has waiters.
       if (member !== undefined) this.#ready = Promise.withResolvers();
-      await this.#serve();
+      await this.#updateService();
       await member?.[Symbol.asyncDispose]();
       if (failure === undefined) failures = -1;
       else if (member === undefined && isDamage(failure)) {
@@ -331,7 +332,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       }).catch(() => {}); // Raft retransmits.
     };
     try {
-      const begun = await this.#beginning?.change(disk, stored);
+      const begun = await this.#pendingChange?.change(disk, stored);
       const member = await Member.start({ host, disk, stored: begun ?? stored, send, failed });
       this.#problem = undefined;
       return member;
@@ -344,22 +345,22 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   /**
    * The membership loop: joins this node to the group and, on the leader, adjusts the membership.
    */
-  async #mind(): Promise<void> {
+  async #maintainMembership(): Promise<void> {
     const { host } = this.#setup;
     const { signal } = this.#closing;
-    for (let isFounded = false; !signal.aborted;) {
+    for (let isJoinRecorded = false; !signal.aborted;) {
       await this.#ready.promise;
       try {
         if (this.#member !== undefined && !this.#isMember) await this.#join(this.#member);
         // A member that was replaced while it was away is not notified, so it asks to join again.
         // If that fails, it must still look for a recovered group below.
-        else if (this.#member?.isCutOff) await this.#offer(this.#member).catch(() => {});
-        await this.#serve();
+        else if (this.#member?.isCutOff) await this.#requestToJoin(this.#member).catch(() => {});
+        await this.#updateService();
         if (this.#isMember) this.#repair.rebuilding = undefined;
-        if (this.#isMember && !isFounded) {
-          await this.#setup.founded();
+        if (this.#isMember && !isJoinRecorded) {
+          await this.#setup.onJoined();
           await this.#repair.joined();
-          isFounded = true;
+          isJoinRecorded = true;
         }
         if (this.#member?.raft.role === "leader") this.#placement.regroup(this.#member);
         if (this.#member?.raft.role === "leader") void this.#otherGroups.outlast(this.#member);
@@ -370,17 +371,17 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         if (signal.aborted) return;
         host.log.debug("This node has not joined the Raft group yet", errorFields(error));
       }
-      const waitMs = this.#isMember ? beatMs : beatMs / 4;
+      const waitMs = this.#isMember ? checkIntervalMs : checkIntervalMs / 4;
       await host.sleep(waitMs * (0.5 + host.random()), signal).catch(() => {});
     }
   }
 
   /** Asks to join the group, or bootstraps it. */
   async #join(member: Member): Promise<void> {
-    const { services, founds, host, identity } = this.#setup;
+    const { services, bootstraps, host, identity } = this.#setup;
     const { signal } = this.#closing;
     // Unauthenticated clusters are short-lived, so there is no committed state to protect.
-    const timeoutMs = founds && identity.credentials === undefined ? 1 : listenMs;
+    const timeoutMs = bootstraps && identity.credentials === undefined ? 1 : groupLookupMs;
     const hasGroup = await services.appears(coordinationService.name, { timeoutMs, signal });
     // After a bootstrap or a restore, offering the former member would evict the new one.
     if (member !== this.#member) return;
@@ -388,16 +389,16 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     const isNew = member.state.origin.group === "" && !this.#repair.hasJoined;
     if (hasGroup) {
       this.#searchingSinceMs = undefined;
-      await this.#offer(member);
-    } else if (founds && isNew && !signal.aborted) {
-      await this.#beginGroup(firstRecords(this.#setup.peers));
+      await this.#requestToJoin(member);
+    } else if (bootstraps && isNew && !signal.aborted) {
+      await this.#bootstrapGroup(firstRecords(this.#setup.peers));
     } else this.#searchingSinceMs ??= host.now() - timeoutMs;
   }
 
-  async #beginGroup(records: typeof noRecords): Promise<void> {
+  async #bootstrapGroup(records: typeof noRecords): Promise<void> {
     const { host, identity } = this.#setup;
     const first = { group: host.id(), recoveries: 0, sessions: [], ...records };
-    await this.#begin((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
+    await this.#restartWith((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
     this.#searchingSinceMs = undefined;
     host.log.info("Bootstrapping the cluster's Raft group");
   }
@@ -428,15 +429,20 @@ export class Seat implements RaftParticipant, AsyncDisposable {
       self: identity.self.id,
     });
     refuseSecondGroup();
-    await this.#beginGroup(noRecords);
-    await this.#serve();
+    await this.#bootstrapGroup(noRecords);
+    await this.#updateService();
   }
 
   /** Asks the leader to admit this node. The leader does so only if the group needs it. */
-  async #offer(member: Member): Promise<void> {
+  async #requestToJoin(member: Member): Promise<void> {
     if (this.#isLeaving) return;
     const { client, host } = this.#setup;
-    const limit = { host, ms: beatMs, what: "the Raft group", signal: this.#closing.signal };
+    const limit = {
+      host,
+      ms: checkIntervalMs,
+      what: "the Raft group",
+      signal: this.#closing.signal,
+    };
     const isAdmitted = await within(limit, (signal) => client.join(member.id, signal));
     if (!isAdmitted) this.#repair.rebuilding = undefined; // The group may not need this node.
   }
@@ -445,22 +451,23 @@ export class Seat implements RaftParticipant, AsyncDisposable {
    * Restarts the member with a change to its disk. A failed change is not retried, because it must
    * not take effect later, when the group may be healthy again.
    */
-  async #begin(change: DiskChange): Promise<void> {
-    if (this.#member === undefined || this.#beginning !== undefined) {
+  async #restartWith(change: DiskChange): Promise<void> {
+    if (this.#member === undefined || this.#pendingChange !== undefined) {
       const why = this.#problem ?? "it is starting";
       throw new MycnetError("unavailable", `this node's Raft member is not running: ${why}`, {
         remedy: "Retry once it is running. If its files are corrupted, stop the node, delete the " +
           "raft-* files, start it, and restore a backup.",
       });
     }
-    const { promise } = this.#beginning = { change, ...Promise.withResolvers<void>() };
+    const { promise } = this.#pendingChange = { change, ...Promise.withResolvers<void>() };
     this.#restart();
     await orAborted(promise, this.#closing.signal);
   }
 
   /**
-   * Returns a snapshot of all committed state, for {@linkcode Seat.recover}. A member that is cut
-   * off or has just started may be far behind, so it first catches up to the group's revision.
+   * Returns a snapshot of all committed state, for {@linkcode RaftSupervisor.recover}. A member
+   * that is cut off or has just started may be far behind, so it first catches up to the group's
+   * revision.
    * @throws `unavailable` if this node is not a member or does not catch up; `no_quorum`.
    */
   async backup(): Promise<Iterable<Uint8Array<ArrayBuffer>>> {
@@ -496,7 +503,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
     const { host, identity } = this.#setup;
     if (backup !== undefined) checkBackupFormat(backup);
     // A restore may be requested right after the node starts.
-    while (this.#problem === undefined && (this.#member === undefined || this.#beginning)) {
+    while (this.#problem === undefined && (this.#member === undefined || this.#pendingChange)) {
       await host.sleep(20, this.#closing.signal);
     }
     if (backup === undefined && this.#member?.state.origin.group === "") {
@@ -504,8 +511,8 @@ export class Seat implements RaftParticipant, AsyncDisposable {
         remedy: "Recover on a node that was a member of the Raft group, or restore a backup.",
       });
     }
-    await this.#begin(async (disk, { entries }) => {
-      const state = await stateOn(disk);
+    await this.#restartWith(async (disk, { entries }) => {
+      const state = await loadState(disk);
       for (const { index, kind, payload } of entries) {
         if (index <= disk.snapshot.index || kind !== "command") continue;
         for (const command of decodeCommands(payload)) state.apply(command);
@@ -531,7 +538,7 @@ export class Seat implements RaftParticipant, AsyncDisposable {
   }
 
   /** Serves the coordination service while this node is a member. */
-  async #serve(): Promise<void> {
+  async #updateService(): Promise<void> {
     const { services } = this.#setup;
     if (this.#isMember === (this.#serving !== undefined)) return;
     this.#setup.client.offered(this.#setup.identity.self.id, this.#isMember);

@@ -12,7 +12,7 @@ import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
 /** How often an advertised host name is resolved. */
 const resolveMs = 60_000;
 
-interface PlaceParts {
+interface AdvertisedAddressDependencies {
   readonly host: Host;
   readonly peers: Pick<Peers, "literalAddress">;
   /** The bound address. */
@@ -22,36 +22,38 @@ interface PlaceParts {
 }
 
 /** Tracks the gossip address that this node advertises, and announces changes. */
-export class Place implements Disposable {
+export class AdvertisedAddress implements Disposable {
   /** `host:port`, the host a literal IP address. */
   address: string;
   /** Called when the address changes. */
   onMoved: ((address: string) => void) | undefined;
-  readonly #parts: PlaceParts;
+  readonly #dependencies: AdvertisedAddressDependencies;
   readonly #undo = new DisposableStack();
 
-  private constructor(parts: PlaceParts, address: string) {
-    this.#parts = parts;
+  private constructor(dependencies: AdvertisedAddressDependencies, address: string) {
+    this.#dependencies = dependencies;
     this.address = address;
-    const look = () => void this.#look();
-    this.#undo.use(parts.host.on(addressesChanged, look));
-    this.#undo.use(parts.host.every(resolveMs, () => parts.advertised() !== undefined && look()));
+    const look = () => void this.#resolve();
+    this.#undo.use(dependencies.host.on(addressesChanged, look));
+    this.#undo.use(
+      dependencies.host.every(resolveMs, () => dependencies.advertised() !== undefined && look()),
+    );
   }
 
   /**
    * Determines the address, and tracks it until disposed of. @throws Like `Peers.literalAddress`.
    */
-  static async find(parts: PlaceParts): Promise<Place> {
-    const { peers, bound, advertised } = parts;
-    return new Place(parts, await peers.literalAddress(bound, advertised()));
+  static async find(dependencies: AdvertisedAddressDependencies): Promise<AdvertisedAddress> {
+    const { peers, bound, advertised } = dependencies;
+    return new AdvertisedAddress(dependencies, await peers.literalAddress(bound, advertised()));
   }
 
   [Symbol.dispose](): void {
     this.#undo.dispose();
   }
 
-  async #look(): Promise<void> {
-    const { host, peers, bound, advertised } = this.#parts;
+  async #resolve(): Promise<void> {
+    const { host, peers, bound, advertised } = this.#dependencies;
     try {
       const address = await peers.literalAddress(bound, advertised());
       if (address === this.address || this.#undo.disposed) return;
@@ -70,18 +72,18 @@ export class Place implements Disposable {
 // hello.
 
 /** The offset from the link port to the gossip port. */
-export const gossipAboveLinks = 946;
+export const gossipPortOffset = 946;
 /** The gossip address of a node that accepts no links. */
-const aloneAddress = "0.0.0.0:7946";
+const unlinkedAddress = "0.0.0.0:7946";
 const highestPort = 65_535;
 
 /**
  * The gossip port for a link port, or undefined if it is out of range. Port 0 (any free port) stays
  * 0.
  */
-export function portBeside(linkPort: number): number | undefined {
+export function defaultGossipPort(linkPort: number): number | undefined {
   if (linkPort === 0) return 0;
-  const port = linkPort + gossipAboveLinks;
+  const port = linkPort + gossipPortOffset;
   return port > highestPort ? undefined : port;
 }
 
@@ -89,14 +91,14 @@ export function portBeside(linkPort: number): number | undefined {
  * The default gossip address for `node.bindAddress`.
  * @throws {MycnetError} `config_invalid` if the port is out of range.
  */
-export function addressBeside(bindAddress: string | undefined): string {
-  if (bindAddress === undefined) return aloneAddress;
+export function defaultGossipAddress(bindAddress: string | undefined): string {
+  if (bindAddress === undefined) return unlinkedAddress;
   const { host, port } = parseHostPort(bindAddress, "node.bindAddress");
-  const beside = portBeside(port);
+  const beside = defaultGossipPort(port);
   if (beside !== undefined) return formatHostPort(host, beside);
   throw new MycnetError(
     "config_invalid",
-    `the default gossip port (${gossipAboveLinks} above node.bindAddress, ${bindAddress}) is ` +
+    `the default gossip port (${gossipPortOffset} above node.bindAddress, ${bindAddress}) is ` +
       "out of range: set plugins.swim.bindAddress",
   );
 }

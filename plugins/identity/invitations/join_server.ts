@@ -42,7 +42,7 @@ import { RareLog } from "../../../core/kit/rare_log.ts";
 import { namesIn } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
-import type { Book } from "./book.ts";
+import type { InvitationStore } from "./store.ts";
 
 /** Maximum concurrent joins, apart from brief bursts. */
 export const maxJoiners = 64;
@@ -51,11 +51,11 @@ const joiningMs = 30_000;
 /** The timeout of the reachability check, which dials the joiner back. */
 const reachMs = 3000;
 
-export interface DeskParts {
+export interface JoinServerDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly issuer: Issuer;
-  readonly book: Book;
+  readonly store: InvitationStore;
   /** They answer workloads, which have a credential of their platform instead of a token. */
   readonly enrollers: Iterable<Enroller>;
   /** Whether this node knows of a node with this id. */
@@ -68,16 +68,16 @@ export interface DeskParts {
 type Certified = Pick<JoinGrant, "id" | "certificate" | "authorities">;
 
 /** Accepts join requests from new machines and issues their certificates. */
-export class Desk implements Disposable {
-  readonly #parts: DeskParts;
+export class JoinServer implements Disposable {
+  readonly #dependencies: JoinServerDependencies;
   readonly #joiners: PendingHandshakes;
   readonly #guesses = new Guesses();
   readonly #turns = new Turns(maxJoiners, "machines are already waiting for certificates");
   readonly #log: RareLog;
   readonly #shortage: Disposable;
 
-  constructor(parts: DeskParts) {
-    const { host } = this.#parts = parts;
+  constructor(dependencies: JoinServerDependencies) {
+    const { host } = this.#dependencies = dependencies;
     this.#log = new RareLog(host);
     this.#joiners = new PendingHandshakes(host, () => maxJoiners);
     this.#shortage = host.on(
@@ -96,9 +96,9 @@ export class Desk implements Disposable {
       leave: end,
     };
     this.#joiners.enter(joiner);
-    const timer = this.#parts.host.after(joiningMs, end);
+    const timer = this.#dependencies.host.after(joiningMs, end);
     this.#receive(talk, connection).catch((error) => {
-      this.#parts.host.log.debug("Join attempt failed", { error: textOf(error) });
+      this.#dependencies.host.log.debug("Join attempt failed", { error: textOf(error) });
     }).finally(() => {
       timer[Symbol.dispose]();
       this.#joiners.delete(joiner);
@@ -112,7 +112,7 @@ export class Desk implements Disposable {
   }
 
   async #receive(talk: Conversation, { remoteAddress }: Connection): Promise<void> {
-    const { host, identity } = this.#parts;
+    const { host, identity } = this.#dependencies;
     const { authorities } = identity.credentials!;
     const challenge = host.randomBytes(joinLimits.challengeBytes);
     await talk.send(encodeJoin({ authorities, challenge }));
@@ -138,7 +138,7 @@ export class Desk implements Disposable {
     }
     await talk.send(encodeJoin(grant));
     if ("method" in request) return;
-    const called = await this.#call(readReachRequest(await talk.receive()), from);
+    const called = await this.#dialBack(readReachRequest(await talk.receive()), from);
     await talk.send(encodeJoin(called === undefined ? {} : { reached: called }));
   }
 
@@ -148,7 +148,7 @@ export class Desk implements Disposable {
     challenge: Uint8Array,
     from: string,
   ): Promise<Omit<JoinGrant, "seen">> {
-    const { identity, seeds, gossipKeys } = this.#parts;
+    const { identity, seeds, gossipKeys } = this.#dependencies;
     const { id, certificate, authorities } = "method" in request
       ? await this.#enrol(request, challenge, from)
       : await this.#redeem(request, challenge, from);
@@ -165,7 +165,7 @@ export class Desk implements Disposable {
   }
 
   async #enrol(request: EnrolRequest, challenge: Uint8Array, from: string): Promise<Certified> {
-    const enroller = [...this.#parts.enrollers].find((it) => it.method === request.method);
+    const enroller = [...this.#dependencies.enrollers].find((it) => it.method === request.method);
     if (enroller === undefined) {
       throw new MycnetError("unavailable", `this node accepts no ${request.method} credentials`, {
         remedy: `Configure the plugin ${request.method}-join on the sclerotia.`,
@@ -176,7 +176,7 @@ export class Desk implements Disposable {
   }
 
   async #redeem(request: JoinRequest, challenge: Uint8Array, from: string): Promise<Certified> {
-    const { host, book } = this.#parts;
+    const { host, store } = this.#dependencies;
     // Limit by network, because one IPv6 host has many addresses.
     const guesser = networkOf(parseHostPort(from).host);
     const waitMs = this.#guesses.waitMs(guesser, host.now());
@@ -186,7 +186,7 @@ export class Desk implements Disposable {
       throw new MycnetError("permission_denied", message, { remedy });
     }
     const token = request.token.toHex();
-    if (!book.knows(token, request.secret)) {
+    if (!store.knows(token, request.secret)) {
       this.#guesses.wrong(guesser, host.now());
       throw new MycnetError("permission_denied", "this node does not recognize the token", {
         remedy: "Only the node that created a token knows it, and for at most a month after it " +
@@ -204,32 +204,32 @@ export class Desk implements Disposable {
     request: JoinRequest,
     key: string,
   ): Promise<Certified> {
-    const { host, book, identity, isTaken } = this.#parts;
+    const { host, store, identity, isTaken } = this.#dependencies;
     // Read here because other joins may have run while this one was queued.
-    const terms = book.terms(token)!;
+    const terms = store.terms(token)!;
     const now = host.wallTime();
-    const place = book.placeOf(token, key);
-    const verdict = admit(terms, book.used(token), { ...request, joinedAs: place?.node }, now);
+    const tokenUse = store.useOf(token, key);
+    const verdict = admit(terms, store.used(token), { ...request, joinedAs: tokenUse?.node }, now);
     if (!verdict.ok) {
       throw new MycnetError("permission_denied", verdict.message, { remedy: verdict.remedy });
     }
     const { id } = verdict;
     // A removed node must not repeat its join: the grant would contain the new gossip keys.
     const removal = identity.removals.refusal(
-      place?.certificate === undefined
+      tokenUse?.certificate === undefined
         ? []
-        : namesIn(parsePem(place.certificate, "its certificate")),
+        : namesIn(parsePem(tokenUse.certificate, "its certificate")),
     );
     if (removal !== undefined) {
       throw new MycnetError("permission_denied", removal, {
         remedy: "To bring the machine back, delete its state folder and join with a new token.",
       });
     }
-    if (place?.certificate !== undefined && place.until > now) {
-      const { certificate } = place;
+    if (tokenUse?.certificate !== undefined && tokenUse.until > now) {
+      const { certificate } = tokenUse;
       return { id, certificate, authorities: identity.credentials!.authorities };
     }
-    const isItself = place?.certificate !== undefined || terms.node !== undefined;
+    const isItself = tokenUse?.certificate !== undefined || terms.node !== undefined;
     try {
       if (!isItself && await isTaken(id)) {
         throw new MycnetError("already_exists", `node "${id}" already exists`);
@@ -253,29 +253,29 @@ export class Desk implements Disposable {
     key: string,
     id: string,
   ): Promise<IssuedCertificate & { readonly id: string }> {
-    const { host, book, issuer } = this.#parts;
-    book.bind(token, key, id, Math.floor(host.wallTime()));
+    const { host, store, issuer } = this.#dependencies;
+    store.bind(token, key, id, Math.floor(host.wallTime()));
     try {
       // A token for a specific id may replace the previous node with that id.
       const issued = await issuer.issue({
         id,
         type,
         publicKey,
-        tags: book.tags(token),
+        tags: store.tags(token),
         replace: node !== undefined,
       });
-      book.keep(token, key, issued.certificate, issued.validUntil);
+      store.keep(token, key, issued.certificate, issued.validUntil);
       host.log.info("Machine joined the cluster", { node: id, type, token });
       return { ...issued, id };
     } catch (error) {
-      book.free(token, key);
+      store.free(token, key);
       throw error;
     }
   }
 
   /** Dials a joiner back, and returns the address if the server there sends the joiner's nonce. */
-  async #call({ address, nonce }: ReachRequest, from: string): Promise<string | undefined> {
-    const { host } = this.#parts;
+  async #dialBack({ address, nonce }: ReachRequest, from: string): Promise<string | undefined> {
+    const { host } = this.#dependencies;
     const { host: named, port } = parseHostPort(address);
     const target = formatHostPort(named === "" ? from : named, port);
     const signal = new AbortController().signal;

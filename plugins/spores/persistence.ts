@@ -58,7 +58,7 @@ function* unpacked(bytes: Uint8Array): Generator<Entry> {
 }
 
 /** Persists the latent spores that are not bound to a node. */
-export class Keeper implements AsyncDisposable {
+export class SporePersistence implements AsyncDisposable {
   /** Resolves when the file was read. */
   readonly loaded: Promise<void>;
   /** Why the last write failed, or why writing is disabled. */

@@ -12,8 +12,13 @@ import { tookOver } from "../../../core/contracts/failover.ts";
 import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { atMost, errorFields, type Logger } from "../../../core/kernel/host.ts";
-import { channelId, Leadership, type LeadershipSetup, type Parts } from "./leadership.ts";
-import type { Prospect } from "./questions.ts";
+import {
+  channelId,
+  Leadership,
+  type LeadershipSetup,
+  type ReplicationDependencies,
+} from "./leadership.ts";
+import type { Prospect } from "./control_messages.ts";
 import type { MemoryRecord } from "./records.ts";
 
 /** How long after its request a node counts as a standby for the memory. */
@@ -21,17 +26,17 @@ const waitsMs = 5000;
 /** How long the response to a `want` request waits in case the handover fails. */
 const answerMs = 1000;
 /** How long a reloaded backup waits, so that its primary can continue first. */
-const courtesyMs = 1000;
+const primaryGraceMs = 1000;
 
 /** The state of a replica that survives a reload. */
-export interface Remains {
+export interface RetainedReplica {
   readonly id: string;
   readonly bytes: Uint8Array;
   readonly checkpoint: number;
   readonly record: MemoryRecord;
 }
 
-export interface HoldingSetup {
+export interface LocalReplicaSetup {
   readonly record: MemoryRecord;
   readonly id: string;
   readonly replica: Replica;
@@ -42,12 +47,12 @@ export interface HoldingSetup {
 }
 
 /** Manages one replica on this node, as backup or primary, until it is discarded. */
-export class Holding {
+export class LocalReplica {
   readonly spec: MemorySpec;
   readonly id: string;
   readonly replica: Replica;
-  readonly #parts: Parts;
-  readonly #setup: HoldingSetup;
+  readonly #dependencies: ReplicationDependencies;
+  readonly #setup: LocalReplicaSetup;
   readonly #log: Logger;
   readonly #over = new AbortController();
   #leadership: Leadership | undefined;
@@ -61,12 +66,12 @@ export class Holding {
   /** When a standby node was last known to be the backup, or was tried as the backup. */
   #standbyMs = -Infinity;
 
-  constructor(parts: Parts, setup: HoldingSetup) {
-    this.#parts = parts;
+  constructor(dependencies: ReplicationDependencies, setup: LocalReplicaSetup) {
+    this.#dependencies = dependencies;
     this.#setup = setup;
     this.spec = this.#record = setup.record;
     ({ id: this.id, replica: this.replica } = setup);
-    this.#log = parts.host.log.with({ memory: this.spec.name });
+    this.#log = dependencies.host.log.with({ memory: this.spec.name });
   }
 
   /** The leadership, while this replica is the primary. */
@@ -85,7 +90,7 @@ export class Holding {
   }
 
   /** The state to carry over a reload. Undefined once the replica is discarded. */
-  get remains(): Remains | undefined {
+  get retained(): RetainedReplica | undefined {
     if (this.#over.signal.aborted) return undefined;
     const { id, record, replica: { bytes } } = this;
     const checkpoint = Math.max(this.#checkpoint, this.#leadership?.number ?? 0);
@@ -93,11 +98,11 @@ export class Holding {
   }
 
   /** Continues after a reload. */
-  resume({ record, checkpoint }: Remains): void {
+  resume({ record, checkpoint }: RetainedReplica): void {
     const { node, id } = record.primary;
     const decide = () => void this.decide("this node has reloaded");
     this.#checkpoint = checkpoint;
-    this.#following = { node, channel: this.#parts.host.after(courtesyMs, decide) };
+    this.#following = { node, channel: this.#dependencies.host.after(primaryGraceMs, decide) };
     if (id === this.id) decide();
   }
 
@@ -110,7 +115,7 @@ export class Holding {
   /** Starts applying the checkpoints of the record's primary. */
   follow(record: MemoryRecord): void {
     const { primary: { node }, epoch } = this.#record = record;
-    const channel = this.#parts.exchange.accept(node, channelId(this.id, epoch), {
+    const channel = this.#dependencies.exchange.accept(node, channelId(this.id, epoch), {
       bytes: this.replica.bytes,
       applied: (checkpoint, attachment) => {
         this.#checkpoint = checkpoint;
@@ -133,7 +138,7 @@ export class Holding {
   ): Promise<Leadership> {
     this.#over.signal.throwIfAborted();
     this.#record = record;
-    const leadership: Leadership = this.#leadership = new Leadership(this.#parts, {
+    const leadership: Leadership = this.#leadership = new Leadership(this.#dependencies, {
       ...hints,
       record,
       replica: this.replica,
@@ -177,7 +182,7 @@ export class Holding {
    * nothing is lost.
    */
   async seize(reason: string): Promise<void> {
-    const { records } = this.#parts;
+    const { records } = this.#dependencies;
     await records.change(this.record, (it) => takenOver(it, this.id), this.#over.signal);
     await this.decide(reason);
   }
@@ -188,7 +193,7 @@ export class Holding {
   async verify(): Promise<void> {
     await this.#leadership?.verify();
     if (this.#following !== undefined) {
-      const found = await this.#parts.records.change(
+      const found = await this.#dependencies.records.change(
         this.record,
         () => undefined,
         this.#over.signal,
@@ -207,7 +212,7 @@ export class Holding {
    */
   async wantedBy(node: string, waits: boolean): Promise<Prospect> {
     const { leadership, replica } = this;
-    const { host } = this.#parts;
+    const { host } = this.#dependencies;
     if (leadership === undefined) return "absent";
     if (replica.idle) {
       this.#moving ??= leadership.moveBackup(node)
@@ -235,7 +240,7 @@ export class Holding {
 
   async #takeOver(from: string, reason: string): Promise<void> {
     const { epoch } = this.record;
-    const record = await this.#parts.records.change(this.record, (it) => {
+    const record = await this.#dependencies.records.change(this.record, (it) => {
       // A replica that is not named rewrites the record unchanged, which fences a dead primary's
       // late write naming it.
       if (it.primary.id !== this.id) return takenOver(it, this.id) ?? it;
@@ -250,7 +255,12 @@ export class Holding {
       reason,
     });
     leadership.tell("memory_taken_over");
-    this.#parts.host.emit(tookOver, { from, kind: "regions", name: record.name, tentative: true });
+    this.#dependencies.host.emit(tookOver, {
+      from,
+      kind: "regions",
+      name: record.name,
+      tentative: true,
+    });
   }
 
   async #fail(error: unknown): Promise<void> {

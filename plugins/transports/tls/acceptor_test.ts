@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { AcceptBackoff } from "../../shared/listening.ts";
-import { Front } from "./front.ts";
+import { TcpAcceptor } from "./acceptor.ts";
 
 /** A listening front whose checks the test starts. */
 async function startFront(connected: (socket: Socket) => void) {
@@ -19,7 +19,7 @@ async function startFront(connected: (socket: Socket) => void) {
       return { [Symbol.dispose]() {} };
     },
   });
-  const front = new Front({
+  const front = new TcpAcceptor({
     host,
     reception: new AcceptBackoff(host, () => "the port"),
     connected,

@@ -20,7 +20,7 @@ const keptMs = 30 * 86_400_000;
 type Tags = Readonly<Record<string, string>>;
 
 /** One use of a token, bound to a public key. */
-export interface Place {
+export interface TokenUse {
   /** The node id that the key joined as. */
   readonly node: string;
   /** The certificate chain in PEM, or undefined if none was signed. */
@@ -30,7 +30,7 @@ export interface Place {
 }
 
 /** Stores invitations and their uses. The file is created with the first invitation. */
-export class Book implements Disposable {
+export class InvitationStore implements Disposable {
   readonly #databases: Databases;
   #opened: OpenedDatabase | undefined;
 
@@ -115,7 +115,7 @@ export class Book implements Disposable {
   }
 
   /** The use of a token by this key, if any. */
-  placeOf(token: string, key: string): Place | undefined {
+  useOf(token: string, key: string): TokenUse | undefined {
     const row = this.#open().prepare("SELECT * FROM joined WHERE token = ? AND key = ?")
       .get(token, key);
     if (row === undefined) return undefined;

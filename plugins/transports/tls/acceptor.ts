@@ -21,11 +21,11 @@ import {
 } from "../../shared/listening.ts";
 
 /** The shortest time between two checks. */
-const beatMs = 1000;
+const checkIntervalMs = 1000;
 /** The longest time between two checks of a port that nobody connects to, in ms. */
 const maxQuietMs = 8000;
 
-export interface FrontOptions {
+export interface TcpAcceptorOptions {
   readonly host: Host;
   readonly reception: AcceptBackoff;
   /** Receives each accepted socket. */
@@ -33,18 +33,18 @@ export interface FrontOptions {
 }
 
 /** A TCP server that detects a dead accept loop and listens again. */
-export class Front implements AsyncDisposable {
-  readonly #options: FrontOptions;
+export class TcpAcceptor implements AsyncDisposable {
+  readonly #options: TcpAcceptorOptions;
   /** Closed servers that still have open connections. */
   readonly #closing = new Set<Promise<void>>();
   #bound: HostPort = { host: "", port: 0 };
   #server: Server | undefined;
-  readonly #beat: LazyTimer;
+  readonly #checkTimer: LazyTimer;
   #shortage: Disposable | undefined;
-  #quietMs = beatMs;
+  #quietMs = checkIntervalMs;
   /** The check's own connection, until it has arrived. */
-  #call: Socket | undefined;
-  #callStands = false;
+  #probe: Socket | undefined;
+  #isProbeConnected = false;
   /**
    * Local connections that arrived while the check was connecting. One of them may be the check's.
    */
@@ -53,11 +53,11 @@ export class Front implements AsyncDisposable {
   #opening = false;
   #stopped = false;
 
-  constructor(options: FrontOptions) {
+  constructor(options: TcpAcceptorOptions) {
     this.#options = options;
-    this.#beat = new LazyTimer(options.host, () => {
-      this.#checkIn(beatMs);
-      this.#listenToItself();
+    this.#checkTimer = new LazyTimer(options.host, () => {
+      this.#checkIn(checkIntervalMs);
+      this.#selfCheck();
     });
   }
 
@@ -76,9 +76,9 @@ export class Front implements AsyncDisposable {
   /** Stops listening. Resolves when all accepted connections have closed. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopped = true;
-    this.#beat[Symbol.dispose]();
+    this.#checkTimer[Symbol.dispose]();
     this.#shortage?.[Symbol.dispose]();
-    this.#hangUp();
+    this.#closeProbe();
     this.#close();
     await Promise.all(this.#closing);
   }
@@ -108,7 +108,7 @@ export class Front implements AsyncDisposable {
   #arrived(socket: Socket): void {
     if (this.#stopped) return void socket.destroy();
     this.#heard = true;
-    const call = this.#call;
+    const call = this.#probe;
     if (call === undefined) this.#checkSoon();
     socket.on("error", () => {}); // The check's other end is closed here, and TLS reports the rest.
     if (!call?.connecting || socket.remoteAddress !== socket.localAddress) {
@@ -125,7 +125,7 @@ export class Front implements AsyncDisposable {
   /** Closes the check's connection, and passes on any other. */
   #dispatch(socket: Socket): void {
     if (this.#stopped || socket.destroyed) return void socket.destroy();
-    if (this.#call === undefined || socket.remotePort !== this.#call.localPort) {
+    if (this.#probe === undefined || socket.remotePort !== this.#probe.localPort) {
       return this.#options.connected(socket);
     }
     socket.destroy();
@@ -133,62 +133,62 @@ export class Front implements AsyncDisposable {
   }
 
   #passed(): void {
-    this.#hangUp();
+    this.#closeProbe();
     this.#heard = false;
-    this.#beat[Symbol.dispose]();
+    this.#checkTimer[Symbol.dispose]();
     this.#checkIn(this.#quietMs);
     this.#quietMs = Math.min(2 * this.#quietMs, maxQuietMs);
   }
 
   #checkSoon(): void {
-    this.#checkIn(this.#quietMs = beatMs);
+    this.#checkIn(this.#quietMs = checkIntervalMs);
   }
 
   #checkIn(ms: number): void {
-    if (!this.#stopped) this.#beat.by(this.#options.host.now() + ms, slackFor(ms));
+    if (!this.#stopped) this.#checkTimer.by(this.#options.host.now() + ms, slackFor(ms));
   }
 
-  #listenToItself(): void {
+  #selfCheck(): void {
     if (this.#opening) return;
     const heard = this.#heard;
     this.#heard = false;
-    if (this.#server === undefined) void this.#listenAnew();
+    if (this.#server === undefined) void this.#listenAgain();
     else if (heard) this.#passed();
-    else if (this.#call === undefined) this.#callItself();
-    else if (this.#callStands) {
+    else if (this.#probe === undefined) this.#startProbe();
+    else if (this.#isProbeConnected) {
       // Only one descriptor was free. Unauthenticated connections may hold the rest, and must be
       // evicted.
       this.#options.reception.failed(
         new Error("no connection was accepted for a second; file descriptors may be exhausted"),
       );
-      void this.#listenAnew();
-    } else this.#callStands = !this.#call.connecting;
+      void this.#listenAgain();
+    } else this.#isProbeConnected = !this.#probe.connecting;
   }
 
-  #callItself(): void {
+  #startProbe(): void {
     const { host, port } = this.#bound;
     const loopback = host.includes(":") ? "::1" : "127.0.0.1";
-    const call = this.#call = connect({ host: isWildcard(host) ? loopback : host, port });
+    const call = this.#probe = connect({ host: isWildcard(host) ? loopback : host, port });
     call.once("connect", () => this.#dispatchPending());
     call.on("error", (error) => {
-      if (this.#call !== call) return;
-      this.#hangUp();
+      if (this.#probe !== call) return;
+      this.#closeProbe();
       // Without a descriptor for connecting, there is none for accepting either.
       if (isResourceExhausted(error)) this.#options.reception.failed(error);
     });
   }
 
-  #hangUp(): void {
-    this.#call?.destroy();
-    this.#call = undefined;
-    this.#callStands = false;
+  #closeProbe(): void {
+    this.#probe?.destroy();
+    this.#probe = undefined;
+    this.#isProbeConnected = false;
     this.#dispatchPending();
   }
 
-  async #listenAnew(): Promise<void> {
+  async #listenAgain(): Promise<void> {
     const { host, reception } = this.#options;
     this.#opening = true;
-    this.#hangUp();
+    this.#closeProbe();
     this.#close();
     try {
       await host.barrier(); // The port is free once the event loop has closed the old one.

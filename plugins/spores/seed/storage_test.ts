@@ -4,7 +4,7 @@ import { HttpClient } from "../../shared/http_client.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
 import { KeyOpener, KeySealer } from "../../shared/sealing.ts";
 import { tempFolder } from "../../../tests/harness/processes.ts";
-import { folderShelf, httpShelf } from "./shelf.ts";
+import { folderStorage, httpStorage } from "./storage.ts";
 
 const host = createHost({ log() {} });
 
@@ -13,7 +13,7 @@ Deno.test("a file of more spores than a cluster has nodes is no seed", async () 
   const path = `${folder.path}/seed`;
   const spores = Array(100_000).fill(["", ""]);
   await Deno.writeTextFile(path, JSON.stringify({ version: 1, chain: [], spores }));
-  assert.equal((await folderShelf(path, host).read("", new AbortController().signal))!.length, 0);
+  assert.equal((await folderStorage(path, host).read("", new AbortController().signal))!.length, 0);
 });
 
 Deno.test("a mount that hangs is not waited for, and is asked nothing more meanwhile", async () => {
@@ -22,9 +22,9 @@ Deno.test("a mount that hangs is not waited for, and is asked nothing more meanw
   let asked = 0;
   const hangs = Promise.withResolvers<void>();
   Deno.stat = () => (asked++, hangs.resolve(), new Promise(() => {}));
-  const shelf = folderShelf("/mnt/seed", host);
+  const storage = folderStorage("/mnt/seed", host);
   const stop = new AbortController();
-  const reads = ["", ".1"].map((it) => assert.rejects(shelf.read(it, stop.signal), /stopped/));
+  const reads = ["", ".1"].map((it) => assert.rejects(storage.read(it, stop.signal), /stopped/));
   await hangs.promise;
   stop.abort(new Error("stopped"));
   await Promise.all(reads);
@@ -37,15 +37,15 @@ Deno.test("a server cannot send the token elsewhere, and what is too large there
     ({ url }) => url.endsWith(".1") ? Response.redirect(`${url}0`) : new Response(" ".repeat(17e6)),
   );
   using client = await HttpClient.open(host, {}, ".");
-  const shelf = httpShelf(
+  const storage = httpStorage(
     `http://127.0.0.1:${server.addr.port}/seed`,
     client,
     () => Promise.resolve("secret"),
     RecordCipher.of(host),
   );
   const { signal } = new AbortController();
-  await assert.rejects(shelf.read(".1", signal), { code: "unavailable" });
-  assert.deepEqual(await shelf.read("", signal), []);
+  await assert.rejects(storage.read(".1", signal), { code: "unavailable" });
+  assert.deepEqual(await storage.read("", signal), []);
 });
 
 Deno.test("an encrypted seed file needs its key, and a damaged one counts as torn", async () => {
@@ -57,11 +57,11 @@ Deno.test("an encrypted seed file needs its key, and a damaged one counts as tor
     [{ id: "01".repeat(8), secret: new Uint8Array(32) }],
     host,
   );
-  const shelf = folderShelf(path, host, new RecordCipher(sealer, sealer));
-  await shelf.write("", [[Uint8Array.of(1), Uint8Array.of(2), []]], signal);
-  assert.equal((await shelf.read("", signal))!.length, 1);
+  const storage = folderStorage(path, host, new RecordCipher(sealer, sealer));
+  await storage.write("", [[Uint8Array.of(1), Uint8Array.of(2), []]], signal);
+  assert.equal((await storage.read("", signal))!.length, 1);
 
-  const keyless = folderShelf(
+  const keyless = folderStorage(
     path,
     host,
     new RecordCipher(undefined, new KeyOpener("records", [])),
@@ -73,5 +73,5 @@ Deno.test("an encrypted seed file needs its key, and a damaged one counts as tor
   const record = Uint8Array.fromBase64(JSON.parse(await Deno.readTextFile(path)).encrypted);
   record[10] ^= 1;
   await Deno.writeTextFile(path, JSON.stringify({ encrypted: record.toBase64() }));
-  assert.deepEqual(await shelf.read("", signal), []);
+  assert.deepEqual(await storage.read("", signal), []);
 });
