@@ -156,6 +156,9 @@ clusterTest("no other method than POST drains a node", async () => {
   for (const method of ["HEAD", "DELETE", "OPTIONS"]) {
     const { status, body } = await it.send(`${method} /api/v1/network/upkeep/drain`, bearer(token));
     await body?.cancel();
-    assert.equal(status, 405, method);
+    // HEAD is answered like GET, which asks for the report of a node named "drain".
+    assert.equal(status, method === "HEAD" ? 404 : 405, method);
   }
+  const { self, nodes } = await (await it.send("GET /api/v1/network/upkeep", bearer(token))).json();
+  assert.equal(nodes.find(({ id }: { id: string }) => id === self).state, "ready");
 });
