@@ -351,6 +351,29 @@ Deno.test("a node that leaves is left, one that breaks off is dead", async () =>
   await finish(net, a);
 });
 
+Deno.test("a node that crashes while a duplicate link drains is dead", async () => {
+  const net = new FakeNet();
+  net.delayMs = 20;
+  const [a, b] = [new FakeNode(net, "a"), new FakeNode(net, "b")];
+  const ignored = { item() {}, end() {}, writable() {}, closed() {} };
+  a.peers.handle(type, { request: () => ignored });
+  // Both sides dial. An unanswered request keeps the losing link open.
+  await settled(
+    net,
+    Promise.all([
+      a.peers.connect("memory://b"),
+      b.peers.connect("memory://a").then((link) =>
+        link.open(type, {}, empty, false, { ...ignored, response() {}, failure() {} })
+      ),
+    ]),
+  );
+  await net.host.until(() => a.peers.get("b")!.links.some(({ state }) => state === "draining"));
+  await b.crash();
+  await net.host.until(() => a.peers.get("b")!.links.length === 0);
+  assert.equal(a.peers.get("b")?.state, "dead");
+  await finish(net, a);
+});
+
 Deno.test("a node that restarts its peers is joining, not gone, and is linked again at once", async () => {
   const net = new FakeNet();
   const [a, b] = [new FakeNode(net, "a"), new FakeNode(net, "b")];

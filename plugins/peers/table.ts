@@ -268,9 +268,9 @@ export class PeerTable implements Disposable {
       link.heardAtMs + host.wallTime() - host.now(),
     );
     const unexplained = peer.state === "alive" || peer.state === "suspect";
-    if (peer.links.length === 0 && link.goodbyeSaid === undefined && unexplained) {
-      peer.state = "dead";
-    }
+    // Draining links do not count: they end with a goodbye, which would hide this break.
+    const wasLast = peer.links.every(({ goodbyeSaid }) => goodbyeSaid !== undefined);
+    if (wasLast && link.goodbyeSaid === undefined && unexplained) peer.state = "dead";
     host.emit(linkDown, { link, reason: reason.message });
     this.#refresh(peer, reason.message);
     if (peer.isForgotten && this.#peers.get(peer.id) === peer) this.forget(peer.id);
