@@ -52,7 +52,7 @@ export interface Settings {
 /** Emitted when settings that need no restart were updated in place. */
 export const settingsChanged: Topic<void> = topic("settings.changed");
 
-/** The capability token of {@linkcode Settings}; core itself provides it. */
+/** The capability token of {@linkcode Settings}. Every node has a provider. */
 export const settings: Capability<Settings> & Minimum<WithOptional<Settings, "supervised">> =
   capability("settings");
 
@@ -264,7 +264,7 @@ export interface RollingRestartResult {
   readonly restartsSelf: boolean;
 }
 
-/** The capability token of {@linkcode Upkeep}; core itself provides it. */
+/** The capability token of {@linkcode Upkeep}. Every node has a provider. */
 export const upkeep: Capability<Upkeep> = capability("upkeep");
 
 /** Implements `node.cluster.rollingRestart`. */

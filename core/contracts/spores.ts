@@ -62,7 +62,7 @@ export interface Spores {
   merge(tier: SporeTier, signed: readonly unknown[], from: string): Promise<SporeOutcome>;
 }
 
-/** The capability token of {@linkcode Spores}; core itself provides it. */
+/** The capability token of {@linkcode Spores}. Every node has a provider. */
 export const spores: Capability<Spores> = capability("spores");
 
 /** The result of one exchange session. */
@@ -101,7 +101,7 @@ export interface LatentExchange extends SporeExchange {
   heard(limitMs: number): Promise<void>;
 }
 
-/** The capability token of {@linkcode LatentExchange}; core itself provides it. */
+/** The capability token of {@linkcode LatentExchange}. Every node has a provider. */
 export const latentExchange: Capability<LatentExchange> = capability("spores.latent");
 
 /** Emitted when a spore is added to, replaced in or dropped from the table. */

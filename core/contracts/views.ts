@@ -221,5 +221,5 @@ export interface Views {
   ): AsyncIterable<LogLine>;
 }
 
-/** The capability token of {@linkcode Views}; core itself provides it. */
+/** The capability token of {@linkcode Views}. Every node has a provider. */
 export const views: Capability<Views> = capability("views");
