@@ -1,6 +1,7 @@
 /**
  * Deprecated names and behaviour of earlier releases of this package. The entry points re-export
  * the names from here. Deprecated members that need a class's private state stay in that class.
+ * Some plain aliases are in their entry point's mod.ts, which then need not load this file.
  */
 import {
   ReceiveChannel,

@@ -26,6 +26,7 @@ import {
   swimPresets,
   Vivaldi,
 } from "./mod.ts";
+import * as protocols from "./mod.ts";
 
 const call = messageTypes["service.call"];
 
@@ -218,4 +219,12 @@ Deno.test("the smaller deprecated members still answer", () => {
   assert.equal(swim.forget("a"), false);
   swim.stop();
   assert.deepEqual([swim.status, swim.size, swim.member("a")?.name], ["stopped", 1, "a"]);
+});
+
+Deno.test("renamed exports keep their old names", () => {
+  assert.equal(protocols.CardStore, protocols.MemberRecordPool);
+  assert.equal(protocols.Guesses, protocols.FailedAttemptLimiter);
+  assert.equal(protocols.takenOver, protocols.promoteBackup);
+  assert.equal(protocols.Turns, protocols.LaneScheduler);
+  assert.equal(protocols.UsualTime, protocols.LatencyQuantile);
 });

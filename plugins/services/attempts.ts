@@ -1,7 +1,7 @@
 /**
  * The types shared by outgoing calls, the classification of failed attempts, and the retry policy.
  */
-import type { RetryAllowance, RoutedCall, UsualTime } from "@mycnet/protocols/balancing";
+import type { LatencyQuantile, RetryAllowance, RoutedCall } from "@mycnet/protocols/balancing";
 import type { NodeRef, Priority } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import type { ExchangeHandlers } from "../../core/contracts/peers.ts";
@@ -100,7 +100,7 @@ export interface MethodTarget extends RoutedMethod {
   /** The cached plan for calls without options. */
   usual: CallPlan | undefined;
   /** The method's latency quantile, created by its first hedged call. */
-  usualTime?: UsualTime;
+  usualTime?: LatencyQuantile;
 }
 
 /** The arguments of a call. */

@@ -6,7 +6,7 @@
  * and the other call is cancelled. At most one call in twenty is hedged, because hedges would only
  * add load when all servers are slow.
  */
-import { RetryAllowance, UsualTime } from "@mycnet/protocols/balancing";
+import { LatencyQuantile, RetryAllowance } from "@mycnet/protocols/balancing";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import { UnaryCall } from "./unary_call.ts";
 
@@ -29,7 +29,7 @@ export function hedgedCall(
 ): Promise<unknown> {
   const { clock, deadlines, hedges, counts } = deps;
   const { target, timeoutMs } = plan;
-  const usual = target.usualTime ??= new UsualTime();
+  const usual = target.usualTime ??= new LatencyQuantile();
   const beganMs = clock.now();
   const first = new UnaryCall(deps, plan, args, body);
   const hedgeMs = plan.hedge === "usual" ? usual.ms : plan.hedge;

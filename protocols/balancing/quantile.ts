@@ -14,7 +14,7 @@ const step = 0.1;
 const minSamples = 20;
 
 /** A streaming estimate of a high latency quantile, in constant memory. */
-export class UsualTime {
+export class LatencyQuantile {
   #ms = 0;
   #samples = 0;
 

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { seeded } from "../testing.ts";
-import { UsualTime } from "./mod.ts";
+import { LatencyQuantile } from "./mod.ts";
 
 Deno.test("about 95 % of answers take no longer than is usual, whatever they take, also after a change", () => {
   const random = seeded(1);
-  const usual = new UsualTime();
+  const usual = new LatencyQuantile();
   for (const mean of [10, 200, 1]) {
     const took = () => -mean * Math.log(1 - random());
     for (let i = 0; i < 3000; i++) usual.record(took());
@@ -19,7 +19,7 @@ Deno.test("about 95 % of answers take no longer than is usual, whatever they tak
 });
 
 Deno.test("of a few answers nothing is concluded", () => {
-  const usual = new UsualTime();
+  const usual = new LatencyQuantile();
   for (let i = 0; i < 19; i++) usual.record(5);
   assert.equal(usual.ms, undefined);
   usual.record(7);

@@ -53,7 +53,7 @@ export function subset<T extends Usable>(servers: readonly T[], size: number): r
 }
 
 /** A server in an {@linkcode AffinityTable}. */
-export interface Keeper {
+export interface AffinityServer {
   /** Unique id. Pass servers sorted by id. */
   readonly id: string;
   /** This client's requests in flight to the server. */
@@ -80,12 +80,12 @@ const maxTried = 16;
  * Servers own slots in proportion to their shares: a score, scaled to between 0 and 1, is raised to
  * 1 / share (Efraimidis and Spirakis, "Weighted random sampling with a reservoir", 2006).
  */
-export class AffinityTable<T extends Keeper = Keeper> {
+export class AffinityTable<T extends AffinityServer = AffinityServer> {
   readonly #bound: number;
   readonly #leastBound: number;
   readonly #share: (server: T) => number;
   readonly #owners = new Uint16Array(slots).fill(noOwner);
-  #servers: readonly Keeper[] = [];
+  #servers: readonly AffinityServer[] = [];
   #hashes = new Uint32Array(0);
   #shares = new Float64Array(0);
   /** Requests in flight per unit of weight, as of the last count. */
@@ -125,7 +125,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
     return owner;
   }
 
-  #full({ inFlight, weight }: Keeper): boolean {
+  #full({ inFlight, weight }: AffinityServer): boolean {
     return inFlight >= this.#leastBound && inFlight >= this.#bound * this.#average * weight;
   }
 
@@ -145,7 +145,7 @@ export class AffinityTable<T extends Keeper = Keeper> {
     return this.#owners[slot] = best;
   }
 
-  #count(servers: readonly Keeper[]): void {
+  #count(servers: readonly AffinityServer[]): void {
     let inFlight = 0;
     let weight = 0;
     for (const server of servers) {

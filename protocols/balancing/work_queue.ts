@@ -12,7 +12,7 @@
  * expire first. Within a priority, callers get equal shares of time (deficit round robin: Shreedhar
  * and Varghese, 1995).
  */
-import { priorities, type Priority, Turns } from "../frame/mod.ts";
+import { LaneScheduler, priorities, type Priority } from "../frame/mod.ts";
 
 /** The time that a caller may use per round, in ms. */
 const quantumMs = 1;
@@ -58,7 +58,7 @@ interface CallerQueue<T> {
 export class WorkQueue<T> {
   /** The queues by priority and caller. The first caller of each map is served next. */
   readonly #lanes: readonly Map<string, CallerQueue<T>>[] = priorities.map(() => new Map());
-  readonly #turns: Turns = new Turns(quantumMs);
+  readonly #turns: LaneScheduler = new LaneScheduler(quantumMs);
   readonly #waits = (lane: number): boolean => this.#lanes[lane]!.size > 0;
   #size = 0;
 

@@ -83,7 +83,7 @@ export class FrameWriter {
   readonly #low: OutputLane;
   // All lanes, in the order in which they are written when everything fits.
   readonly #all: readonly OutputLane[];
-  readonly #scheduler: Turns;
+  readonly #scheduler: LaneScheduler;
   readonly #waiting = (lane: number): boolean => !this.lanes[lane]!.empty;
   #pool: Uint8Array<ArrayBuffer>[] = [];
   // The length of the largest buffer returned since the last `settle`.
@@ -104,7 +104,7 @@ export class FrameWriter {
     this.sliceBytes = Math.min(maxSliceBytes, Math.max(minSliceBytes, sliceBytes));
     this.#pieceBytes = pieceBytes;
     this.#overhangBytes = Math.floor(this.sliceBytes * overhangShare);
-    this.#scheduler = new Turns(this.sliceBytes);
+    this.#scheduler = new LaneScheduler(this.sliceBytes);
     const source = {
       spare: (wanted: number) => this.#takePooled(wanted),
       closed: (bytes: number) => {
@@ -482,7 +482,7 @@ export const criticalRun = 4;
  * the last slice of a turn may overdraw and is repaid in the next. Every waiting lane gets its
  * share of bytes in every round.
  */
-export class Turns {
+export class LaneScheduler {
   readonly #quantum: number;
   readonly #deficit: number[] = [0, 0, 0, 0];
   #lane = 1;

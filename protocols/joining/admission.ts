@@ -102,7 +102,7 @@ const maxTrackedAddresses = 10_000;
  * its last one is a minute old. A 128-bit secret cannot be guessed anyway; this makes attempts
  * cheap for the node and visible in the log.
  */
-export class Guesses {
+export class FailedAttemptLimiter {
   readonly #byAddress = new Map<string, { count: number; atMs: number }>();
 
   /** Returns how long an address is blocked, in ms; 0 if it is not. */

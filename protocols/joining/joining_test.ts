@@ -5,8 +5,8 @@ import {
   admit,
   type Bearer,
   encodeJoin,
+  FailedAttemptLimiter,
   formatToken,
-  Guesses,
   guessesMs,
   idBeside,
   type Invitation,
@@ -101,7 +101,7 @@ Deno.test("ids beside one that is taken are ids, one for each key", () => {
 });
 
 Deno.test("guessing is limited by address, until the last guess is a minute old", () => {
-  const guesses = new Guesses();
+  const guesses = new FailedAttemptLimiter();
   for (let at = 0; at < maxGuesses; at++) {
     assert.equal(guesses.waitMs("x", at), 0);
     guesses.wrong("x", at);

@@ -10,7 +10,7 @@ import {
   pageRanges,
   PageReceiver,
   PageSender,
-  takenOver,
+  promoteBackup,
   withBackup,
   writeChunkHead,
 } from "./mod.ts";
@@ -174,7 +174,11 @@ Deno.test("chunks without a payload count as what it takes to hold them", () => 
 Deno.test("of a primary that goes on alone and a backup that takes over, the second fails", () => {
   const [primary, backup] = [{ node: "a", id: "1" }, { node: "b", id: "2" }];
   const record = { epoch: 1, primary, backup };
-  assert.equal(takenOver(withBackup(record, "1", undefined)!, "2"), undefined);
-  assert.equal(withBackup(takenOver(record, "2", true)!, "1", undefined), undefined);
-  assert.deepEqual(takenOver(record, "2", true), { epoch: 2, primary: backup, backup: primary });
+  assert.equal(promoteBackup(withBackup(record, "1", undefined)!, "2"), undefined);
+  assert.equal(withBackup(promoteBackup(record, "2", true)!, "1", undefined), undefined);
+  assert.deepEqual(promoteBackup(record, "2", true), {
+    epoch: 2,
+    primary: backup,
+    backup: primary,
+  });
 });

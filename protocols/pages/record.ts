@@ -45,7 +45,7 @@ export function withBackup<R extends MemoryRoles>(
  * Returns the roles after the backup `successor` is promoted.
  * @param swap true to make the old primary the backup.
  */
-export function takenOver<R extends MemoryRoles>(
+export function promoteBackup<R extends MemoryRoles>(
   record: R,
   successor: string,
   swap = false,

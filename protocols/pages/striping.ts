@@ -46,7 +46,7 @@ export interface Parcel {
 }
 
 /** The statistics of a path. */
-export interface WayFigures {
+export interface PathStatistics {
   /** The path's health. A degraded path has half its weight and window, a failed one none. */
   readonly health: "healthy" | "degraded" | "failed";
   /** The round trip without load, in ms. */
@@ -104,7 +104,7 @@ class StripedPath<P> {
   /** Exponentially decayed sums of the samples. */
   readonly #past = { ms: 0, bytes: 0 };
 
-  health({ consecutiveFailures, maxLatencyMs, maxLoss }: StripingConfig): WayFigures["health"] {
+  health({ consecutiveFailures, maxLatencyMs, maxLoss }: StripingConfig): PathStatistics["health"] {
     if (this.misses >= consecutiveFailures) return "failed";
     const isLossy = this.checks.missed > maxLoss * this.checks.made;
     return this.misses > 0 || isLossy || this.latencyMs > maxLatencyMs ? "degraded" : "healthy";
@@ -208,7 +208,7 @@ export class Striping<W, P extends Parcel = Parcel> {
   }
 
   /** Returns the statistics of a path that was added. */
-  figures(key: W): WayFigures {
+  figures(key: W): PathStatistics {
     const way = this.#paths.get(key)!;
     return {
       health: way.health(this.#config),

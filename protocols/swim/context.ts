@@ -1,7 +1,7 @@
 /** The public types of a SWIM machine, and the context that its components share. */
 import { encodeUtf8 } from "../utf8.ts";
 import { isIp } from "./address.ts";
-import { CardStore } from "./cards.ts";
+import { MemberRecordPool } from "./member_records.ts";
 import type { SwimConfig } from "./config.ts";
 import { FalseAlarms } from "./false_alarms.ts";
 import { RemoteRoundTrips } from "./round_trips.ts";
@@ -45,7 +45,7 @@ export interface SwimOptions {
    * A store shared by the machines of one process, to hold each name and address once. While one
    * machine runs, including its handler calls, no other may be called. Default: a private store.
    */
-  readonly cards?: CardStore;
+  readonly cards?: MemberRecordPool;
   /** The initial capacity in members; it grows as needed. Default 16. */
   readonly expectedMembers?: number;
   /**
@@ -233,7 +233,7 @@ export class Context {
   readonly handler: SwimHandler;
   readonly delegate: SwimDelegate;
   readonly random: () => number;
-  readonly store: CardStore;
+  readonly store: MemberRecordPool;
   readonly table: MemberTable;
   readonly queue: TransmitQueue;
   readonly suspicions: Suspicions = new Suspicions();
@@ -269,7 +269,7 @@ export class Context {
     this.random = options.random;
     this.versions = versions;
     this.#keyring = options.keyring;
-    this.store = options.cards ?? new CardStore();
+    this.store = options.cards ?? new MemberRecordPool();
     this.table = new MemberTable(this.store, options.random, options.expectedMembers ?? 16);
     // Broadcasts are keyed by name, so there is at most one per member.
     this.queue = new TransmitQueue(config.maxMembers);

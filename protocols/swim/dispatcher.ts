@@ -5,7 +5,7 @@
  * handled. Messages can be nested, so each packet has a limit on depth and on decompressed size.
  * The replies per packet are limited too, because the source address may be spoofed to a victim's.
  */
-import type { ScratchBuffers } from "./cards.ts";
+import type { ScratchBuffers } from "./member_records.ts";
 import type { Context } from "./context.ts";
 import type { PingResponder, Prober } from "./probing.ts";
 import type { StateUpdater } from "./state_updates.ts";

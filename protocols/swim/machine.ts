@@ -3,7 +3,7 @@
  *
  * This file has the public API. The components are:
  *
- * - State: table.ts (the member list and the precedence of states), cards.ts (member records) and
+ * - State: table.ts (the member list and the precedence of states), member_records.ts and
  *   suspicions.ts.
  * - Decisions: state_updates.ts and probing.ts (failure detection, and answering pings).
  * - Dissemination: transmit_queue.ts and gossip.ts.
@@ -345,8 +345,8 @@ export class SwimMachine {
   }
 
   /**
-   * Puts machines that share a {@linkcode CardStore} into a converged cluster, all alive and with
-   * no queued broadcasts. For simulations.
+   * Puts machines that share a {@linkcode MemberRecordPool} into a converged cluster, all alive
+   * and with no queued broadcasts. For simulations.
    * @throws {TypeError} if the stores differ.
    */
   static form(machines: readonly SwimMachine[]): void {
@@ -355,7 +355,7 @@ export class SwimMachine {
     const { table, store } = first.#c;
     for (const machine of machines) {
       const c = machine.#c;
-      if (c.store !== store) throw new TypeError("the machines must share a CardStore");
+      if (c.store !== store) throw new TypeError("the machines must share a MemberRecordPool");
       c.queue.clear();
       const { id, nameId } = c.table.card(c.selfId);
       if (table.state(nameId) !== stateOf.unknown) continue;

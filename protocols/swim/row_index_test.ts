@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { EchoSlots } from "./cards.ts";
+import { EchoSlots } from "./member_records.ts";
 import { Exceptions, stateOf } from "./table.ts";
 import { RowIndex } from "./row_index.ts";
 import { Suspicions } from "./suspicions.ts";

@@ -10,7 +10,7 @@
 import { sameBytes, spanIs } from "../bytes.ts";
 import { decodeUtf8 } from "../utf8.ts";
 import { formatAddress } from "./address.ts";
-import { type Card, type CardStore, sameVersions } from "./cards.ts";
+import { type MemberRecord, type MemberRecordPool, sameVersions } from "./member_records.ts";
 import { suspicionMaxMs, suspicionMinMs } from "./config.ts";
 import type { Context } from "./context.ts";
 import {
@@ -228,14 +228,14 @@ export class StateUpdater {
   /**
    * Interns the record in a message. Returns undefined, and counts that, if the member is rejected.
    */
-  #internRecord(fields: AliveFields, bytes: Uint8Array, port: number): Card | undefined {
+  #internRecord(fields: AliveFields, bytes: Uint8Array, port: number): MemberRecord | undefined {
     const { store, counters, versions: own, delegate } = this.#c;
     const { node, ip, meta, incarnation } = fields;
     const versions = readVersions(own, bytes, fields.versions);
     if (meta.length > maxMetaBytes || !areCompatible(own, versions)) {
       return void counters.refused++;
     }
-    let record: Card;
+    let record: MemberRecord;
     try {
       const ipBytes = bytes.subarray(ip.start, ip.end);
       const metaBytes = bytes.subarray(meta.start, meta.end);
@@ -258,7 +258,7 @@ export class StateUpdater {
     return void counters.refused++;
   }
 
-  #applyAlive(record: Card, known: number, refresh: boolean): void {
+  #applyAlive(record: MemberRecord, known: number, refresh: boolean): void {
     const c = this.#c;
     const { table } = c;
     const id = record.nameId;
@@ -286,7 +286,7 @@ export class StateUpdater {
   }
 
   /** Stores a newer record. Returns true if its contents differ. */
-  #updateRecord(record: Card): boolean {
+  #updateRecord(record: MemberRecord): boolean {
     const { table } = this.#c;
     const changed = !sameContents(table.card(record.nameId), record);
     table.describe(record);
@@ -437,12 +437,12 @@ function sameSpan(bytes: Uint8Array, a: Span, b: Span): boolean {
   return true;
 }
 
-function sameContents(a: Card, b: Card): boolean {
+function sameContents(a: MemberRecord, b: MemberRecord): boolean {
   return a.address === b.address && sameBytes(a.meta, b.meta) &&
     sameVersions(a.versions, b.versions);
 }
 
-function aliveMember(record: Card): SwimMember {
+function aliveMember(record: MemberRecord): SwimMember {
   const { name, address, ip, port, meta, incarnation, versions } = record;
   return { name, address, ip, port, meta, incarnation, versions, state: stateNames[1]! };
 }
@@ -463,16 +463,16 @@ function displayName(name: Uint8Array): string {
  * passed on.
  */
 export class Broadcasts {
-  readonly #store: CardStore;
+  readonly #store: MemberRecordPool;
   readonly #queue: TransmitQueue;
 
-  constructor(store: CardStore, queue: TransmitQueue) {
+  constructor(store: MemberRecordPool, queue: TransmitQueue) {
     this.#store = store;
     this.#queue = queue;
   }
 
   /** Broadcasts that a member is alive. */
-  alive(record: Card): void {
+  alive(record: MemberRecord): void {
     const { bench } = this.#store;
     writeAlive(
       bench.rumour.reset(),
@@ -534,7 +534,7 @@ export class Refuter {
   }
 
   /** This node's own record. */
-  get card(): Card {
+  get card(): MemberRecord {
     return this.#c.table.card(this.#c.selfId);
   }
 

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { CardStore } from "./cards.ts";
+import { MemberRecordPool } from "./member_records.ts";
 import { swimPresets } from "./config.ts";
 import { KnownStates } from "./stream_exchanges.ts";
 import { Context } from "./context.ts";
@@ -14,7 +14,7 @@ const versions: Versions = [1, 5, 2, 2, 5, 5];
 
 function context(): Context {
   const ip = Uint8Array.of(10, 0, 0, 1);
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const c = new Context(
     {
       self: { name: "a", ip, port: 7946 },

@@ -12,7 +12,7 @@
  * round walks a random permutation of the ids, computed by a few invertible steps. A member that
  * joins during a round has a random position in it.
  */
-import type { Card, CardStore, EchoSlots } from "./cards.ts";
+import type { EchoSlots, MemberRecord, MemberRecordPool } from "./member_records.ts";
 import { RowIndex } from "./row_index.ts";
 import type { Versions } from "./wire/messages.ts";
 
@@ -87,7 +87,7 @@ const maxRandomTries = 32;
 
 /** The members known to one machine, by name id. */
 export class MemberTable {
-  readonly store: CardStore;
+  readonly store: MemberRecordPool;
   /** Members in any state. */
   size = 0;
   /** Members alive or suspect. */
@@ -105,7 +105,7 @@ export class MemberTable {
   #walkC = 0;
 
   /** Creates an empty table with room for `expected` members. */
-  constructor(store: CardStore, random: () => number, expected: number) {
+  constructor(store: MemberRecordPool, random: () => number, expected: number) {
     this.store = store;
     this.#exceptions = new Exceptions(store.echoSlots);
     this.#random = random;
@@ -132,12 +132,12 @@ export class MemberTable {
   }
 
   /** Returns the member's latest record. */
-  card(id: number): Card {
+  card(id: number): MemberRecord {
     return this.store.card(this.#entries[id]! - 1);
   }
 
   /** True if a member is alive at the incarnation of this record, and the record is current. */
-  isAlive(record: Card): boolean {
+  isAlive(record: MemberRecord): boolean {
     return this.#entries[record.nameId] === record.id + 1 &&
       this.#exceptions.find(record.nameId) < 0;
   }
@@ -185,7 +185,7 @@ export class MemberTable {
   }
 
   /** Adds an alive member. The table takes over the record's reference. */
-  add(record: Card): void {
+  add(record: MemberRecord): void {
     const id = record.nameId;
     this.#ensureCapacity(id);
     if (id >= this.#limit) this.#limit = id + 1;
@@ -198,7 +198,7 @@ export class MemberTable {
    * Replaces a member's record, and keeps its verdict. The table takes over the new record's
    * reference and releases the old one's.
    */
-  describe(record: Card): void {
+  describe(record: MemberRecord): void {
     const id = record.nameId;
     const exceptions = this.#exceptions;
     const old = this.card(id);

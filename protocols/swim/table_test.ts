@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { seeded } from "../testing.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { formatAddress, parseIp } from "./address.ts";
-import { CardStore } from "./cards.ts";
+import { MemberRecordPool } from "./member_records.ts";
 import {
   pushPullMs,
   retransmitLimit,
@@ -16,7 +16,7 @@ import { MemberTable, outranks, stateNames, stateOf } from "./table.ts";
 import { alive, Bench, verdict } from "./testing.ts";
 import { TransmitQueue } from "./transmit_queue.ts";
 
-function hold(store: CardStore, name: string, incarnation = 1, meta = "") {
+function hold(store: MemberRecordPool, name: string, incarnation = 1, meta = "") {
   const bytes = encodeUtf8(name);
   const ip = Uint8Array.of(10, 0, 0, 1);
   return store.hold(
@@ -32,7 +32,7 @@ function hold(store: CardStore, name: string, incarnation = 1, meta = "") {
 }
 
 Deno.test("cards are shared, and gone with their last reference", () => {
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const a = hold(store, "a");
   assert.equal(hold(store, "a").id, a.id);
   const newer = hold(store, "a", 2);
@@ -49,7 +49,7 @@ Deno.test("cards are shared, and gone with their last reference", () => {
 
 Deno.test("a store stays consistent whatever is held and released", () => {
   const random = seeded(3);
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const held: number[] = [];
   for (let i = 0; i < 20_000; i++) {
     if (random() < 0.5 || held.length === 0) {
@@ -67,7 +67,7 @@ Deno.test("a store stays consistent whatever is held and released", () => {
 
 Deno.test("a round visits every member once, at any size", () => {
   for (const size of [1, 2, 3, 5, 16, 17, 100, 1000]) {
-    const store = new CardStore();
+    const store = new MemberRecordPool();
     const table = new MemberTable(store, seeded(size), 1);
     for (let i = 0; i < size; i++) table.add(hold(store, `n${i}`));
     let rounds = 0;
@@ -82,7 +82,7 @@ Deno.test("a round visits every member once, at any size", () => {
 });
 
 Deno.test("the place in a round is fair: each member comes first about equally often", () => {
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const size = 20;
   const table = new MemberTable(store, seeded(9), 1);
   for (let i = 0; i < size; i++) table.add(hold(store, `n${i}`));
@@ -103,7 +103,7 @@ Deno.test("the place in a round is fair: each member comes first about equally o
 });
 
 Deno.test("picks are different, wanted, and found even where few are", () => {
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const table = new MemberTable(store, seeded(4), 1);
   for (let i = 0; i < 1000; i++) table.add(hold(store, `n${i}`));
   const into: number[] = [];
@@ -119,7 +119,7 @@ Deno.test("picks are different, wanted, and found even where few are", () => {
 });
 
 Deno.test("the counts of a table follow its members", () => {
-  const store = new CardStore();
+  const store = new MemberRecordPool();
   const table = new MemberTable(store, seeded(4), 1);
   const { nameId } = hold(store, "a");
   table.add(store.card(0));

@@ -9,7 +9,7 @@ import {
   admit,
   encodeJoin,
   type EnrolRequest,
-  Guesses,
+  FailedAttemptLimiter,
   idBeside,
   type Invitation as Terms,
   type JoinGrant,
@@ -71,7 +71,7 @@ type Certified = Pick<JoinGrant, "id" | "certificate" | "authorities">;
 export class JoinServer implements Disposable {
   readonly #dependencies: JoinServerDependencies;
   readonly #joiners: PendingHandshakes;
-  readonly #guesses = new Guesses();
+  readonly #guesses = new FailedAttemptLimiter();
   readonly #turns = new Turns(maxJoiners, "machines are already waiting for certificates");
   readonly #log: RareLog;
   readonly #shortage: Disposable;

@@ -10,7 +10,7 @@
  * checkpoint, and is written into the record. The previous backup stays until then.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { pageLimits, type ReplicaName, takenOver, withBackup } from "@mycnet/protocols/pages";
+import { pageLimits, promoteBackup, type ReplicaName, withBackup } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import type { Policy } from "../../../core/contracts/identity.ts";
 import {
@@ -226,7 +226,7 @@ export class Leadership implements Primary {
     if (successor !== undefined) {
       this.#isLeaving = true;
       await this.#released;
-      await this.#write((record) => takenOver(record, successor, swap));
+      await this.#write((record) => promoteBackup(record, successor, swap));
       if (this.signal.aborted) return;
       this.#isLeaving = false;
       replica.checkpointWanted?.(); // A checkpoint may have been refused meanwhile.

@@ -6,7 +6,7 @@
  * When that ends, the replica is discarded, unless it has swapped roles with its backup. A replica
  * that survives a reload has also lost its channel, and the record decides in the same way.
  */
-import { takenOver } from "@mycnet/protocols/pages";
+import { promoteBackup } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import { tookOver } from "../../../core/contracts/failover.ts";
 import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
@@ -183,7 +183,7 @@ export class LocalReplica {
    */
   async seize(reason: string): Promise<void> {
     const { records } = this.#dependencies;
-    await records.change(this.record, (it) => takenOver(it, this.id), this.#over.signal);
+    await records.change(this.record, (it) => promoteBackup(it, this.id), this.#over.signal);
     await this.decide(reason);
   }
 
@@ -243,7 +243,7 @@ export class LocalReplica {
     const record = await this.#dependencies.records.change(this.record, (it) => {
       // A replica that is not named rewrites the record unchanged, which fences a dead primary's
       // late write naming it.
-      if (it.primary.id !== this.id) return takenOver(it, this.id) ?? it;
+      if (it.primary.id !== this.id) return promoteBackup(it, this.id) ?? it;
       // Never lead an epoch twice: its backup may lack the last checkpoints.
       return it.epoch > epoch ? undefined : { ...it, epoch: epoch + 1, backup: undefined };
     }, this.#over.signal);

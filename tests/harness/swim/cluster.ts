@@ -9,7 +9,7 @@
  * in vain, which is cheaper than moving it after each packet.
  */
 import {
-  CardStore,
+  MemberRecordPool,
   type SwimConfig,
   type SwimDelegate,
   type SwimEvent,
@@ -65,7 +65,7 @@ export class SwimCluster implements PipeWorld {
   readonly #options: SwimClusterOptions;
   readonly #byAddress: Map<string, Site> = new Map();
   readonly #byName: Map<string, Site> = new Map();
-  readonly #cards: CardStore | undefined;
+  readonly #cards: MemberRecordPool | undefined;
   readonly #freeChunks: Chunk[] = [];
   #chunk: Chunk = newChunk();
 
@@ -79,7 +79,7 @@ export class SwimCluster implements PipeWorld {
       random: this.random.fork("network"),
       ...(conditions !== undefined && { conditions }),
     });
-    if (shareCards) this.#cards = new CardStore();
+    if (shareCards) this.#cards = new MemberRecordPool();
   }
 
   /** Virtual time, ms. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { EchoSlots, maxAccusers } from "./cards.ts";
+import { EchoSlots, maxAccusers } from "./member_records.ts";
 import { Exceptions, stateOf } from "./table.ts";
 
 const ids = 6;

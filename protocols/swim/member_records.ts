@@ -21,7 +21,7 @@ import {
 import { MsgpackReader, MsgpackWriter } from "./wire/msgpack.ts";
 
 /** A member's immutable self-description at one incarnation. */
-export interface Card {
+export interface MemberRecord {
   /** The record's id in the store. */
   readonly id: number;
   /** The id of its name in the store. */
@@ -42,7 +42,7 @@ export interface Card {
   readonly incarnation: number;
 }
 
-interface StoredRecord extends Card {
+interface StoredRecord extends MemberRecord {
   refs: number;
   /** The cached push/pull encoding of the member in the alive state. */
   state: Uint8Array | undefined;
@@ -80,7 +80,7 @@ interface EncodedVerdict {
 const maxVerdicts = 16;
 
 /** Interns member names and records for one or more membership views. */
-export class CardStore {
+export class MemberRecordPool {
   /** @internal Scratch state shared by the machines on this store. */
   readonly bench: ScratchBuffers = new ScratchBuffers();
   /** @internal Lets the views on this store recognize echoed messages. */
@@ -121,7 +121,7 @@ export class CardStore {
 
   /**
    * Returns a name as a string.
-   * @deprecated Decode {@linkcode CardStore.nameBytes}.
+   * @deprecated Decode {@linkcode MemberRecordPool.nameBytes}.
    */
   nameText(nameId: number): string {
     return this.#names[nameId]!.text;
@@ -135,7 +135,7 @@ export class CardStore {
   /**
    * Returns an encoded state message about a name, calling `encode` unless it is cached, so that
    * views on one store share the bytes. `from` is compared by identity: only values from {@linkcode
-   * CardStore.nameBytes} hit the cache.
+   * MemberRecordPool.nameBytes} hit the cache.
    */
   verdict(
     nameId: number,
@@ -160,7 +160,7 @@ export class CardStore {
   }
 
   /** Returns a record by id. */
-  card(recordId: number): Card {
+  card(recordId: number): MemberRecord {
     return this.#records[recordId]!;
   }
 
@@ -178,7 +178,7 @@ export class CardStore {
     meta: Uint8Array,
     versions: Versions,
     incarnation: number,
-  ): Card {
+  ): MemberRecord {
     const name = this.#name(bytes, start, end);
     for (let record = name.cards; record !== undefined; record = record.next) {
       if (
@@ -215,7 +215,7 @@ export class CardStore {
   }
 
   /** Returns a record encoded as the push/pull state of an alive member. Do not modify it. */
-  state({ id, nameId }: Card): Uint8Array {
+  state({ id, nameId }: MemberRecord): Uint8Array {
     const record = this.#records[id]!;
     if (record.state === undefined) {
       const { rumour } = this.bench;
@@ -226,7 +226,7 @@ export class CardStore {
   }
 
   /** Returns the first record at an address for which `check` returns true. */
-  atAddress(address: string, check: (record: Card) => boolean): Card | undefined {
+  atAddress(address: string, check: (record: MemberRecord) => boolean): MemberRecord | undefined {
     let record = this.#addresses.get(address);
     while (record !== undefined && !check(record)) record = record.neighbour;
     return record;
@@ -438,8 +438,9 @@ const slabBytes = 1 << 14;
 /**
  * Scratch buffers for encoding and decoding packets. They hold no state between calls.
  *
- * They belong to a {@linkcode CardStore}, so ten thousand machines on one store share one set that
- * stays in the CPU cache. Therefore no machine may be called while another on the same store runs.
+ * They belong to a {@linkcode MemberRecordPool}, so ten thousand machines on one pool share one set
+ * that stays in the CPU cache. Therefore no machine may be called while another on the same pool
+ * runs.
  */
 export class ScratchBuffers {
   /** The message to be sent. */
