@@ -218,12 +218,12 @@ export function dialFailure(error: unknown): Failure {
 
 /** Returns the error message for a call that found no server. */
 export function noServerMessage(
-  target: RoutingTarget,
-  known: ReturnType<Routing["versions"]>,
-  denied: ReturnType<Routing["denied"]>,
+  routing: Routing,
+  { service, version }: RoutingTarget,
   only: string | undefined,
 ): string {
-  const { service, version } = target;
+  const known = routing.versions(service);
+  const denied = routing.denied(service);
   const nodes = known.slice(0, 5).map((it) => `${it.node} (version ${it.version})`).join(", ");
   const who = nodes === "" ? "no servers are known" : `known servers: ${nodes}`;
   const wanted = only === undefined ? "" : ` on ${only}`;

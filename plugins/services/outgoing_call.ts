@@ -15,9 +15,8 @@
  * - Otherwise the call fails. `mayHaveRun` is true if any attempt may have run.
  *
  * When all eligible nodes have been tried, the call pauses and starts another round. A client may
- * instead wait for a failed node, or for related calls (failover.ts). Routing rules assign a route
- * once, and all attempts follow it unless the rules change. A call that is pinned to a node has no
- * route.
+ * instead wait for a failed node, or for related calls (failover.ts). Attempts follow the call's
+ * route (call_route.ts), unless the call is pinned to a node.
  *
  * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
  * server. The stream then lasts until one side ends it or the link is lost.
@@ -57,6 +56,7 @@ import {
   wireDeadline,
 } from "./attempts.ts";
 import type { NestedCall } from "../../core/kit/call_context.ts";
+import { CallRoute } from "./call_route.ts";
 import { UploadSender } from "./items.ts";
 import type { Choice } from "./routing.ts";
 import type { Route } from "./rules/method_routes.ts";
@@ -98,11 +98,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** For a non-idempotent call with an idempotency key: the node that the key is pinned to. */
   #place: PinnedNode | undefined;
   #excluded: Set<string> | undefined;
-  /** The route under the service's rules, as of `#rulesRevision`; undefined without rules. */
-  #route: Route | undefined;
-  #rulesRevision = -1;
-  /** True once the metric of routing rules has counted it. */
-  #isRouted = false;
+  #callRoute: CallRoute | undefined;
   #lastFailure: AttemptFailure | undefined;
   /** True while the call is in the parking lot, which fails it if the node stops. */
   #parked = false;
@@ -139,9 +135,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   ) {
     if (first !== undefined) {
       this.#excluded = new Set(first.asked);
-      this.#route = first.route;
-      this.#rulesRevision = plan.target.rulesRevision;
-      this.#isRouted = true;
+      this.#callRoute = CallRoute.inherit(first.route, plan);
     }
     this.deps = deps;
     this.plan = plan;
@@ -192,7 +186,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** The route under the service's rules; undefined without rules. */
   get route(): Route | undefined {
-    return this.#route;
+    return this.#callRoute?.route;
   }
 
   /**
@@ -200,9 +194,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    */
   offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
     const { routing, router, host } = this.deps;
-    return this.#route === undefined
+    return this.route === undefined
       ? routing.offered(this.plan.target.routing, excluded, linked)
-      : router.offered(this.#route, host.now(), excluded, linked);
+      : router.offered(this.route, host.now(), excluded, linked);
   }
 
   /** The time since the call started. */
@@ -307,33 +301,19 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    */
   #choose(now: number, choice: Choice): ServerNode | undefined {
     const { plan, deps: { routing, router } } = this;
-    const { target } = plan;
-    const routes = router.routesOf(target);
+    const routes = router.routesOf(plan.target);
     if (routes === undefined || plan.node !== undefined || this.#bound !== undefined) {
-      this.#route = undefined;
-      return routing.choose(target.routing, now, choice);
+      if (this.#callRoute !== undefined) this.#callRoute.route = undefined;
+      return routing.choose(plan.target.routing, now, choice);
     }
-    if (this.#route === undefined || this.#rulesRevision !== target.rulesRevision) {
-      const { method } = target;
-      const { input, headers } = this.args;
-      this.#rulesRevision = target.rulesRevision;
-      try {
-        this.#route = routes.assign({ method, metadata: plan.plainMetadata, headers, input });
-      } catch (error) {
-        return void this.fail(
-          "internal",
-          `a routing rule's function failed: ${textOf(error)}`,
-          error,
-        );
-      }
+    const callRoute = this.#callRoute ??= new CallRoute();
+    try {
+      callRoute.assign(routes, plan, this.args);
+    } catch (error) {
+      this.fail("internal", `a routing rule's function failed: ${textOf(error)}`, error);
+      return undefined;
     }
-    const { pool } = router.stage(this.#route, now, choice);
-    const node = router.choose(pool, now, choice);
-    if (node !== undefined && !this.#isRouted) {
-      this.#isRouted = true;
-      pool.count.calls++;
-    }
-    return node;
+    return callRoute.choose(router, now, choice);
   }
 
   #tryNext(now: number): void {
@@ -497,7 +477,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     } else if (!this.#staysWith(node, failure)) {
       const excluded = (this.#excluded ??= new Set()).add(node);
       if (failure.code === "link_lost") {
-        const among = this.#route?.pool.target ?? target.routing;
+        const among = this.route?.pool.target ?? target.routing;
         const others = this.deps.routing.rackOf(among, this.#node!, excluded);
         for (const id of others) excluded.add(id);
       }
@@ -624,10 +604,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { target, timeoutMs, node } = this.plan;
     if (this.#look !== undefined || (this.#attempts === 0 && this.plan.timeoutMs > 0)) {
       this.deps.routing.foundNoServer(target.service);
-      const known = this.deps.routing.versions(target.service);
-      const denied = this.deps.routing.denied(target.service);
-      const message = this.deps.router.whyStranded(target.service, this.#route) ??
-        noServerMessage(target.routing, known, denied, node);
+      const message = this.deps.router.whyStranded(target.service, this.route) ??
+        noServerMessage(this.deps.routing, target.routing, node);
       return this.#giveUp(this.#error("unavailable", message));
     }
     const last = this.#lastFailure;
