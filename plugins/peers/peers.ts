@@ -8,6 +8,7 @@
  * - `PendingDials` and `SeedReconnector`: dial on demand, and keep links to seeds.
  * - `Connections`: creates links within limits.
  * - `PeerTable`: admits peers, and closes duplicate links.
+ * - `PeerView`: describes the known nodes.
  * - `LinkPool`: adds further links to a peer.
  *
  * A sender gets the peer's usable link for its use (peer.ts). If there is none, the node's
@@ -20,7 +21,6 @@ import type {
   HealthStatistics,
   LinkUse,
   MessageHandler,
-  NodeState,
   PeerHint,
   PeerInfo,
   PeerLink,
@@ -49,7 +49,8 @@ import {
   type NetworkMeasures,
 } from "./metrics.ts";
 import { Paths } from "./paths/paths.ts";
-import { freeSlot, LinkPool, type Peer, unseenPeer } from "./peer.ts";
+import { freeSlot, LinkPool, type Peer } from "./peer.ts";
+import { PeerView } from "./peer_view.ts";
 import { RemovedSeeds } from "./removed_seeds.ts";
 import { type SelfLink, selfLink } from "./self_link.ts";
 import { PeerTable } from "./table.ts";
@@ -84,6 +85,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #stop = new AbortController();
   readonly #book: AddressBook;
   readonly #table: PeerTable;
+  readonly #view: PeerView;
   readonly #connections: Connections;
   readonly #dialler: Dialler;
   readonly #seedReconnector: SeedReconnector;
@@ -130,11 +132,12 @@ export class NodePeers implements Peers, AsyncDisposable {
         return config.healthCheck.interval + config.healthCheck.timeout;
       },
       health: healthLimits(config),
-      vitals: (peer) => this.#vitals(peer),
+      vitals: (peer) => this.#view.vitals(peer),
       hinted: (id) => this.#book.hinted(id),
       usable: (id) => this.#waiting.linked(id),
       unusable: (id) => this.#waiting.unlinked(id),
     });
+    this.#view = new PeerView(setup, this.#table, this.#book, this.#paths);
     this.#connections = new Connections({
       host,
       self,
@@ -279,36 +282,15 @@ export class NodePeers implements Peers, AsyncDisposable {
   }
 
   list(): readonly PeerInfo[] {
-    const infos = [...this.#table.peers].map((peer) => this.#info(peer.id)!);
-    const seen = new Set(infos.map(({ id }) => id));
-    for (const { id } of this.#book.hints) {
-      if (id === undefined || seen.has(id) || id === this.#setup.self.id) continue;
-      seen.add(id);
-      infos.push(this.#unseen(id));
-    }
-    return infos;
+    return this.#view.list();
   }
 
   ids(): readonly string[] {
-    const { self, stateOf } = this.#setup;
-    const isThere = (state: NodeState) => state !== "dead" && state !== "left";
-    const ids: string[] = [];
-    for (const peer of this.#table.peers) {
-      const { id, state } = peer;
-      if (peer.pick() !== undefined || isThere(stateOf?.(id) ?? state)) ids.push(id);
-    }
-    const hinted = new Set<string>();
-    for (const { id } of this.#book.hints) if (id !== undefined) hinted.add(id);
-    for (const id of hinted) {
-      if (id === self.id || this.#table.get(id) !== undefined) continue;
-      if (isThere(stateOf?.(id) ?? "joining")) ids.push(id);
-    }
-    return ids;
+    return this.#view.ids();
   }
 
   get(id: string): PeerInfo | undefined {
-    return this.#info(id) ??
-      (this.#book.hinted(id) && id !== this.#setup.self.id ? this.#unseen(id) : undefined);
+    return this.#view.get(id);
   }
 
   /** Forgets a node that has left permanently, as soon as it has no link. Its hints stay. */
@@ -319,7 +301,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   vitals(id: string): HealthStatistics | undefined {
     if (id === this.#setup.self.id) return ownHealthStatistics;
     const peer = this.#table.get(id);
-    return peer && this.#vitals(peer);
+    return peer && this.#view.vitals(peer);
   }
 
   link(id: string, use: LinkUse = "ordered"): PeerLink | undefined {
@@ -469,7 +451,11 @@ export class NodePeers implements Peers, AsyncDisposable {
   healthMetrics(): Readonly<Record<string, number>> {
     const linked = [...this.#table.peers].filter(({ links }) => links.length > 0);
     const { checks } = this.#connections;
-    return healthMetrics(checks, this.#paths.routeChanges, linked.map((it) => this.#vitals(it)));
+    return healthMetrics(
+      checks,
+      this.#paths.routeChanges,
+      linked.map((it) => this.#view.vitals(it)),
+    );
   }
 
   /** The sources of the labelled metrics. */
@@ -646,44 +632,12 @@ export class NodePeers implements Peers, AsyncDisposable {
       peer?.gossip !== undefined && linkedSeeds.some((id) => peer.seeds?.includes(id));
   }
 
-  #info(id: string): PeerInfo | undefined {
-    const peer = this.#table.get(id);
-    if (peer === undefined) return undefined;
-    const { host } = this.#setup;
-    const addresses = this.#book.addressesOf(id, peer.announced);
-    const phiOf = () => this.#setup.phi?.(id);
-    const info = peer.info(addresses, host.wallTime() - host.now(), this.#stateOf(id), phiOf);
-    const paths = this.#paths.info(id);
-    return paths === undefined ? info : { ...info, paths };
-  }
-
-  #vitals(peer: Peer): HealthStatistics {
-    return peer.vitals(this.#stateOf(peer.id) ?? peer.state, () => this.#setup.phi?.(peer.id));
-  }
-
-  /**
-   * Returns a node's state according to membership. A removed node that is dead or unknown counts
-   * as `left`.
-   */
-  #stateOf(id: string): NodeState | undefined {
-    const { removals, stateOf } = this.#setup;
-    const state = stateOf?.(id);
-    const isGone = state === undefined || state === "dead";
-    return isGone && (removals?.count(id) ?? 0) > 0 ? "left" : state;
-  }
-
   /** A removed node's id may be reused, so the certificate that was seen last decides. */
   #isRemoved(id: string): boolean {
     const { removals } = this.#setup;
     if (removals === undefined) return false;
     const name = this.#table.get(id)?.name;
     return name === undefined ? removals.count(id) > 0 : removals.isRemoved(name);
-  }
-
-  #unseen(id: string): PeerInfo {
-    const { self: { cluster } } = this.#setup;
-    const addresses = this.#book.addressesOf(id, []);
-    return unseenPeer(id, cluster, addresses, this.#book.aboutOf(id), this.#stateOf(id));
   }
 }
 
