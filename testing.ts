@@ -21,7 +21,7 @@
  * (`@mycnet/runtime/simulation`).
  * @module
  */
-import { freeMethods } from "./core/kit/free_methods.ts";
+import { bindMethods } from "./core/kit/free_methods.ts";
 import {
   consoleWarnings,
   nullable,
@@ -129,7 +129,7 @@ function bootstrapOf(raft: Record<string, unknown> | undefined): unknown {
 
 class MemoryCluster implements TestCluster {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly nodes: Node[] = [];

@@ -16,7 +16,7 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Connection } from "../core/contracts/transport.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
-import { freeMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/free_methods.ts";
 import { type Delay, medianOf, type Random, sample } from "./random.ts";
 import { floorTicks, type Loop, type Scheduler } from "./scheduler.ts";
 
@@ -142,7 +142,7 @@ export class Machine {
 /** A machine's wall and monotonic clocks, which a script can step, skew and drift. */
 export class MachineClock {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #scheduler: Scheduler;
@@ -235,7 +235,7 @@ export interface NetworkOptions {
 /** A simulated network of machines. */
 export class Network {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   /** The scheduler that provides virtual time. */

@@ -21,7 +21,7 @@ import type { Entry } from "../core/kernel/plan.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Host, MinimalHost } from "../core/kernel/host.ts";
 import type { Plugin, WithOptional } from "../core/kernel/plugin.ts";
-import { freeMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/free_methods.ts";
 import { Node } from "../core/node/node.ts";
 import type { MachineClock, Network } from "./network.ts";
 import { bindNode, registerProcess, runOnLoop } from "./process.ts";
@@ -117,7 +117,7 @@ export type NodeState = "new" | "starting" | "running" | "stopping" | "stopped" 
 /** A simulated machine and the node that runs on it. */
 export class SimNode<T extends Stoppable = Stoppable> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #world: WithOptional<NodeWorld, "roles">;

@@ -11,7 +11,7 @@
  */
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Timer } from "../core/kernel/host.ts";
-import { freeMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/free_methods.ts";
 import { runOnLoop } from "./process.ts";
 
 const ticksPerMs = 1024;
@@ -51,7 +51,7 @@ export interface SchedulerOptions {
 /** A virtual clock with a queue of scheduled events. */
 export class Scheduler {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #queue: EventQueue<ScheduledEvent>;

@@ -7,7 +7,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../core/kernel/errors.ts";
-import { freeMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/free_methods.ts";
 import { type LinkConditions, MachineClock, Network } from "./network.ts";
 import {
   type CrashOptions,
@@ -51,7 +51,7 @@ interface Watcher {
 /** A running simulation, passed to the script. */
 export class Simulation {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   /** The seed, which determines all randomness in the run. */

@@ -21,7 +21,7 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { formatHostPort, isWildcard, parseAddress, parseHostPort } from "../../core/kit/address.ts";
 import { AppResources } from "../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import type { CliIo } from "../io.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../logging.ts";
 import { loadApp, moduleSpecifier } from "../module.ts";
@@ -175,7 +175,7 @@ class StopRequests implements Disposable {
 /** Logs uncaught errors and unhandled rejections until disposed. */
 function logStrayErrors(host: Pick<Host, "now" | "log">): Disposable {
   const undo = new DisposableStack();
-  const log = new RareLog(host);
+  const log = new RateLimitedLogger(host);
   const heard = (event: Event, error: unknown) => {
     event.preventDefault();
     const fields = errorFields(error);

@@ -6,7 +6,7 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import { join } from "node:path";
 import process from "node:process";
 import { adminTokenPath } from "../../plugins/shared/http/token_files.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { readSecret } from "../../plugins/shared/state_files.ts";
 import { Condition } from "../../core/kit/within.ts";
 import { initCluster } from "../../plugins/identity/authority.ts";
@@ -167,9 +167,9 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   }
 
   /** Stops nodes gracefully, and kills those that take too long. */
-  async stop(ids: readonly string[], patienceMs = stepTimeoutMs): Promise<void> {
+  async stop(ids: readonly string[], timeoutMs = stepTimeoutMs): Promise<void> {
     const running = ids.filter((id) => this.#children.get(id)?.running);
-    using _limit = this.#environment.host.after(patienceMs, () => void this.kill(running));
+    using _limit = this.#environment.host.after(timeoutMs, () => void this.kill(running));
     await Promise.all(running.map(async (id) => {
       const child = this.#children.get(id)!;
       await child.finish();
@@ -202,7 +202,7 @@ export class DemoCluster<State = never> implements AsyncDisposable {
   async until(what: string, condition: () => boolean): Promise<void> {
     const { host, signal } = this.#environment;
     const over = this.#reports.until(() => this.#failure !== undefined || condition(), signal);
-    await atMost(host, stepTimeoutMs, over, () => {
+    await raceTimeout(host, stepTimeoutMs, over, () => {
       throw new Error(`timed out after ${stepTimeoutMs / 1000} s waiting until ${what}`);
     });
     if (this.#failure !== undefined) throw new Error(this.#failure);

@@ -5,7 +5,7 @@
  * act as a promise. Every rejection must be handled, because an unhandled one ends the process.
  */
 
-export function eventual<T>(value: T | PromiseLike<T>): Promise<T> | undefined {
+export function asPromise<T>(value: T | PromiseLike<T>): Promise<T> | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   try {
     // `instanceof` can throw for a proxy.
@@ -25,7 +25,7 @@ export function eventual<T>(value: T | PromiseLike<T>): Promise<T> | undefined {
  */
 export function runCallback(callback: () => unknown, failed: (error: unknown) => void): void {
   try {
-    eventual(callback())?.catch(failed);
+    asPromise(callback())?.catch(failed);
   } catch (error) {
     failed(error);
   }
@@ -36,7 +36,7 @@ export function runCallback(callback: () => unknown, failed: (error: unknown) =>
  * @param failed receives listeners' errors, which would otherwise end the process. It must not
  * throw.
  */
-export function abortFor(
+export function abortSafely(
   controller: AbortController,
   reason: unknown,
   failed: (error: unknown) => void,

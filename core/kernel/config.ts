@@ -97,16 +97,16 @@ export function requiredDuration(
 // later edit of the caller's object counts as a change.
 
 /** The maximum nesting depth. It also catches circular references. */
-const deepest = 64;
+const maxDepth = 64;
 
 /**
  * Deep-copies plain objects and arrays. Functions and class instances are kept by reference.
  * @throws RangeError if the value is nested too deeply.
  */
 export function copyRaw(value: unknown, depth = 0): unknown {
-  if (depth > deepest) {
+  if (depth > maxDepth) {
     throw new RangeError(
-      `must be nested at most ${deepest} levels deep, with no circular references`,
+      `must be nested at most ${maxDepth} levels deep, with no circular references`,
     );
   }
   if (Array.isArray(value)) return value.map((item) => copyRaw(item, depth + 1));
@@ -147,17 +147,17 @@ export function liveConfig<C extends object>(
 ): C {
   const live = copyRaw(config) as C;
   onReconfigure((next) => {
-    takeOver(live as Record<string, unknown>, next as Record<string, unknown>);
+    updateInPlace(live as Record<string, unknown>, next as Record<string, unknown>);
     return true;
   });
   return live;
 }
 
-function takeOver(live: Record<string, unknown>, next: Record<string, unknown>): void {
+function updateInPlace(live: Record<string, unknown>, next: Record<string, unknown>): void {
   for (const key of Object.keys(live)) if (!Object.hasOwn(next, key)) delete live[key];
   for (const [key, value] of Object.entries(next)) {
     const present = live[key];
-    if (isPlain(present) && isPlain(value)) takeOver(present, value);
+    if (isPlain(present) && isPlain(value)) updateInPlace(present, value);
     else live[key] = copyRaw(value);
   }
 }

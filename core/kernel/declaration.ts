@@ -49,7 +49,7 @@ export interface DeclarationOptions {
 /** Instance ids are restricted because they are used as keys, file names and metric labels. */
 const idPattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 /** The maximum number of plugin instances. */
-const mostInstances = 256;
+const maxInstances = 256;
 
 /** Merges plugin configurations by instance id. A later layer replaces the whole instance. */
 export function mergeDeclarations(...layers: readonly (Declaration | undefined)[]): Declaration {
@@ -70,8 +70,8 @@ export async function resolveDeclaration(
     throw new MycnetError("config_invalid", `${path.join(".")}: must be an object of plugins`);
   }
   const declared = Object.entries(declaration);
-  if (declared.length > mostInstances) {
-    throw new MycnetError("config_invalid", `${path.join(".")}: at most ${mostInstances} plugins`);
+  if (declared.length > maxInstances) {
+    throw new MycnetError("config_invalid", `${path.join(".")}: at most ${maxInstances} plugins`);
   }
   const results: PromiseSettledResult<Entry | undefined>[] = [];
   for (const [id, value] of declared) {

@@ -1,7 +1,7 @@
 /** Test helpers: a host with a manual clock, and plugins that record their starts and stops. */
 import { z } from "zod";
 import { seeded } from "../../protocols/testing.ts";
-import { regularly } from "../kit/time.ts";
+import { repeatEvery } from "../kit/time.ts";
 import {
   createLogger,
   EventHub,
@@ -61,7 +61,7 @@ export class FakeHost implements Host {
   processorTime = () => 0;
   randomBytes = (length: number) => Uint8Array.from({ length }, () => this.random() * 256);
   id = () => this.randomBytes(16).toHex();
-  every = (periodMs: number, run: () => void): Timer => regularly(this, () => periodMs, run);
+  every = (periodMs: number, run: () => void): Timer => repeatEvery(this, () => periodMs, run);
   sleep = (ms: number, signal?: AbortSignal): Promise<void> => sleepOn(this, ms, signal);
   barrier = () => real.barrier();
   after = (delayMs: number, run: () => void): Timer => {

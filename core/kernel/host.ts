@@ -128,7 +128,7 @@ export function sleepOn(
 /**
  * Returns the result of `work`, or of `late()` after `limitMs`. A timeout does not cancel `work`.
  */
-export async function atMost<T>(
+export async function raceTimeout<T>(
   host: Host,
   limitMs: number,
   work: Promise<T>,

@@ -12,10 +12,10 @@
  * `contribute` dispose of their argument and throw, so an abandoned `setup` cannot leak resources.
  */
 import { textOf } from "@mycnet/protocols/text";
-import { abortFor, type Disposer, disposerOf } from "./callback.ts";
+import { abortSafely, type Disposer, disposerOf } from "./callback.ts";
 import { sameRaw } from "./config.ts";
 import { MycnetError, partsOf } from "./errors.ts";
-import { atMost, errorFields, type Host } from "./host.ts";
+import { errorFields, type Host, raceTimeout } from "./host.ts";
 import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
@@ -90,7 +90,9 @@ export class Instance {
       scope.publish(plugin.provides.id, value);
       return new Instance(entry, providers, scope, context, value, startMs);
     } catch (error) {
-      for (const failure of await limited(id, "roll back its setup", scope.undo(), context)) {
+      for (
+        const failure of await withStopTimeout(id, "roll back its setup", scope.undo(), context)
+      ) {
         host.log.error("Failed to roll back a plugin's setup", {
           plugin: id,
           ...errorFields(failure),
@@ -126,13 +128,18 @@ export class Instance {
    */
   async stop(): Promise<unknown[]> {
     return [
-      ...await limited(
+      ...await withStopTimeout(
         this.id,
         "wait for its consumers to release it",
         this.#scope.withdraw(),
         this.#context,
       ),
-      ...await limited(this.id, "dispose of its resources", this.#scope.undo(), this.#context),
+      ...await withStopTimeout(
+        this.id,
+        "dispose of its resources",
+        this.#scope.undo(),
+        this.#context,
+      ),
     ];
   }
 }
@@ -158,7 +165,7 @@ async function runSetup(
   const interrupt = () => interruption.reject(closing.reason);
   closing.addEventListener("abort", interrupt, { once: true });
   try {
-    return await atMost(
+    return await raceTimeout(
       host,
       setupTimeoutMs,
       Promise.race([setup, interruption.promise]),
@@ -200,7 +207,7 @@ function setupError(id: string, cause: unknown): MycnetError {
 }
 
 /** Awaits one half of a stop and returns its errors. A timeout counts as an error. */
-async function limited(
+async function withStopTimeout(
   id: string,
   what: string,
   work: Promise<unknown[]>,
@@ -215,7 +222,7 @@ async function limited(
       });
     }
   });
-  return await atMost(host, stopTimeoutMs, work, () => {
+  return await raceTimeout(host, stopTimeoutMs, work, () => {
     late = true;
     return [new Error(`took more than ${stopTimeoutMs} ms to ${what}`)];
   });
@@ -331,7 +338,7 @@ class PluginScope {
   async undo(): Promise<unknown[]> {
     this.#phase = "ended";
     this.#contributions.clear();
-    abortFor(this.#abort, this.#ended(), (error) => {
+    abortSafely(this.#abort, this.#ended(), (error) => {
       this.#host.log.error("A plugin's abort listener threw", errorFields(error));
     });
     const errors: unknown[] = [];

@@ -22,7 +22,7 @@ import { type Entry, hardProviders, prepare, type PreparedEntry, soleProvider } 
 import { codeOf, type ErrorCode, MycnetError } from "./errors.ts";
 import { Instance, type InstanceContext } from "./instance.ts";
 import { ContributionList } from "./live_list.ts";
-import { Turns } from "./turns.ts";
+import { SerialQueue } from "./turns.ts";
 
 /** Options of a {@linkcode Kernel}. */
 export interface KernelOptions {
@@ -88,7 +88,7 @@ export class Kernel implements AsyncDisposable {
   readonly #found = new Map<string, unknown>();
   /** The configuration of the last successful `apply`. */
   #declared: readonly PreparedEntry[] = [];
-  readonly #turns = new Turns(16, "configuration changes are already queued");
+  readonly #queue = new SerialQueue(16, "configuration changes are already queued");
   #stopped: Promise<void> | undefined;
 
   /** Creates a kernel with no plugins. */
@@ -102,7 +102,7 @@ export class Kernel implements AsyncDisposable {
       closing: this.#closing.signal,
       list: (id) => this.#list(id),
       lasting: (plugin, id) =>
-        getOrMake(getOrMake(this.#lasting, plugin, () => new Map()), id, () => new Map()),
+        getOrCreate(getOrCreate(this.#lasting, plugin, () => new Map()), id, () => new Map()),
     };
   }
 
@@ -118,7 +118,7 @@ export class Kernel implements AsyncDisposable {
   async apply(wanted: readonly Entry[]): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     const plan = prepare(wanted); // Copy it now, because the caller may change it later.
-    return await this.#turns.take(() => this.#apply(plan));
+    return await this.#queue.take(() => this.#apply(plan));
   }
 
   /**
@@ -236,11 +236,11 @@ export class Kernel implements AsyncDisposable {
       const instance = this.#running.find(({ id }) => id === entry.id);
       if (instance === undefined || instance.plugin !== entry.plugin) continue;
       const providers = hardProviders(entry, plan);
-      const restsOnTheSame = providers.length === instance.providers.length &&
+      const hasSameProviders = providers.length === instance.providers.length &&
         instance.providers.every((provider) =>
           providers.includes(provider.id) && kept.get(provider.id) === provider
         );
-      if (!restsOnTheSame) continue;
+      if (!hasSameProviders) continue;
       if (instance.runs(entry)) transition.kept.push(entry.id);
       else if (instance.reconfigure(entry)) transition.reconfigured.push(entry.id);
       else continue;
@@ -261,7 +261,7 @@ export class Kernel implements AsyncDisposable {
 
   async #stopAll(): Promise<void> {
     this.#closing.abort(new MycnetError("closed", "The kernel is stopping or has stopped"));
-    await this.#turns.idle;
+    await this.#queue.idle;
     const transition = new Transition(this.#host);
     await this.#transition([], transition, () => {});
     const { stopFailure } = transition.report();
@@ -328,7 +328,7 @@ class Transition {
   }
 }
 
-function getOrMake<K, V>(map: Map<K, V>, key: K, make: () => V): V {
+function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
   let value = map.get(key);
   if (value === undefined) map.set(key, value = make());
   return value;

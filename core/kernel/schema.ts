@@ -154,7 +154,7 @@ interface DescribedIssue extends ConfigIssue {
 }
 
 /** The maximum number of issues reported for one configuration. */
-const mostIssues = 50;
+const maxIssues = 50;
 /** zod's default message for a union. */
 const unionMessage = "Invalid input";
 
@@ -168,12 +168,12 @@ function describeIssues(
   input: unknown,
   schema: () => JsonSchema,
 ): ConfigIssue[] {
-  const described = issues.slice(0, mostIssues).flatMap((issue) =>
+  const described = issues.slice(0, maxIssues).flatMap((issue) =>
     describe(issue, [], input, schema)
   );
   // Unknown keys first: a misspelt field also shows up as a missing one.
   const rank = ({ isUnknownKey }: DescribedIssue) => isUnknownKey ? 0 : 1;
-  return described.sort((a, b) => rank(a) - rank(b)).slice(0, mostIssues)
+  return described.sort((a, b) => rank(a) - rank(b)).slice(0, maxIssues)
     .map(({ path, message }) => ({ path, message }));
 }
 

@@ -2,16 +2,16 @@
 import { MycnetError } from "./errors.ts";
 
 /** Runs tasks in call order. */
-export class Turns {
-  readonly #most: number;
-  readonly #full: string;
+export class SerialQueue {
+  readonly #maxWaiting: number;
+  readonly #fullMessage: string;
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
   /** @param full the error message when `most` tasks are waiting. That number is put before it. */
   constructor(most: number, full: string) {
-    this.#most = most;
-    this.#full = full;
+    this.#maxWaiting = most;
+    this.#fullMessage = full;
   }
 
   /** Resolves when all tasks queued so far have finished. */
@@ -21,8 +21,8 @@ export class Turns {
 
   /** Runs `work` after all earlier tasks. Rejects with `overloaded` if the queue is full. */
   async take<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#waiting >= this.#most) {
-      throw new MycnetError("overloaded", `${this.#most} ${this.#full}`);
+    if (this.#waiting >= this.#maxWaiting) {
+      throw new MycnetError("overloaded", `${this.#maxWaiting} ${this.#fullMessage}`);
     }
     this.#waiting++;
     const turn = this.#last.then(() => {

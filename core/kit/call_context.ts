@@ -18,7 +18,7 @@ export interface NestedCall {
 }
 
 /** A call being served, as its nested calls see it. */
-export interface Ambient {
+export interface ParentCall {
   /** True once the handler has finished. Later calls inherit nothing from it. */
   readonly finished: boolean;
   readonly metadata: Readonly<Record<string, string>>;
@@ -37,9 +37,9 @@ export interface Ambient {
   release(nested: NestedCall): void;
 }
 
-const storage = new AsyncLocalStorage<Ambient | undefined>();
+const storage = new AsyncLocalStorage<ParentCall | undefined>();
 /** The call whose handler is on the stack, if it runs outside AsyncLocalStorage. */
-let onStack: Ambient | undefined;
+let onStack: ParentCall | undefined;
 let callsAreMade = false;
 
 /** Records that this process makes calls, so every handler may make nested ones. */
@@ -48,7 +48,7 @@ export function makingCalls(): void {
 }
 
 /** Returns the call being served, if any. */
-export function ambientCall(): Ambient | undefined {
+export function currentCall(): ParentCall | undefined {
   const ambient = onStack ?? storage.getStore();
   return ambient === undefined || ambient.finished ? undefined : ambient;
 }
@@ -57,7 +57,7 @@ export function ambientCall(): Ambient | undefined {
  * Runs `serve(call)` with `call` as the parent of the calls that it makes.
  * @param lasting false if the handler is expected to finish synchronously.
  */
-export function serveWithin<T extends Ambient>(
+export function serveWithin<T extends ParentCall>(
   call: T,
   serve: (call: T) => void,
   lasting: boolean,
@@ -75,7 +75,7 @@ export function serveWithin<T extends Ambient>(
 }
 
 /** Runs `work` without a parent call. Use it for work that outlives a call, such as a new link. */
-export function outsideCalls<T>(work: () => T): T {
+export function withoutCallContext<T>(work: () => T): T {
   return storage.getStore() === undefined && onStack === undefined
     ? work()
     : runIn(undefined, work);
@@ -96,12 +96,12 @@ export function outsideCalls<T>(work: () => T): T {
  * ```
  */
 export function detached<T>(work: () => T): T {
-  const call = ambientCall();
+  const call = currentCall();
   return call === undefined ? work() : runIn(backgroundCall(call), work);
 }
 
 /** Returns a parent call without a deadline, which inherits from `parent` as `detached` does. */
-export function backgroundCall(parent?: Ambient): Ambient {
+export function backgroundCall(parent?: ParentCall): ParentCall {
   return {
     finished: false,
     metadata: parent?.metadata ?? {},
@@ -115,7 +115,7 @@ export function backgroundCall(parent?: Ambient): Ambient {
 }
 
 /** Runs `work` with `call` as its parent call, replacing the current one. */
-export function runIn<T>(call: Ambient | undefined, work: () => T): T {
+export function runIn<T>(call: ParentCall | undefined, work: () => T): T {
   const outer = onStack;
   onStack = undefined;
   try {

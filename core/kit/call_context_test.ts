@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import {
-  type Ambient,
-  ambientCall,
+  currentCall,
   makingCalls,
-  outsideCalls,
+  type ParentCall,
   serveWithin,
+  withoutCallContext,
 } from "./call_context.ts";
 
-function call(): Ambient & { finished: boolean } {
+function call(): ParentCall & { finished: boolean } {
   return {
     finished: false,
     metadata: {},
@@ -26,24 +26,24 @@ Deno.test("a handler's call is found while it runs: on the stack always, later w
   const found: unknown[] = [];
   let later: Promise<unknown> | undefined;
   const handler = () => {
-    found.push(ambientCall(), outsideCalls(ambientCall), ambientCall());
-    later = Promise.resolve().then(ambientCall);
+    found.push(currentCall(), withoutCallContext(currentCall), currentCall());
+    later = Promise.resolve().then(currentCall);
   };
 
   serveWithin(served, handler, false);
   assert.deepEqual(found, [served, undefined, served]);
-  assert.equal(ambientCall(), undefined);
+  assert.equal(currentCall(), undefined);
   assert.equal(await later, undefined);
 
   serveWithin(served, handler, true);
-  assert.equal(ambientCall(), undefined);
+  assert.equal(currentCall(), undefined);
   assert.equal(await later, served);
 
   assert.throws(() =>
     serveWithin(served, () => {
       throw new Error("handler");
     }, false), /handler/);
-  assert.equal(ambientCall(), undefined);
+  assert.equal(currentCall(), undefined);
 
   makingCalls();
   serveWithin(served, handler, false);

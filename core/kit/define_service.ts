@@ -22,7 +22,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaIssue } from "../kernel/schema.ts";
 import { CallError } from "./failure.ts";
 import { consoleWarnings, nullable, option, type OptionRules, validateOptions } from "./options.ts";
-import { problemsOf, sentenceOf } from "./parsing.ts";
+import { formatIssues, problemsOf } from "./parsing.ts";
 
 /** With `name`, so that a new version can spread the previous definition. */
 type AnyParts = Record<keyof ServiceDefinition, unknown>;
@@ -159,7 +159,7 @@ function invalid(message: string): MycnetError {
 
 /** Creates the error for an input or uploaded item that does not match its schema. */
 export function inputError(issues: readonly SchemaIssue[], what = "the input"): CallError {
-  return new CallError("invalid_argument", `${what} is invalid: ${sentenceOf(issues)}`, {
+  return new CallError("invalid_argument", `${what} is invalid: ${formatIssues(issues)}`, {
     details: problemsOf(issues),
     remedy: "Correct the named fields to match the method's schema.",
   });

@@ -131,7 +131,7 @@ export function ownErrorName(service: string, error: unknown): string | undefine
 /** The maximum body size in bytes: the default frame size, less room for the header fields. */
 export const maxBodyBytes: number = 16 * 1024 * 1024 - 16 * 1024;
 /** The maximum length of a message that is sent, in characters. */
-const longestMessage = 4096;
+const maxMessageLength = 4096;
 
 /** A failure as it is sent between nodes. */
 export interface Failure {
@@ -167,7 +167,7 @@ export function failureOf(error: unknown, hidden: string): OutgoingFailure {
 
 /** Encodes a failure. Details or data that cannot be sent are left out. */
 export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer> {
-  const message = failure.message.slice(0, longestMessage);
+  const message = failure.message.slice(0, maxMessageLength);
   try {
     const given = Object.entries({ ...failure, message }).filter(([, it]) => it !== undefined);
     const body = encode(Object.fromEntries(given));
@@ -187,12 +187,12 @@ export function decodeFailure(body: Uint8Array): Failure {
     ) as Record<string, unknown>;
     return {
       code: isKnown(code) ? code : "internal",
-      message: typeof message === "string" ? message.slice(0, longestMessage) : "no reason given",
+      message: typeof message === "string" ? message.slice(0, maxMessageLength) : "no reason given",
       mayHaveRun: mayHaveRun !== false,
       details,
       errorName: typeof errorName === "string" ? errorName : undefined,
       data,
-      ...(typeof remedy === "string" ? { remedy: remedy.slice(0, longestMessage) } : {}),
+      ...(typeof remedy === "string" ? { remedy: remedy.slice(0, maxMessageLength) } : {}),
     };
   } catch {
     return {

@@ -1,17 +1,17 @@
 /** Checks the fencing token of a call or message before its handler runs. */
 import type { FenceFields, Locks } from "../contracts/locks.ts";
 
-/** Wraps a handler with the check. @param answersInItems true if the handler returns a stream. */
-export function behindFences<In, C extends FenceFields, R>(
+/** Wraps a handler with the check. @param isStream true if the handler returns a stream. */
+export function withFencing<In, C extends FenceFields, R>(
   fences: Pick<Locks, "admit">,
   handler: (input: In, context: C) => R,
-  answersInItems = false,
+  isStream = false,
 ): (input: In, context: C) => R {
   return (input, context) => {
     if (context.fencingEpoch === undefined) return handler(input, context);
     const waiting = fences.admit(context);
     if (waiting === undefined) return handler(input, context);
-    if (!answersInItems) return waiting.then(() => handler(input, context)) as R;
+    if (!isStream) return waiting.then(() => handler(input, context)) as R;
     return (async function* () {
       await waiting;
       yield* handler(input, context) as AsyncIterable<unknown>;

@@ -10,22 +10,22 @@
  * Binds the methods of a class whenever they are read. Call it in the class's static block.
  * @param names the methods. Default: all that the class itself declares.
  */
-export function freeMethods<T extends object>(
+export function bindMethods<T extends object>(
   type: { readonly prototype: T },
   ...names: (keyof T)[]
 ): void {
-  free(type, names, false);
+  defineBindingGetters(type, names, false);
 }
 
 /**
  * Binds and caches the methods of a class whose objects are long-lived. None of them may be called
  * through `super`, because the object would cache the parent's method in place of its own.
  */
-export function lastingMethods(type: { readonly prototype: object }): void {
-  free(type, [], true);
+export function bindAndCacheMethods(type: { readonly prototype: object }): void {
+  defineBindingGetters(type, [], true);
 }
 
-function free<T extends object>(
+function defineBindingGetters<T extends object>(
   { prototype }: { readonly prototype: T },
   names: (keyof T)[],
   keep: boolean,

@@ -6,7 +6,7 @@
  * generator that awaits forever cannot be closed from outside, and has to watch its signal.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { freeMethods } from "./free_methods.ts";
+import { bindMethods } from "./free_methods.ts";
 
 type Items<T> = AsyncIterable<T> | Iterable<T>;
 export type Result<T> = IteratorResult<T, undefined>;
@@ -21,18 +21,18 @@ export interface Source<T> {
 
 /** Starts reading an iterable or stream. @throws {TypeError} if it is not iterable. */
 export function sourceOf<T>(items: Items<T>): Source<T> {
-  if (items instanceof Passage) return items;
+  if (items instanceof CancellableIterator) return items;
   const { getReader, destroy } = items as Partial<ReadableStream<T> & { destroy(): void }>;
   if (typeof getReader === "function") {
     const reader = (items as unknown as ReadableStream<T>).getReader();
-    return { next: () => reader.read(), close: () => quietly(() => reader.cancel()) };
+    return { next: () => reader.read(), close: () => ignoringErrors(() => reader.cancel()) };
   }
   const iterator = (items as AsyncIterable<T>)[Symbol.asyncIterator]?.() ??
     awaiting((items as Iterable<T>)[Symbol.iterator]());
   return {
     next: async () => await iterator.next(),
     close: () =>
-      quietly(() => {
+      ignoringErrors(() => {
         const closed = iterator.return?.();
         // A Node stream's iterator is a generator, so destroy the stream too.
         if (typeof destroy === "function") destroy.call(items);
@@ -46,7 +46,7 @@ export function sourceOnDemand<T>(open: () => Promise<AsyncIterable<T>>): Source
   let opened: Promise<Source<T>> | undefined;
   return {
     next: async () => await (await (opened ??= open().then(sourceOf))).next(),
-    close: () => quietly(async () => await (await opened)?.close()),
+    close: () => ignoringErrors(async () => await (await opened)?.close()),
   };
 }
 
@@ -54,18 +54,18 @@ export function sourceOnDemand<T>(open: () => Promise<AsyncIterable<T>>): Source
  * An async iterator that can be closed while it waits: `return` and every pending `next` settle at
  * once.
  */
-export class Passage<T> implements AsyncIterableIterator<T>, Source<T> {
+export class CancellableIterator<T> implements AsyncIterableIterator<T>, Source<T> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #source: Source<T>;
-  readonly #inner: Passage<unknown> | undefined;
+  readonly #inner: CancellableIterator<unknown> | undefined;
   readonly #waiting = new Set<(result: Result<T>) => void>();
   #closed: Promise<void> | undefined;
 
   /** @param inner the iterator that the source reads from, which is closed with it. */
-  constructor(source: Source<T>, inner?: Passage<unknown>) {
+  constructor(source: Source<T>, inner?: CancellableIterator<unknown>) {
     this.#source = source;
     this.#inner = inner;
   }
@@ -129,7 +129,7 @@ function awaiting<T>(iterator: Iterator<T>): AsyncIterator<T> {
   };
 }
 
-async function quietly(work: () => unknown): Promise<void> {
+async function ignoringErrors(work: () => unknown): Promise<void> {
   try {
     await work();
   } catch {

@@ -9,7 +9,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
-import { eventual } from "../kernel/callback.ts";
+import { asPromise } from "../kernel/callback.ts";
 import type { SchemaIssue, SchemaResult } from "../kernel/schema.ts";
 
 /** One problem as callers see it. */
@@ -20,7 +20,7 @@ interface Problem {
 }
 
 /** The maximum number of problems reported. */
-const mostProblems = 20;
+const maxProblems = 20;
 
 /** A compiled schema. Returns the parsed value, or `INVALID` if the full schema must decide. */
 type Shortcut = (value: unknown) => unknown;
@@ -53,26 +53,26 @@ export function parseValue(
     const parsed = shortcut(value);
     if (parsed !== INVALID) return { value: parsed };
     const result = schema["~standard"].validate(value);
-    return eventual(result)?.catch(complaint) ?? result as SchemaResult<unknown>;
+    return asPromise(result)?.catch(thrownAsIssue) ?? result as SchemaResult<unknown>;
   } catch (error) {
-    return complaint(error);
+    return thrownAsIssue(error);
   }
 }
 
-function complaint(error: unknown): SchemaResult<unknown> {
+function thrownAsIssue(error: unknown): SchemaResult<unknown> {
   return { issues: [{ message: `the schema failed: ${textOf(error)}` }] };
 }
 
 /** The issues as plain values that can be sent. */
 export function problemsOf(issues: readonly SchemaIssue[]): Problem[] {
-  return issues.slice(0, mostProblems).map(({ path, message }) => ({
+  return issues.slice(0, maxProblems).map(({ path, message }) => ({
     path: (path ?? []).map((key) => String(typeof key === "object" ? key.key : key)).join("."),
     message: textOf(message),
   }));
 }
 
 /** The issues in one line, `name: expected string; age: too small`. */
-export function sentenceOf(issues: readonly SchemaIssue[]): string {
+export function formatIssues(issues: readonly SchemaIssue[]): string {
   return problemsOf(issues)
     .map(({ path, message }) => path === "" ? message : `${path}: ${message}`)
     .join("; ");

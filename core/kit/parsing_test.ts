@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { z } from "zod";
-import { parseValue, problemsOf, sentenceOf } from "./parsing.ts";
+import { formatIssues, parseValue, problemsOf } from "./parsing.ts";
 
 Deno.test("of many problems of one input the first twenty are told", () => {
   const result = parseValue(z.array(z.string()), Array.from({ length: 50 }, (_, at) => at));
@@ -21,7 +21,7 @@ Deno.test("a schema that throws, at once or later, has refused the value and say
   };
   for (const schema of [failing(fail), failing(() => Promise.reject(new Error("no database")))]) {
     const { issues } = await parseValue(schema, 1);
-    assert.equal(sentenceOf(issues!), "the schema failed: no database");
+    assert.equal(formatIssues(issues!), "the schema failed: no database");
   }
 });
 

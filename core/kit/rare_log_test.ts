@@ -1,11 +1,14 @@
 import assert from "node:assert/strict";
 import { createLogger, type LogFields } from "../kernel/host.ts";
-import { RareLog } from "./rare_log.ts";
+import { RateLimitedLogger } from "./rare_log.ts";
 
 Deno.test("a line is written once in ten seconds for each matter, and says how often it was left out", () => {
   let now = 0;
   const lines: LogFields[] = [];
-  const log = new RareLog({ now: () => now, log: createLogger((_, __, it) => lines.push(it)) });
+  const log = new RateLimitedLogger({
+    now: () => now,
+    log: createLogger((_, __, it) => lines.push(it)),
+  });
   for (const matter of ["a", "b", "a", "a"]) log.say("warn", "It failed.", { matter }, matter);
   assert.deepEqual(lines.splice(0), [{ matter: "a" }, { matter: "b" }]);
   now = 10_000;
@@ -22,7 +25,7 @@ Deno.test("after a burst, lines are written at level debug, and the next line co
   const sink = createLogger((level, message, fields) =>
     lines.push(`${level} ${message} ${fields?.leftOut ?? ""}`.trim())
   );
-  const log = new RareLog({ now: () => now, log: sink }, { burst: 2, everyMs: 1000 });
+  const log = new RateLimitedLogger({ now: () => now, log: sink }, { burst: 2, everyMs: 1000 });
   for (const message of ["a", "a", "a", "a", "b"]) log.say("warn", message, {});
   now = 1000;
   log.say("warn", "a", {});

@@ -12,7 +12,7 @@ import type { Host } from "../kernel/host.ts";
 const writers = 0;
 const shut = 1;
 /** How long a commit, and so its whole thread, waits for writers, in ms. */
-const patienceMs = 500;
+const writerTimeoutMs = 500;
 
 /**
  * Writes to a region from a Worker atomically: a commit includes all of the write or none of it.
@@ -50,13 +50,13 @@ export function pauseWriters(host: Pick<Host, "now">, { gate }: SharedRegion): D
     Atomics.notify(gate, shut);
   };
   Atomics.store(gate, shut, 1);
-  const untilMs = host.now() + patienceMs;
+  const untilMs = host.now() + writerTimeoutMs;
   for (let count; (count = Atomics.load(gate, writers)) !== 0;) {
     if (Atomics.wait(gate, writers, count, untilMs - host.now()) !== "timed-out") continue;
     resume();
     throw new MycnetError(
       "timeout",
-      `a Worker did not return from writeRegion within ${patienceMs} ms`,
+      `a Worker did not return from writeRegion within ${writerTimeoutMs} ms`,
       {
         remedy:
           "Write less per call. If the Worker was terminated during a write, reopen the region.",

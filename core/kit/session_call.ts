@@ -1,7 +1,7 @@
 /** What a call to a session carries besides its input. The services and sessions plugins share it. */
 import type { CallContext, CallOptions, ServiceDefinition } from "../contracts/services.ts";
 import { sessionLimits } from "../contracts/sessions.ts";
-import type { Ambient } from "./call_context.ts";
+import type { ParentCall } from "./call_context.ts";
 import { isSessionType } from "./define_service.ts";
 import { CallError } from "./failure.ts";
 
@@ -45,7 +45,7 @@ export interface SessionCallContext extends CallContext {
   /** The input before parsing, in canonical form. Only a call with an idempotency key has it. */
   readonly sentInput?: Uint8Array | undefined;
   /** The served call, whose deadline and metadata nested calls inherit. */
-  readonly ambient: Ambient;
+  readonly ambient: ParentCall;
 }
 
 /** Returns why a value is not a session key, or undefined if it is one. */

@@ -9,7 +9,7 @@
  */
 
 /** The minimum number of holders before idle ones are swept. */
-const leastSweep = 64;
+const minSweepSize = 64;
 
 /** Returns how much of `limit` one holder may have while the others hold `others` in total. */
 export function fairShare(limit: number, others: number): number {
@@ -17,12 +17,12 @@ export function fairShare(limit: number, others: number): number {
 }
 
 /** A limit with a dynamic threshold for each holder. */
-export class Shares {
+export class FairShareQuota {
   readonly #limit: () => number;
   // Idle holders stay until a sweep. A lone caller acquires and releases for each request, and a
   // Map is rebuilt often when the same key is deleted and added repeatedly.
   readonly #held = new Map<string, { amount: number }>();
-  #sweepAt = leastSweep;
+  #sweepAt = minSweepSize;
   #total = 0;
 
   /** @param limit the total limit, or a function if it can change. One holder gets at most half. */
@@ -87,6 +87,6 @@ export class Shares {
   /** Removes idle holders. */
   #sweep(): void {
     for (const [holder, { amount }] of this.#held) if (amount === 0) this.#held.delete(holder);
-    this.#sweepAt = Math.max(leastSweep, 2 * this.#held.size);
+    this.#sweepAt = Math.max(minSweepSize, 2 * this.#held.size);
   }
 }

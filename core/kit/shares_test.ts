@@ -1,15 +1,15 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { Shares } from "./shares.ts";
+import { FairShareQuota } from "./shares.ts";
 
 /** Takes one at a time until it is refused. */
-function fill(shares: Shares, holder: string): number {
+function fill(shares: FairShareQuota, holder: string): number {
   while (shares.take(holder));
   return shares.of(holder);
 }
 
 Deno.test("one holder gets half of a limit, and whoever comes next finds room", () => {
-  const shares = new Shares(100);
+  const shares = new FairShareQuota(100);
   assert.equal(fill(shares, "greedy"), 50);
   assert.equal(fill(shares, "next"), 25);
   assert.ok(shares.take("last"));
@@ -17,7 +17,7 @@ Deno.test("one holder gets half of a limit, and whoever comes next finds room", 
 });
 
 Deno.test("who holds nothing may take whatever is free, however much it is", () => {
-  const shares = new Shares(100);
+  const shares = new FairShareQuota(100);
   assert.ok(shares.take("one", 100));
   assert.ok(!shares.take("two", 1));
   shares.give("one", 100);
@@ -26,7 +26,7 @@ Deno.test("who holds nothing may take whatever is free, however much it is", () 
 });
 
 Deno.test("holders come and go by the thousand, and those that hold something are not forgotten", () => {
-  const shares = new Shares(10_000);
+  const shares = new FairShareQuota(10_000);
   shares.take("lasting", 7);
   for (let i = 0; i < 5000; i++) {
     assert.ok(shares.take(`${i}`, 3));
@@ -36,7 +36,7 @@ Deno.test("holders come and go by the thousand, and those that hold something ar
 });
 
 Deno.test("holders that come one after the other leave as much free as each has", () => {
-  const shares = new Shares(1000);
+  const shares = new FairShareQuota(1000);
   const holders = Array.from({ length: 9 }, (_, i) => `${i}`);
   // Each takes one in turn until nobody gets more.
   while (holders.filter((it) => shares.take(it)).length > 0);
@@ -51,7 +51,7 @@ Deno.test("what is given back is free again, and the total is the sum of what is
     take: fc.boolean(),
   });
   fc.assert(fc.property(fc.array(step), (steps) => {
-    const shares = new Shares(100);
+    const shares = new FairShareQuota(100);
     const held = new Map<string, number[]>([["a", []], ["b", []], ["c", []]]);
     for (const { who, amount, take } of steps) {
       const mine = held.get(who)!;

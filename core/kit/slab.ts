@@ -15,7 +15,7 @@ import { markAsUntransferable } from "node:worker_threads";
 const slabBytes = 8 * 1024;
 const stageBytes = 64 * 1024;
 /** The largest message that is allocated from a slab, in bytes. */
-export const longest = 512;
+export const maxSlabMessageBytes = 512;
 
 let slab = new ArrayBuffer(0);
 let used = 0;
@@ -26,7 +26,7 @@ let staged = 0;
 export function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   const { length } = bytes;
   // Negated, so that a value without a length does not reach the slab.
-  if (!(length <= longest && length > 0)) {
+  if (!(length <= maxSlabMessageBytes && length > 0)) {
     // Not `slice`, which shares memory for a Buffer.
     const own = new Uint8Array(length);
     own.set(bytes);
@@ -43,7 +43,7 @@ export function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   return copy;
 }
 
-/** Copies a received chunk of up to 64 KiB to the staging slab. See {@linkcode ownOf}. */
+/** Copies a received chunk of up to 64 KiB to the staging slab. See {@linkcode ownedBytes}. */
 export function stagedOf(chunk: Uint8Array): Uint8Array<ArrayBuffer> {
   const { length } = chunk;
   if (staged + length > stage.byteLength) {
@@ -60,7 +60,7 @@ export function stagedOf(chunk: Uint8Array): Uint8Array<ArrayBuffer> {
 /**
  * Returns a received body that the caller may keep and modify: itself if staged, or else a copy.
  */
-export function ownOf(body: Uint8Array): Uint8Array<ArrayBuffer> {
-  if (body.buffer !== stage || body.length > longest) return copyOf(body);
+export function ownedBytes(body: Uint8Array): Uint8Array<ArrayBuffer> {
+  if (body.buffer !== stage || body.length > maxSlabMessageBytes) return copyOf(body);
   return body as Uint8Array<ArrayBuffer>;
 }

@@ -13,7 +13,7 @@ export const defaultTimeoutMs = 5000;
  * Reading the clock costs 90 ns (Deno 2.9), which matters for a call of 2 µs. The value does not
  * change within a turn, so code that waits for time to pass must yield.
  */
-export class TurnClock {
+export class CachedClock {
   readonly #host: Pick<Host, "now">;
   #nowMs: number | undefined;
   readonly #turnOver: () => void;
@@ -116,7 +116,7 @@ export async function backOff(
 }
 
 /** Calls `run` periodically until disposed. @param periodMs is read again for each period. */
-export function regularly(
+export function repeatEvery(
   host: Pick<Host, "now" | "after">,
   periodMs: () => number,
   run: () => void,

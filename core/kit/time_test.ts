@@ -2,7 +2,14 @@ import fc from "fast-check";
 import assert from "node:assert/strict";
 import { codeOf } from "../kernel/errors.ts";
 import { FakeHost, fakeHost } from "../kernel/fakes.ts";
-import { backoffMs, type Deadline, Deadlines, LazyTimer, regularly, TurnClock } from "./time.ts";
+import {
+  backoffMs,
+  CachedClock,
+  type Deadline,
+  Deadlines,
+  LazyTimer,
+  repeatEvery,
+} from "./time.ts";
 
 Deno.test("deadlines expire in order, never early, at most a bucket late", async () => {
   await fc.assert(
@@ -128,7 +135,7 @@ Deno.test("emptied buckets do not pile up while requests with long deadlines com
 Deno.test("the time stands still within a turn and moves on with the next", async () => {
   let readings = 0;
   let time = 10;
-  const clock = new TurnClock({
+  const clock = new CachedClock({
     now: () => {
       readings++;
       return time;
@@ -156,7 +163,7 @@ Deno.test("backoff waits anywhere from its least share of a bound that grows to 
 Deno.test("regular work takes up a new period, and ends from within itself", async () => {
   const host = fakeHost();
   const at: number[] = [];
-  const work = regularly(host, () => at.length === 0 ? 10 : 100, () => {
+  const work = repeatEvery(host, () => at.length === 0 ? 10 : 100, () => {
     at.push(host.now());
     if (at.length === 3) work[Symbol.dispose]();
   });
@@ -168,7 +175,7 @@ Deno.test("slack does not lengthen the period of regular work", async () => {
   const host = fakeHost();
   const after = (ms: number, run: () => void, slackMs = 0) => host.after(ms + slackMs, run);
   const ticks: number[] = [];
-  using _timer = regularly({ now: host.now, after }, () => 3000, () => ticks.push(host.now()));
+  using _timer = repeatEvery({ now: host.now, after }, () => 3000, () => ticks.push(host.now()));
   await host.advance(10_000);
   assert.deepEqual(ticks, [3600, 6600, 9600]);
 });

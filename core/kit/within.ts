@@ -7,7 +7,7 @@ import { MycnetError } from "../kernel/errors.ts";
  * @param what completes the message "no response from ...".
  * @throws the error of `work`, or `timeout`.
  */
-export async function within<T>(
+export async function withTimeout<T>(
   { host, ms, what, signal }: {
     readonly host: Pick<Host, "after">;
     readonly ms: number;

@@ -3,11 +3,15 @@ import type { Capability } from "../kernel/plugin.ts";
 import { invalidOption } from "../kit/options.ts";
 
 /** Checks an argument of `node.<verb>`. @throws `invalid_argument` unless `holds`. */
-export function demand(holds: boolean, verb: string, problem: string): void {
+export function checkArgument(holds: boolean, verb: string, problem: string): void {
   if (!holds) throw invalidOption(`node.${verb}`, problem);
 }
 
 /** Checks that a capability was passed as its token, not as a string. */
 export function checkToken(verb: string, token: Capability<unknown>): void {
-  demand(typeof token?.id === "string", verb, "expected a token created by `capability(name)`");
+  checkArgument(
+    typeof token?.id === "string",
+    verb,
+    "expected a token created by `capability(name)`",
+  );
 }

@@ -75,7 +75,7 @@ function aggregateMetrics(
 }
 
 /** The state that `createNode` passes to the plugin. */
-export type ControlFacts =
+export type ControlDependencies =
   & Pick<NodeControl, "runtimeVersion" | "startedAt" | "plugins" | "join" | "leave">
   & {
     readonly isReloading: () => boolean;
@@ -95,7 +95,7 @@ export type ControlFacts =
   };
 
 /** Creates the plugin. Every node runs it. */
-export function controlPlugin(facts: ControlFacts): Plugin<NodeControl> {
+export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
   return definePlugin({
     name: "node",
     summary: "The node's health, metrics and shutdown.",

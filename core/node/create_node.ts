@@ -10,11 +10,11 @@ import process from "node:process";
 import { runtimeVersion } from "../contracts/node.ts";
 import { type Declaration, mergeDeclarations, resolveDeclaration } from "../kernel/declaration.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
-import { atMost, completeHost, errorFields, type Host } from "../kernel/host.ts";
+import { completeHost, errorFields, type Host, raceTimeout } from "../kernel/host.ts";
 import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
-import { Turns } from "../kernel/turns.ts";
+import { SerialQueue } from "../kernel/turns.ts";
 import { unsupportedDeno } from "../kit/deno_version.ts";
 import { validateStrictly } from "../kit/options.ts";
 import type { PluginCatalog } from "./catalog.ts";
@@ -26,11 +26,11 @@ import {
 } from "./config/declaration.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
 import { withRenamedKeys } from "./config/renamed_keys.ts";
-import { type ControlFacts, controlPlugin } from "./control.ts";
+import { type ControlDependencies, controlPlugin } from "./control.ts";
 import { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
-import { checkConfined } from "./config/confined.ts";
+import { checkRemoteChange } from "./config/confined.ts";
 import { type Override, Recorder } from "./recorder.ts";
 import { Startup } from "./startup.ts";
 
@@ -70,7 +70,7 @@ const loadTimeoutMs = 30_000;
 
 /** Loads a module with a timeout. One that awaits the node at its top level would never finish. */
 async function loadWithin(host: Host, specifier: string): Promise<unknown> {
-  return await atMost(host, loadTimeoutMs, importModule(specifier), () => {
+  return await raceTimeout(host, loadTimeoutMs, importModule(specifier), () => {
     throw new MycnetError(
       "plugin_setup_timeout",
       `the module did not load within ${loadTimeoutMs} ms; check its top-level awaits`,
@@ -110,9 +110,9 @@ export async function createNodeWith(
   checkDenoVersion();
   const over = declaredIn(options);
   const { config: given, cwd = Deno.cwd(), watch = true } = options;
-  const world = completeHost(options.host ?? createHost({ log: options.log, processorTime }));
+  const baseHost = completeHost(options.host ?? createHost({ log: options.log, processorTime }));
   const recorder: Recorder = new Recorder(
-    world,
+    baseHost,
     options.logLevel,
     (it) => apply(() => declared, baseDir, it),
   );
@@ -129,7 +129,7 @@ export async function createNodeWith(
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
   let isFileRefused = false;
-  const facts: ControlFacts = {
+  const facts: ControlDependencies = {
     startup,
     runtimeVersion,
     startedAt: host.wallTime(),
@@ -145,7 +145,7 @@ export async function createNodeWith(
   const control = controlPlugin(facts);
   const { adapt = (entries) => entries, alone = true, standalone = alone } = options;
   /** Drops the network plugins if the node runs standalone. */
-  const fitted = async (entries: Entry[], config: MycnetConfig): Promise<Entry[]> => {
+  const withoutUnusedNetwork = async (entries: Entry[], config: MycnetConfig): Promise<Entry[]> => {
     if (!standalone || file !== undefined) return entries;
     const left = await catalog.standalone(entries, config, cwd);
     if (left === undefined) return entries;
@@ -155,18 +155,18 @@ export async function createNodeWith(
     return left;
   };
   // Serializes whole reloads, module loading included, so that the last configuration wins.
-  const turns = new Turns(16, "configuration changes are already queued");
+  const reloads = new SerialQueue(16, "configuration changes are already queued");
   let declared: MycnetConfig;
   const apply = (config: () => MycnetConfig, base = baseDir, set?: Override): Promise<BootReport> =>
-    turns.take(async () => {
+    reloads.take(async () => {
       const next = mergeConfig(prepared, config());
       const report = await recorder.configure(next, set, async (wanted) => {
         const entriesOf = (config: MycnetConfig) =>
           resolveEntries(catalog, config, base, (it) => loadWithin(host, it));
         const entries = await entriesOf(wanted);
-        if (wanted !== next) checkConfined(await entriesOf(next), entries);
+        if (wanted !== next) checkRemoteChange(await entriesOf(next), entries);
         return await kernel.apply(adapt([
-          ...await fitted(entries, wanted),
+          ...await withoutUnusedNetwork(entries, wanted),
           { id: "node", plugin: control },
           { id: "program", plugin: program.plugin },
         ]));

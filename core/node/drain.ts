@@ -1,7 +1,7 @@
 /** Drains a node: moves its work to other nodes, and waits for the work in flight. */
 import { delivery } from "../contracts/messenger.ts";
 import { drained, drainHooks } from "../contracts/node.ts";
-import { atMost, type Host } from "../kernel/host.ts";
+import { type Host, raceTimeout } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import type { Program } from "./program.ts";
 
@@ -39,7 +39,7 @@ export async function drainNode(
   if (reason === "drain") {
     const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (host.now() - sinceMs));
     const deliveries = kernel.get(delivery);
-    await atMost(host, leftMs(), Promise.all([...withdrawals].map((it) => it())), () => []);
+    await raceTimeout(host, leftMs(), Promise.all([...withdrawals].map((it) => it())), () => []);
     await deliveries.delivered(leftMs());
   }
   host.emit(drained, undefined);

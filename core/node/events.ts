@@ -100,9 +100,9 @@ const maxFailed = 10_000;
 class Presence {
   readonly #there = new Set<string>();
   readonly #failed = new Set<string>();
-  readonly #emit: (event: TellOfNode) => void;
+  readonly #emit: (event: NodeStateEvent) => void;
 
-  constructor(emit: (event: TellOfNode) => void) {
+  constructor(emit: (event: NodeStateEvent) => void) {
     this.#emit = emit;
   }
 
@@ -130,7 +130,7 @@ class Presence {
   }
 }
 
-type TellOfNode = NodeEvent extends infer E
+type NodeStateEvent = NodeEvent extends infer E
   ? E extends { node: NodeDescription } ? Omit<E, "at"> : never
   : never;
 

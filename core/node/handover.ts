@@ -1,7 +1,7 @@
 /** Runs the handovers of all plugins for a node that leaves the cluster or is removed from it. */
 import { textOf } from "@mycnet/protocols/text";
 import type { HandoverHook } from "../contracts/node.ts";
-import { atMost, type Host } from "../kernel/host.ts";
+import { type Host, raceTimeout } from "../kernel/host.ts";
 
 /** How long a node that leaves has for its handover, in ms. */
 export const leaveHandoverMs = 5000;
@@ -22,5 +22,5 @@ export async function handOver(
 ): Promise<string | undefined> {
   const all = Promise.all([...hooks].map((hook) => hook(node, timeoutMs - graceMs).catch(textOf)));
   const late = () => [`the handover took longer than ${timeoutMs} ms`];
-  return (await atMost(host, timeoutMs, all, late)).find((it) => it !== undefined);
+  return (await raceTimeout(host, timeoutMs, all, late)).find((it) => it !== undefined);
 }

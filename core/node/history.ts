@@ -1,8 +1,8 @@
 /** A bounded, numbered history of recent items, which readers follow by cursor. */
-import { Shares } from "../kit/shares.ts";
+import { FairShareQuota } from "../kit/shares.ts";
 
 /** The items after a cursor. */
-export interface Stretch<T> {
+export interface HistoryPage<T> {
   readonly items: readonly T[];
   /** The cursor of the last item. */
   readonly last: string;
@@ -15,7 +15,7 @@ export class History<T> {
   readonly #epoch: string;
   readonly #capacity: number;
   readonly #items: { item: T; number: number; source: string }[] = [];
-  readonly #held = new Shares(Infinity);
+  readonly #held = new FairShareQuota(Infinity);
   #count = 0;
 
   constructor(epoch: number, capacity: number) {
@@ -39,7 +39,7 @@ export class History<T> {
   }
 
   /** Returns at most `most` of the latest items after a cursor. */
-  after(place = "", most = Infinity): Stretch<T> {
+  after(place = "", most = Infinity): HistoryPage<T> {
     const seen = place.startsWith(this.#epoch) ? parseInt(place.slice(this.#epoch.length)) || 0 : 0;
     const due = Math.max(0, this.#count - seen);
     const from = this.#items.findLastIndex((it) => it.number <= seen) + 1;

@@ -67,9 +67,9 @@ import type { Schema } from "../kernel/schema.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { isSessionType } from "../kit/define_service.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../kit/session_call.ts";
-import { lastingMethods } from "../kit/free_methods.ts";
+import { bindAndCacheMethods } from "../kit/free_methods.ts";
 import { validateOptions, validateStrictly } from "../kit/options.ts";
-import { checkToken, demand } from "./arguments.ts";
+import { checkArgument, checkToken } from "./arguments.ts";
 import type { PluginCatalog, ServingContext } from "./catalog.ts";
 import type { MycnetConfig } from "./config/declaration.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
@@ -99,7 +99,7 @@ export interface BulkControl {
 }
 
 /** The dependencies of a {@linkcode Node}, supplied by `createNode`. */
-export interface NodeParts {
+export interface NodeDependencies {
   readonly catalog: PluginCatalog;
   readonly kernel: Kernel;
   readonly host: Host;
@@ -115,7 +115,7 @@ export interface NodeParts {
 /** A running node. Stop it with `await using`, or {@linkcode Node.stop}. */
 export class Node extends NodeMessages implements AsyncDisposable {
   static {
-    lastingMethods(this);
+    bindAndCacheMethods(this);
   }
 
   readonly #catalog: PluginCatalog;
@@ -124,7 +124,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #host: Host;
   readonly #program: Program;
   readonly #events: NodeEvents;
-  readonly #reconfigure: NodeParts["reconfigure"];
+  readonly #reconfigure: NodeDependencies["reconfigure"];
   readonly #owned: AsyncDisposable;
   readonly #closed = Promise.withResolvers<void>();
   readonly #membership: Membership;
@@ -155,7 +155,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   };
 
   /** Internal. Use `createNode`. */
-  constructor(parts: NodeParts) {
+  constructor(parts: NodeDependencies) {
     super(parts.program, parts.host);
     this.#catalog = parts.catalog;
     const isDraining = () => (this.#draining ?? this.#stopping) !== undefined;
@@ -295,7 +295,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options: NodeServeOptions = {},
   ): Serving {
     validateStrictly("node.serve", options, rules.serve);
-    demand(!isSessionType(definition), "serve", "this is a session type; use node.host");
+    checkArgument(!isSessionType(definition), "serve", "this is a session type; use node.host");
     const { requires } = options;
     if (requires !== undefined && requires !== "quorum") {
       const message = `requires: must be "quorum", not ${textOf(requires)}`;
@@ -310,7 +310,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options?: ClientOptions,
   ): Client<ServiceDefinition<M, E>> {
     validateOptions(this.#host, "node.client", options ?? undefined, rules.client);
-    demand(!isSessionType(definition), "client", "this is a session type; use node.session");
+    checkArgument(!isSessionType(definition), "client", "this is a session type; use node.session");
     return programClient(this.#program, definition, options) as unknown as Client<
       ServiceDefinition<M, E>
     >;
@@ -391,11 +391,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `invalid_argument`, `plugin_missing`.
    */
   elect(name: string, run: (leadership: Leadership) => unknown): Candidacy {
-    demand(typeof run === "function", "elect", "the callback must be a function");
+    checkArgument(typeof run === "function", "elect", "the callback must be a function");
     void this.get(coordination); // Throws if there is none.
     this.#host.emit(tableUsed, `election/${name}`);
     let candidate: Candidacy | undefined;
-    const standing = this.#program.with(coordination, (engine) => {
+    const registration = this.#program.with(coordination, (engine) => {
       if (this.#draining !== undefined) return;
       return candidate = this.get(locks).elect(this.#contender(engine), name, run);
     });
@@ -407,7 +407,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
       },
       [Symbol.asyncDispose]: () => {
         this.#withdrawals.delete(withdraw);
-        return standing[Symbol.asyncDispose]();
+        return registration[Symbol.asyncDispose]();
       },
     };
   }
@@ -437,7 +437,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
       | [options: CronOptions, handler: (context: CronContext) => unknown]
   ): CronJob {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] as const : rest;
-    demand(typeof handler === "function", "cron", "the last argument must be the handler function");
+    checkArgument(
+      typeof handler === "function",
+      "cron",
+      "the last argument must be the handler function",
+    );
     validateStrictly<CronOptions>("node.cron", options, rules.cron);
     void this.get(coordination); // Throws if there is none.
     let job: CronJob | undefined;
@@ -476,14 +480,14 @@ export class Node extends NodeMessages implements AsyncDisposable {
     schema: S,
     options: StoreOptions = {},
   ): SharedStore<S> {
-    demand(
+    checkArgument(
       schema?.["~standard"] !== undefined,
       "store",
       "the second argument must be the schema of the values",
     );
     validateStrictly<rules.AnyStoreOptions>("node.store", options, rules.store);
     const { bound } = options as rules.AnyStoreOptions;
-    demand(
+    checkArgument(
       !bound || options.tier === "latent",
       "store",
       '"bound" needs { tier: "latent" }; to expire a key, write it with a ttl',
@@ -537,7 +541,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `duplicate_handler` if the name is taken; `invalid_argument`; `plugin_missing`.
    */
   participant(participant: Participant): AsyncDisposable {
-    demand(typeof participant?.begin === "function", "participant", "it needs a begin method");
+    checkArgument(
+      typeof participant?.begin === "function",
+      "participant",
+      "it needs a begin method",
+    );
     if (!this.#program.reloading) void this.get(transactions); // Throws if there is none.
     return this.#program.with(transactions, (it) => it.register(participant));
   }

@@ -22,7 +22,7 @@ import type { Kernel } from "../kernel/kernel.ts";
 import { type Capability, capability, definePlugin, type Plugin } from "../kernel/plugin.ts";
 import { parseAddress } from "../kit/address.ts";
 import { CallError } from "../kit/failure.ts";
-import { outsideCalls } from "../kit/call_context.ts";
+import { withoutCallContext } from "../kit/call_context.ts";
 import { validateOptions } from "../kit/options.ts";
 import * as rules from "./option_rules.ts";
 import { type Locks, locks } from "../contracts/locks.ts";
@@ -103,7 +103,7 @@ class Registration<T = unknown> implements AsyncDisposable {
 
   #attachTo(provided: T): AsyncDisposable {
     // A job that a handler registers must not inherit that call's deadline or metadata.
-    const attachment = new Attachment(outsideCalls(() => this.#attach(provided)));
+    const attachment = new Attachment(withoutCallContext(() => this.#attach(provided)));
     this.attached.add(attachment);
     return {
       [Symbol.asyncDispose]: () => {
@@ -139,7 +139,7 @@ const notRunning = "The node is stopping, has stopped, or is reloading";
 const maxWaiting = 10_000;
 
 /** The options that limit a wait. */
-interface Patience {
+interface WaitOptions {
   readonly timeout?: number | string | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -158,7 +158,7 @@ export class Program {
   #host: Host | undefined;
   #waiting = 0;
   /** True once the node accepts no new work. */
-  #drains = false;
+  #isDraining = false;
 
   constructor(kernel: Pick<Kernel, "live">) {
     this.#kernel = kernel;
@@ -177,7 +177,7 @@ export class Program {
       own({
         [Symbol.asyncDispose]: () => {
           if (!closing.aborted) this.#reload ??= reloadUntil(closing);
-          return this.#letGo();
+          return this.#detachAll();
         },
       });
       contribute(metricsSources, {
@@ -186,7 +186,7 @@ export class Program {
       });
       this.#layers = needs;
       for (const registration of this.#registrations) registration.start();
-      if (!this.#drains) {
+      if (!this.#isDraining) {
         needs.messenger.resume();
         needs.bulk.resume();
       }
@@ -203,7 +203,7 @@ export class Program {
 
   /** See `Node.drain`. @param busy other work that still needs this node's services. */
   async drain(limitMs?: number, busy?: Promise<unknown>): Promise<void> {
-    this.#drains = true;
+    this.#isDraining = true;
     if (this.#layers === undefined) return;
     const { services, messenger, bulk } = this.#layers;
     const handled = Promise.allSettled([messenger.pause(limitMs), bulk.pause(limitMs), busy]);
@@ -221,7 +221,7 @@ export class Program {
    * @throws `closed` if there is no reload or the node stops; `deadline_exceeded`; `aborted`;
    * `overloaded` if too many are waiting.
    */
-  async reloaded<O extends Patience>(options: O): Promise<O> {
+  async reloaded<O extends WaitOptions>(options: O): Promise<O> {
     const reload = this.#reload;
     const host = this.#host;
     if (reload === undefined || host === undefined) throw new CallError("closed", notRunning);
@@ -288,7 +288,7 @@ export class Program {
   }
 
   /** Detaches all registrations, newest first, and keeps them for the next start. */
-  async #letGo(): Promise<void> {
+  async #detachAll(): Promise<void> {
     // Finish running message handlers first, while they can still send and call local services.
     const results = await Promise.allSettled(
       [this.#layers?.messenger.pause(), this.#layers?.bulk.pause()],
@@ -321,7 +321,7 @@ function reloadUntil(closing: AbortSignal): PromiseWithResolvers<void> {
 }
 
 /** The maximum number of joined seeds. */
-const maxKept = 256;
+const maxJoinedSeeds = 256;
 /** The maximum number of seeds in one `join`. */
 const maxSeeds = 64;
 /** The maximum number of addresses of one node, as in the address book. */
@@ -406,7 +406,7 @@ export class Joiner {
       this.#joined.delete(address);
       this.#joined.set(address, this.#keep(peer.id, [address], true));
       await before?.[Symbol.asyncDispose]();
-      if (this.#joined.size > maxKept) {
+      if (this.#joined.size > maxJoinedSeeds) {
         const [[oldest, stale]] = this.#joined;
         this.#joined.delete(oldest);
         await stale[Symbol.asyncDispose]();

@@ -1,7 +1,7 @@
 /** Service clients that a program can keep across reloads of its node. */
 import type { CallOptions, ServiceDefinition, Services } from "../contracts/services.ts";
 import { parseDuration } from "../kernel/config.ts";
-import { Passage, sourceOnDemand } from "../kit/item_source.ts";
+import { CancellableIterator, sourceOnDemand } from "../kit/item_source.ts";
 import type { KeyedClient } from "../kit/session_call.ts";
 import { defaultTimeoutMs } from "../kit/time.ts";
 import type { Program, ProgramClientOptions, TakeOver } from "./program.ts";
@@ -47,7 +47,7 @@ export function programClient(
       // Errors must surface in the promise or the iterator, not synchronously.
       if (stream === undefined) return later(name, args);
       const items = () => later(name, args) as Promise<AsyncIterable<unknown>>;
-      return new Passage(sourceOnDemand(items));
+      return new CancellableIterator(sourceOnDemand(items));
     };
   }
   return client;

@@ -15,7 +15,7 @@ import { History } from "./history.ts";
 /** The log levels, lowest first. */
 export const levels = ["debug", "info", "warn", "error"] as const;
 /** The number of events, and of log lines, that a node keeps. */
-export const kept = 500;
+export const historyLength = 500;
 const maxChanges = 100;
 
 type Tree = Readonly<Record<string, unknown>>;
@@ -59,13 +59,18 @@ export class Recorder {
   constructor(host: Host, level: LogLevel | undefined, set: Recorder["set"]) {
     this.level = level;
     this.set = set;
-    this.events = new History(host.wallTime(), kept);
-    this.lines = new History(host.wallTime(), kept);
+    this.events = new History(host.wallTime(), historyLength);
+    this.lines = new History(host.wallTime(), historyLength);
     const log = createLogger((level, message, fields) => {
       const counts = levels.indexOf(level) >= levels.indexOf(this.level ?? "info");
       if (counts || this.level === undefined) host.log[level](message, fields);
       if (!counts) return;
-      this.lines.add({ at: host.wallTime(), level, message: cut(message), fields: small(fields) });
+      this.lines.add({
+        at: host.wallTime(),
+        level,
+        message: truncate(message),
+        fields: boundedFields(fields),
+      });
     });
     this.host = {
       now: host.now.bind(host),
@@ -86,7 +91,7 @@ export class Recorder {
 
   /** Records an event. */
   note(type: string, fields: Tree = {}): void {
-    this.events.add({ at: this.host.wallTime(), ...small(fields), type });
+    this.events.add({ at: this.host.wallTime(), ...boundedFields(fields), type });
   }
 
   /** Records the node's events until they end, rate-limited by type and node. */
@@ -121,19 +126,24 @@ export class Recorder {
     const isChanged = !isDeepStrictEqual(wanted, this.#wanted);
     this.#wanted = wanted;
     this.#overrides = overrides;
-    const running = shown(wanted) as Tree;
+    const running = redacted(wanted) as Tree;
     const [at, by] = [this.host.wallTime(), override?.by ?? "declaration"];
-    const news = this.#hasBooted ? differences(this.config.running, running) : [];
-    if (override !== undefined && isChanged && news.length === 0) {
-      news.push({ key: override.key, from: "(hidden)", to: "(hidden)" });
+    const newChanges = this.#hasBooted ? differences(this.config.running, running) : [];
+    if (override !== undefined && isChanged && newChanges.length === 0) {
+      newChanges.push({ key: override.key, from: "(hidden)", to: "(hidden)" });
     }
-    const changes = [...this.config.changes, ...news.map((it) => ({ at, by, ...it }))];
+    const changes = [...this.config.changes, ...newChanges.map((it) => ({ at, by, ...it }))];
     this.config = {
-      declared: shown(declared) as Tree,
+      declared: redacted(declared) as Tree,
       running,
       changes: changes.slice(-maxChanges),
     };
-    if (news.length > 0) this.note("config_changed", { by, keys: news.map(({ key }) => key) });
+    if (newChanges.length > 0) {
+      this.note("config_changed", {
+        by,
+        keys: newChanges.map(({ key }) => key),
+      });
+    }
     if (!this.#hasBooted) this.note("node_started");
     this.#hasBooted = true;
     return result;
@@ -184,14 +194,16 @@ function withoutCredentials(text: string): string {
 }
 
 /** A configuration as JSON, without its secrets. */
-function shown(value: unknown, key = "", depth = 0): unknown {
+function redacted(value: unknown, key = "", depth = 0): unknown {
   if (value === undefined || value === null || typeof value === "boolean") return value;
   if (secret.test(key)) return "(hidden)";
   if (typeof value === "string") return withoutCredentials(value);
   if (typeof value === "number") return value;
-  if (depth < 8 && Array.isArray(value)) return value.map((it) => shown(it, "", depth + 1));
+  if (depth < 8 && Array.isArray(value)) return value.map((it) => redacted(it, "", depth + 1));
   if (depth >= 8 || !isTree(value) || key === "use") return "(given by the program)";
-  return Object.fromEntries(Object.entries(value).map(([k, it]) => [k, shown(it, k, depth + 1)]));
+  return Object.fromEntries(
+    Object.entries(value).map(([k, it]) => [k, redacted(it, k, depth + 1)]),
+  );
 }
 
 /** Lists the differences between two configurations, by dotted key. */
@@ -210,15 +222,15 @@ export function differences(
     : [{ key: key.slice(1), from, to }];
 }
 
-function cut(text: string): string {
+function truncate(text: string): string {
   // Copy it, because a slice would retain the whole string.
   return text.length > 1000 ? structuredClone(`${text.slice(0, 1000)}…`) : text;
 }
 
 /** Copies fields as JSON of a bounded size, so that they retain no other objects. */
-function small(fields: LogFields): LogFields {
+function boundedFields(fields: LogFields): LogFields {
   const copy = (value: unknown) => {
-    if (typeof value === "string") return cut(value);
+    if (typeof value === "string") return truncate(value);
     try {
       // The count bounds the work for huge values, and V8 is slow to detect a cycle without it.
       let values = 0;
@@ -226,9 +238,9 @@ function small(fields: LogFields): LogFields {
         if (++values > 200) throw new RangeError("too many values");
         return it;
       }) ?? "null";
-      return text === cut(text) ? JSON.parse(text) : cut(text);
+      return text === truncate(text) ? JSON.parse(text) : truncate(text);
     } catch {
-      return cut(textOf(value));
+      return truncate(textOf(value));
     }
   };
   const given = Object.entries(fields).filter(([, it]) => it !== undefined).slice(0, 16);

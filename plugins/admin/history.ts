@@ -1,7 +1,7 @@
 /** The route /api/v1/cluster/history: the `history` views of the nodes, merged on one time axis. */
 import { z } from "zod";
 import type { Views } from "../../core/contracts/views.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { historySchema, maxSamples, type NodeHistory, stepMs } from "./views/sampler.ts";
 import { maxPolledPerRound, roundMs } from "./views/survey.ts";
 import { type AdminRoute, route } from "../shared/http/router.ts";
@@ -86,7 +86,7 @@ export function mergeHistories(
 async function collect(host: Host, views: Views, only?: string): Promise<ClusterHistory> {
   const read = (id: string) => {
     const history = views.read(id, "history").then((it) => historySchema.parse(it));
-    return atMost(host, timeoutMs, history.catch(() => undefined), () => undefined);
+    return raceTimeout(host, timeoutMs, history.catch(() => undefined), () => undefined);
   };
   const members = (await views.cluster()).nodes
     .filter(({ id, type, state }) => only ? id === only : type !== "hyphae" && state !== "left");

@@ -11,7 +11,7 @@ import {
 } from "../../core/contracts/replication_log.ts";
 import type { Views } from "../../core/contracts/views.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import type { ClusterLog, ClusterSessions } from "../shared/failover_views.ts";
 
 /** How long a host has to answer, in ms. */
@@ -75,7 +75,7 @@ export async function clusterSessions(host: Host, views: Views): Promise<Cluster
     if (state === "left") return "it has stopped";
     if (at >= maxAsked) return `only ${maxAsked} hosts are asked`;
     const answer = readHost(views, id).catch((error) => textOf(error).slice(0, 300));
-    return atMost(host, answerMs, answer, () => `no answer within ${answerMs / 1000} s`);
+    return raceTimeout(host, answerMs, answer, () => `no answer within ${answerMs / 1000} s`);
   }));
   const hosts = new Map<string, HostView>();
   const silent = ids.flatMap((node, at) => {

@@ -27,7 +27,7 @@ import {
   type Plugin,
 } from "../../core/kernel/plugin.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { Shares } from "../../core/kit/shares.ts";
+import { FairShareQuota } from "../../core/kit/shares.ts";
 import { nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { Client, fileRoutes } from "./files/routes.ts";
 import { Folder, PrivateFiles } from "./files/folder.ts";
@@ -152,7 +152,7 @@ const plugin: Plugin<Files> = definePlugin({
           return sender.digest(question);
       }
     };
-    const underWay = new Shares(2 * maxQuestions);
+    const underWay = new FairShareQuota(2 * maxQuestions);
     scope.own(messenger.handle(questionName, async (bytes, { from }) => {
       const question = readQuestion(bytes);
       checkAllowed(from, config, writes.has(question.op));

@@ -48,7 +48,7 @@ import {
 } from "../shared/etcd.ts";
 import { encodeFormat, formatRecord } from "../shared/cluster_format.ts";
 import { isFinal, isNoSpace } from "../shared/etcd_errors.ts";
-import { anySignal, orAborted, within } from "../../core/kit/within.ts";
+import { anySignal, orAborted, withTimeout } from "../../core/kit/within.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
 import { EtcdTables } from "./etcd/tables.ts";
 import { EtcdWatches } from "./etcd/watches.ts";
@@ -335,7 +335,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     const closing = this.#closing.signal;
     const ends = anySignal(over.signal, closing, signal);
     try {
-      return await within({ host, ms, what: "etcd", signal: ends }, work);
+      return await withTimeout({ host, ms, what: "etcd", signal: ends }, work);
     } catch (error) {
       ends.throwIfAborted();
       this.#setup.space.note(error);

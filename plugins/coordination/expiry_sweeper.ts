@@ -1,9 +1,9 @@
 /** Deletes the keys whose time to live has passed. One elected node does it for the cluster. */
 import type { Coordination, TableEntry } from "../../core/contracts/coordination.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { backOff, type Deadline, Deadlines } from "../../core/kit/time.ts";
-import { standForElection } from "../shared/coordination/elections.ts";
+import { joinElection } from "../shared/coordination/elections.ts";
 import { decodeExpiry, type Expiry, expiryTable } from "../shared/coordination/expiry_records.ts";
 import type { LockSetup } from "../shared/coordination/locks.ts";
 
@@ -24,7 +24,7 @@ export function sweepExpiredKeys(setup: LockSetup): AsyncDisposable {
   const candidacy = (async () => {
     for (let failures = 0; !signal.aborted; failures++) {
       if (await anyExpiry(engine, signal).catch(() => false) && !signal.aborted) {
-        return standForElection(setup, "mycnet.expiry", (it) => sweep(host, engine, it.signal));
+        return joinElection(setup, "mycnet.expiry", (it) => sweep(host, engine, it.signal));
       }
       await backOff(host, retries, failures, signal);
     }
@@ -70,7 +70,7 @@ class Sweeper implements Disposable {
   readonly #host: Host;
   readonly #engine: Coordination;
   readonly #signal: AbortSignal;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #deadlines: Deadlines;
   readonly #pending = new Map<string, Pending>();
   readonly #due = new Set<Pending>();
@@ -80,7 +80,7 @@ class Sweeper implements Disposable {
     this.#host = host;
     this.#engine = engine;
     this.#signal = signal;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#deadlines = new Deadlines(host);
   }
 

@@ -1,7 +1,7 @@
 /** The holder's view of a lease. It expires by the local clock, independently of the Raft group. */
 import { leaseEndMs } from "@mycnet/protocols/coordination";
 import type { Lease } from "../../core/contracts/coordination.ts";
-import { abortFor } from "../../core/kernel/callback.ts";
+import { abortSafely } from "../../core/kernel/callback.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { LazyTimer } from "../../core/kit/time.ts";
@@ -40,7 +40,7 @@ export class LocalLease implements Lease {
   end(why: string): void {
     this.#timer[Symbol.dispose]();
     const error = new MycnetError("lease_lost", `this node's session was lost: ${why}`);
-    abortFor(this.#over, error, (thrown) => {
+    abortSafely(this.#over, error, (thrown) => {
       this.host.log.error("Abort listener of a lease threw", errorFields(thrown));
     });
   }

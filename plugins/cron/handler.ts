@@ -1,8 +1,8 @@
 /** Calls a job's handler for one run, and enforces the job's timeout. */
 import { textOf } from "@mycnet/protocols/text";
-import { abortFor } from "../../core/kernel/callback.ts";
+import { abortSafely } from "../../core/kernel/callback.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, errorFields, type Host } from "../../core/kernel/host.ts";
+import { errorFields, type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { errorLength } from "../shared/coordination/cron_records.ts";
 import type { CronContext, CronRun } from "../../core/contracts/cron.ts";
 import { endingMs } from "../shared/coordination/ending.ts";
@@ -30,7 +30,7 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
   const { host, job, run, handler, signals, timeoutMs } = call;
   const over = new AbortController();
   const abort = (reason: MycnetError): void =>
-    abortFor(over, reason, (error) => {
+    abortSafely(over, reason, (error) => {
       host.log.error("A cron job's abort listener threw", { job, ...errorFields(error) });
     });
   const expired = Promise.withResolvers<void>();
@@ -54,7 +54,7 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
   await Promise.race([work, expired.promise]);
   timer?.[Symbol.dispose]();
   if (outcome.timedOut) {
-    await atMost(host, endingMs, work, () => {
+    await raceTimeout(host, endingMs, work, () => {
       host.log.warn("A job ignored its timeout and was abandoned: later runs may overlap it", {
         job,
         remedy: "Make the handler return when its signal aborts.",

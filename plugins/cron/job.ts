@@ -15,10 +15,10 @@ import { encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { Coordination, Lease } from "../../core/contracts/coordination.ts";
 import { tookOver } from "../../core/contracts/failover.ts";
-import { abortFor } from "../../core/kernel/callback.ts";
+import { abortSafely } from "../../core/kernel/callback.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, errorFields, type Host } from "../../core/kernel/host.ts";
+import { errorFields, type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { backOff } from "../../core/kit/time.ts";
 import { callHandler } from "./handler.ts";
 import type {
@@ -48,7 +48,7 @@ import { checkName } from "../shared/coordination/locks.ts";
 /** A run that would start more than this late counts as missed, in ms. */
 const lateMs = 60_000;
 /** The longest sleep between two readings of the wall clock, in ms. */
-const lookMs = 60_000;
+const pollIntervalMs = 60_000;
 /** The backoff after a coordination error. */
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
@@ -110,10 +110,10 @@ class Job implements CronJob, MonitoredJob {
   /** Times up to this one are known to be handled, even if a restored backup says otherwise. */
   #passed = 0;
   #known: JobState | undefined;
-  #news = Promise.withResolvers<void>();
+  #wakeUp = Promise.withResolvers<void>();
   #run: Promise<void> | undefined;
   /** True while the handler runs; `#run` lasts until its end is recorded. */
-  #isAtWork = false;
+  #isHandlerRunning = false;
   /** The revision at which the latest run here was claimed. */
   #begun = 0;
   /** True if this node may have claimed a run that it did not start. */
@@ -147,7 +147,7 @@ class Job implements CronJob, MonitoredJob {
     this.#monitor = monitor;
     this.#subscriptions.use(watchJob(host, engine, name, (entries) => this.#update(entries)));
     this.#subscriptions.use(monitor.add(host, this));
-    this.#work = this.#decide();
+    this.#work = this.#runScheduler();
   }
 
   get next(): Date | undefined {
@@ -169,17 +169,19 @@ class Job implements CronJob, MonitoredJob {
     const due = this.#schedule.after(Math.max(last, this.#passed, this.#declaredAt));
     if (due !== undefined && nowMs - due > lateMs) {
       const late = `was due at ${iso(due)}, but`;
-      if (run?.state === "running" && (this.#isAtWork || this.#known?.runner !== undefined)) {
+      if (
+        run?.state === "running" && (this.#isHandlerRunning || this.#known?.runner !== undefined)
+      ) {
         const reason = `${late} has been running on ${run.node} since ${iso(run.startedAt)}`;
         return { kind: "blocked", reason };
       }
-      const cause = this.#isAtWork
+      const cause = this.#isHandlerRunning
         ? "its previous run has not ended on this node"
         : this.#setup.drains?.()
         ? "this node is draining and no other node has started it"
         : "no node is known to have started it: " +
           `${this.#writeError ?? "coordination is not responding"}`;
-      return { kind: this.#isAtWork ? "blocked" : "overdue", reason: `${late} ${cause}` };
+      return { kind: this.#isHandlerRunning ? "blocked" : "overdue", reason: `${late} ${cause}` };
     }
     if (this.#skipped === undefined) return undefined;
     return { kind: "skipped", reason: `skipped its run of ${iso(this.#skipped)}` };
@@ -188,11 +190,16 @@ class Job implements CronJob, MonitoredJob {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#subscriptions.dispose();
     const reason = new MycnetError("aborted", `the job "${this.name}" was disposed of`);
-    abortFor(this.#ended, reason, (error) => {
+    abortSafely(this.#ended, reason, (error) => {
       const fields = { job: this.name, ...errorFields(error) };
       this.#setup.host.log.error("A cron job's abort listener threw", fields);
     });
-    await untilEnd(this.#setup.host, this.#finish(), { job: this.name }, () => this.#isAtWork);
+    await untilEnd(
+      this.#setup.host,
+      this.#finish(),
+      { job: this.name },
+      () => this.#isHandlerRunning,
+    );
   }
 
   async #finish(): Promise<void> {
@@ -239,67 +246,69 @@ class Job implements CronJob, MonitoredJob {
     this.#writeError = undefined;
     const startedAt = this.#known?.record.runs[0]?.startedAt ?? 0;
     if (startedAt > (this.#skipped ?? Infinity)) this.#skipped = undefined;
-    this.#told();
+    this.#wake();
   }
 
   /** The scheduling loop. It wakes when the record changes or a time is due. */
-  async #decide(): Promise<void> {
+  async #runScheduler(): Promise<void> {
     const { host } = this.#setup;
     const { signal } = this.#ended;
-    signal.addEventListener("abort", () => this.#told(), { once: true });
-    await this.#news.promise;
+    signal.addEventListener("abort", () => this.#wake(), { once: true });
+    await this.#wakeUp.promise;
     await this.#untilEnded(async () => {
       while (!signal.aborted) {
-        const { promise: news } = this.#news = Promise.withResolvers<void>();
-        await atMost(host, await this.#look(), news, () => {});
+        const { promise: news } = this.#wakeUp = Promise.withResolvers<void>();
+        await raceTimeout(host, await this.#step(), news, () => {});
       }
     });
   }
 
   /** Takes the next step. @returns the ms until the next check, unless the record changes first. */
-  async #look(): Promise<number> {
+  async #step(): Promise<number> {
     const { host } = this.#setup;
     const nowMs = host.wallTime();
     const known = this.#known;
     if (known === undefined) {
       await this.#write(undefined, { last: nowMs, runs: [] });
-      return lookMs;
+      return pollIntervalMs;
     }
     const { record } = known;
     const [run] = record.runs;
     if (record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
-    if (this.#run !== undefined) return lookMs;
+    if (this.#run !== undefined) return pollIntervalMs;
     if (run?.state === "running") {
       if (known.runner !== undefined) {
         // This node claimed the run, but the response was lost, so it has not started.
         const isWaiting = known.runner === this.#id && known.revision !== this.#begun;
         if (isWaiting) await this.#begin(known, run.at, run.attempt);
-        return lookMs;
+        return pollIntervalMs;
       }
       // The marker is gone, so its node has died.
       if (this.#options.idempotent) await this.#begin(known, run.at, run.attempt + 1);
       else await this.#recordLost(known, run);
-      return lookMs;
+      return pollIntervalMs;
     }
     // Times before the pattern was registered do not count as missed.
     const isChanged = record.pattern !== this.#pattern || record.timeZone !== this.#timeZone;
     const passed = Math.max(this.#passed, isChanged ? this.#declaredAt : 0);
     if (record.last < passed && passed <= nowMs) {
       await this.#write(known, { last: passed });
-      return lookMs;
+      return pollIntervalMs;
     }
     const due = this.#schedule.latest(record.last, nowMs);
     if (due === undefined) {
       if (known.request !== undefined) await this.#begin(known, known.request.at, 1, known.request);
       const next = this.#schedule.after(Math.max(record.last, nowMs));
-      return next === undefined ? lookMs : Math.min(lookMs, Math.max(1, next - host.wallTime()));
+      return next === undefined
+        ? pollIntervalMs
+        : Math.min(pollIntervalMs, Math.max(1, next - host.wallTime()));
     }
     // A time that came during a manual run is late only from the end of that run.
     const freeAt = run !== undefined && isManual(run) ? run.startedAt + (run.tookMs ?? 0) : 0;
     if (nowMs - Math.max(due, freeAt) > lateMs && this.#options.missed !== "once") {
       await this.#skip(known, due);
     } else await this.#begin(known, due, 1);
-    return lookMs;
+    return pollIntervalMs;
   }
 
   async #recordLost(known: JobState, run: CronRun): Promise<void> {
@@ -351,7 +360,7 @@ class Job implements CronJob, MonitoredJob {
     if (runs[0]?.state === "running") this.#reportTakeover(runs[0]);
     this.#run = this.#perform(written.known, written.lease).finally(() => {
       this.#run = undefined;
-      this.#told();
+      this.#wake();
     });
   }
 
@@ -361,7 +370,7 @@ class Job implements CronJob, MonitoredJob {
     const startMs = host.now();
     const counts = this.#monitor.runs;
     counts.started++;
-    this.#isAtWork = true;
+    this.#isHandlerRunning = true;
     const { error, timedOut } = await callHandler({
       host,
       job: this.name,
@@ -370,7 +379,7 @@ class Job implements CronJob, MonitoredJob {
       signals: [lease.signal, this.#ended.signal],
       timeoutMs: this.#timeoutMs,
     });
-    this.#isAtWork = false;
+    this.#isHandlerRunning = false;
     const state: CronRun["state"] = error === undefined ? "done" : "failed";
     if (state === "failed") counts.failed++;
     if (timedOut) counts.timedOut++;
@@ -447,7 +456,7 @@ class Job implements CronJob, MonitoredJob {
     }
   }
 
-  #told(): void {
-    this.#news.resolve();
+  #wake(): void {
+    this.#wakeUp.resolve();
   }
 }

@@ -7,7 +7,7 @@
 import type { Coordination, TableChanges, TableEntry } from "../../core/contracts/coordination.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { backOff } from "../../core/kit/time.ts";
 import { cronTable } from "../shared/coordination/cron_records.ts";
 
@@ -43,7 +43,7 @@ class JobTableWatch {
   constructor(host: Host, engine: Coordination) {
     this.#host = host;
     this.#engine = engine;
-    void outsideCalls(() => this.#follow());
+    void withoutCallContext(() => this.#follow());
   }
 
   subscribe(name: string, listener: Listener): Disposable {

@@ -185,7 +185,7 @@ class Agent {
     path: string,
     signal: AbortSignal,
     body?: unknown,
-    patienceMs: number = timeoutMs,
+    requestTimeoutMs: number = timeoutMs,
   ): Promise<JsonResponse> {
     const token = await this.#token();
     const headers: Record<string, string> = token === undefined ? {} : { "x-consul-token": token };
@@ -195,7 +195,7 @@ class Agent {
       method,
       headers,
       body,
-      timeoutMs: patienceMs,
+      timeoutMs: requestTimeoutMs,
       signal,
     });
     if (answer.status === 200) return answer;
@@ -230,8 +230,8 @@ class Agent {
       });
       const path = `/v1/health/service/${service}?${query}`;
       // The agent adds up to a sixteenth to the wait.
-      const patienceMs = timeoutMs + (index === 0 ? 0 : waitMs * 17 / 16);
-      const { headers, body } = await this.ask("GET", path, signal, undefined, patienceMs);
+      const requestTimeoutMs = timeoutMs + (index === 0 ? 0 : waitMs * 17 / 16);
+      const { headers, body } = await this.ask("GET", path, signal, undefined, requestTimeoutMs);
       if (!Array.isArray(body)) {
         throw new MycnetError(
           "unavailable",

@@ -7,7 +7,7 @@
 import type { Coordination } from "../../core/contracts/coordination.ts";
 import { failoverRecorded } from "../../core/contracts/failover.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { type Incident, maxIncidents } from "./incidents.ts";
 import {
   encodeReport,
@@ -80,7 +80,7 @@ export class Reporter {
     if (progress.isRunning || this.#running >= maxIncidents) return;
     progress.isRunning = true;
     this.#running++;
-    void outsideCalls(() => this.#follow(incident, progress));
+    void withoutCallContext(() => this.#follow(incident, progress));
   }
 
   async #follow(incident: Incident, progress: Progress): Promise<void> {

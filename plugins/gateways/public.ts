@@ -23,7 +23,7 @@ import { services } from "../../core/contracts/services.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { errorFields } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin, type Scope } from "../../core/kernel/plugin.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { isReady } from "../shared/readiness.ts";
 import { HttpCalls, pathOf } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
@@ -44,7 +44,7 @@ function tokenPaths({ tokens }: Config): string[] {
 /** Creates the request handler, which counts responses by status and never rejects. */
 function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Access): Answer {
   const { control, settings: { id: node_id } } = scope.needs;
-  const log = new RareLog(scope.host);
+  const log = new RateLimitedLogger(scope.host);
   const counts = new Map<number, number>();
   scope.contribute(metricFamilies, {
     name: "mycnet_gateway_requests_total",

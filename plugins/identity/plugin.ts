@@ -35,7 +35,7 @@ import { type HealthReport, healthSources } from "../../core/contracts/telemetry
 import { codeOf, errorCodes, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import {
   clusterPaths,
   isUsableFolder,
@@ -55,7 +55,7 @@ import { type CredentialWatcher, watchCredentials } from "../shared/certificates
 import { readText } from "../../core/kit/text_input.ts";
 
 // Plugins receive an instance, and may destructure its methods.
-freeMethods(Removals);
+bindMethods(Removals);
 
 const config = z.strictObject({
   insecure: z.boolean().default(false).describe(
@@ -263,7 +263,7 @@ function keptReport(dir: string, { problem }: Generation): HealthReport {
 /** The identity of an unauthenticated node: nothing is signed, and all claims are trusted. */
 class UnauthenticatedIdentity implements Identity {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly credentials = undefined;
@@ -301,7 +301,7 @@ class UnauthenticatedIdentity implements Identity {
 /** The identity of a node with a certificate. */
 class CertifiedIdentity implements Identity {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly removals: Removals;

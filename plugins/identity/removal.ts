@@ -53,8 +53,8 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { nodePathsIn } from "../shared/state_files.ts";
 import { fingerprint, namesIn } from "../shared/certificates/chain.ts";
 import { handOver, removalHandoverMs } from "../../core/node/handover.ts";
@@ -164,11 +164,11 @@ interface RemovalDependencies {
 /** Permanently removes nodes and replicates the grow-only removal list. */
 class Removal implements NodeRemoval, AsyncDisposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #dependencies: RemovalDependencies;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #stop = new DisposableStack();
   /**
    * The last difference that triggered a comparison, by peer. It stops two nodes that cannot
@@ -192,7 +192,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   constructor(dependencies: RemovalDependencies) {
     const { host, messenger, kept, peers } = this.#dependencies = dependencies;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#signed = kept.signed && { digest: this.#currentDigest, set: kept.signed };
     this.#epoch = this.#storedEpoch = kept.keyEpoch;
     this.#isRotationDue = kept.owesKey === true;

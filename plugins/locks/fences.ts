@@ -12,7 +12,7 @@ import { CallError } from "../../core/kit/failure.ts";
 import type { FenceFields } from "../../core/contracts/locks.ts";
 
 /** The maximum number of remembered affinities. The least recently updated is evicted. */
-const mostKnown = 10_000;
+const maxAffinities = 10_000;
 
 /** Refuses work whose fencing epoch belongs to an earlier holder of its lock. */
 export class Fences {
@@ -51,7 +51,9 @@ export class Fences {
   #remember(affinity: string, epoch: number): void {
     this.#highest.delete(affinity);
     this.#highest.set(affinity, epoch);
-    if (this.#highest.size > mostKnown) this.#highest.delete(this.#highest.keys().next().value!);
+    if (this.#highest.size > maxAffinities) {
+      this.#highest.delete(this.#highest.keys().next().value!);
+    }
   }
 }
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { fakeHost } from "../../core/kernel/fakes.ts";
 import { FakeGroup } from "../shared/coordination/fakes.ts";
 import { Fences } from "./fences.ts";
-import { behindFences } from "../../core/kit/fenced_handler.ts";
+import { withFencing } from "../../core/kit/fenced_handler.ts";
 import { takeLock } from "../shared/coordination/locks.ts";
 
 function cluster() {
@@ -15,7 +15,7 @@ function cluster() {
   const receiver = () => {
     const engine = group.node("receiver");
     const fences = new Fences(() => engine);
-    return behindFences(fences, (sum: number, _context) => void done.push(sum));
+    return withFencing(fences, (sum: number, _context) => void done.push(sum));
   };
   return { take, done, receiver };
 }

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { type Locks, locks } from "../../core/contracts/locks.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { standForElection } from "../shared/coordination/elections.ts";
+import { joinElection } from "../shared/coordination/elections.ts";
 import { takeLock } from "../shared/coordination/locks.ts";
 import { Fences } from "./fences.ts";
 
@@ -18,7 +18,7 @@ const plugin: Plugin<Locks> = definePlugin({
     const fences = new Fences(() => [...needs.engines][0]);
     return {
       lock: (contender, name, options) => takeLock({ ...contender, host }, name, options),
-      elect: (contender, name, run) => standForElection({ ...contender, host }, name, run),
+      elect: (contender, name, run) => joinElection({ ...contender, host }, name, run),
       admit: (fields) => fences.admit(fields),
     };
   },

@@ -36,10 +36,10 @@ import {
 } from "../../core/contracts/vm.ts";
 import { liveConfig } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, errorFields } from "../../core/kernel/host.ts";
+import { errorFields, raceTimeout } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import { nodePaths } from "../shared/state_files.ts";
 import {
   checked,
@@ -144,7 +144,7 @@ async function sweep(folder: string, isLeft: (name: string) => boolean): Promise
 
 class Machines implements VirtualMachines, AsyncDisposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #environment: VmEnvironment;
@@ -258,7 +258,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
   /** Migrates every machine that has a backup. */
   async evacuate(): Promise<void> {
     const migrations = [...this.#here].filter((it) => it.isBacked).map((it) => it.migrate());
-    await atMost(this.#environment.host, leaveMs, Promise.allSettled(migrations), () => []);
+    await raceTimeout(this.#environment.host, leaveMs, Promise.allSettled(migrations), () => []);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

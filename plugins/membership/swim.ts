@@ -55,7 +55,7 @@ import {
 } from "../../core/contracts/telemetry.ts";
 import { type Port, type Sockets, sockets, transport } from "../../core/contracts/transport.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { catchUpAfterJoins } from "./swim/catch_up.ts";
@@ -477,7 +477,7 @@ async function leaveWithin(
 ): Promise<void> {
   if (limitMs <= 0) return;
   try {
-    await atMost(host, limitMs, membership.leave(), () => {
+    await raceTimeout(host, limitMs, membership.leave(), () => {
       host.log.warn("Graceful leave timed out; some members will see this node as failed.", {
         limitMs,
       });

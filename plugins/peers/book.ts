@@ -10,7 +10,7 @@
  */
 import type { PeerHint } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { Shares } from "../../core/kit/shares.ts";
+import { FairShareQuota } from "../../core/kit/shares.ts";
 import { parseAddress, rank } from "../../core/kit/address.ts";
 
 /** The maximum number of addresses used from one hint or hello. */
@@ -31,7 +31,7 @@ export interface BookEntry extends PeerHint {
 /** Maps node ids to addresses, and addresses to the nodes that answered there. */
 export class AddressBook {
   readonly #maxHints: () => number;
-  readonly #sources: Shares;
+  readonly #sources: FairShareQuota;
   readonly #hints = new Set<BookEntry>();
   /** Arrays, because a node has one or two hints and an empty set takes 200 bytes. */
   readonly #hintsById = new Map<string, readonly BookEntry[]>();
@@ -46,7 +46,7 @@ export class AddressBook {
    */
   constructor(maxHints: () => number) {
     this.#maxHints = maxHints;
-    this.#sources = new Shares(() => 2 * maxHints());
+    this.#sources = new FairShareQuota(() => 2 * maxHints());
   }
 
   /** The number of nodes that hints name by id. */

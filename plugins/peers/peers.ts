@@ -33,8 +33,8 @@ import type { Connection } from "../../core/contracts/transport.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { isAddress, parseAddress } from "../../core/kit/address.ts";
-import { lastingMethods } from "../../core/kit/free_methods.ts";
-import { backoffMs, regularly } from "../../core/kit/time.ts";
+import { bindAndCacheMethods } from "../../core/kit/free_methods.ts";
+import { backoffMs, repeatEvery } from "../../core/kit/time.ts";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
 import { AddressBook } from "./book.ts";
@@ -77,7 +77,7 @@ const ownHealthStatistics: HealthStatistics = {
 /** The peers of one node. Disposing of it says goodbye on every link. */
 export class NodePeers implements Peers, AsyncDisposable {
   static {
-    lastingMethods(this);
+    bindAndCacheMethods(this);
   }
 
   readonly #setup: NodePeersSetup;
@@ -255,7 +255,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       const { idleTimeout, pool } = config;
       return Math.max(10, Math.min(idleTimeout, pool.idleTimeout, pool.maxAge || Infinity) / 4);
     };
-    this.#sweep = regularly(host, sweepMs, () => this.#closeIdle());
+    this.#sweep = repeatEvery(host, sweepMs, () => this.#closeIdle());
   }
 
   #createSeedFallback(signal: AbortSignal): SeedFallback {

@@ -25,7 +25,7 @@ import {
   peerUp,
 } from "../../core/contracts/peers.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { clusterEvents, RareLog } from "../../core/kit/rare_log.ts";
+import { clusterEvents, RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkCloseReason, Refusal } from "@mycnet/protocols/link";
 import type { Hello } from "@mycnet/protocols/negotiation";
@@ -73,7 +73,7 @@ interface PeerTableSetup {
 /** All known peers, excluding this node. */
 export class PeerTable implements Disposable {
   readonly #setup: PeerTableSetup;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #peers = new Map<string, Peer>();
   readonly #probes = new Map<string, Timer>();
   readonly #settling = new Map<string, Timer>();
@@ -91,7 +91,7 @@ export class PeerTable implements Disposable {
 
   constructor(setup: PeerTableSetup) {
     this.#setup = setup;
-    this.#log = new RareLog(setup.host, clusterEvents);
+    this.#log = new RateLimitedLogger(setup.host, clusterEvents);
   }
 
   /** All peers, in the order in which they were first linked. */

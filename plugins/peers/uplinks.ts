@@ -6,7 +6,7 @@
  */
 import { peerDown, type Peers, peerUp } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host, type Timer } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout, type Timer } from "../../core/kernel/host.ts";
 
 /** The time between two attempts to add a link, in ms. */
 const intervalMs = 2000;
@@ -132,7 +132,7 @@ export async function firstLink(
   if (peers.links().length > 0) return;
   const linked = Promise.withResolvers<void>();
   using _listening = host.on(peerUp, () => linked.resolve());
-  await atMost(host, timeoutMs, linked.promise, () => {
+  await raceTimeout(host, timeoutMs, linked.promise, () => {
     const why = troubles() ?? "no seed has responded, or none is configured";
     throw new MycnetError(
       "no_connections_established",

@@ -22,7 +22,7 @@ import {
   type Scope,
 } from "../../core/kernel/plugin.ts";
 import { bindField, formatHostPort, parseHostPort } from "../../core/kit/address.ts";
-import { within } from "../../core/kit/within.ts";
+import { withTimeout } from "../../core/kit/within.ts";
 import { AdminServer } from "../shared/http/server.ts";
 import { isReady } from "../shared/readiness.ts";
 import { judge, type Observation, type Verdict } from "./admission.ts";
@@ -131,7 +131,7 @@ async function observe(
 ): Promise<Omit<Observation, "isOverdue">> {
   const { settings, peers, control, coordination, blockers, sources } = needs;
   const lookUp = <T>(ask: (signal: AbortSignal) => Promise<T> | undefined) =>
-    within({ host, ms: lookupMs, what: "a lookup", signal }, async (it) => await ask(it))
+    withTimeout({ host, ms: lookupMs, what: "a lookup", signal }, async (it) => await ask(it))
       .catch(() => undefined);
   const isFull = settings.type === "sclerotia";
   const runsRaft = isFull && control.plugins().some((it) => it.plugin === "raft");

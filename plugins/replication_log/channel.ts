@@ -7,8 +7,8 @@ import {
 } from "@mycnet/protocols/replication";
 import type { PeerLink, Peers } from "../../core/contracts/peers.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 
 /** The frame type of a batch of shard messages. Its route is the log's name. */
 export const batchType: number = messageTypes["shards.batch"];
@@ -19,13 +19,13 @@ const batchBytes = 512 * 1024;
 export class Channel {
   readonly #peers: Peers;
   readonly #signal: AbortSignal;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #dialling = new Set<string>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
     this.#peers = peers;
     this.#signal = signal;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
   }
 
   /** True if there is a usable link to the node. */
@@ -43,7 +43,7 @@ export class Channel {
     if (this.#dialling.has(node) || this.#signal.aborted) return;
     this.#dialling.add(node);
     const done = () => void this.#dialling.delete(node);
-    outsideCalls(() => this.#peers.connect(node, { signal: this.#signal })).then(done, done);
+    withoutCallContext(() => this.#peers.connect(node, { signal: this.#signal })).then(done, done);
   }
 
   /** Sends a message. Without a link it is dropped, and the node is dialled. */

@@ -14,8 +14,8 @@ import type { HostedLog, ShardPrimary, ShardState } from "../../core/contracts/r
 import type { Store } from "../../core/contracts/store.ts";
 import { codeOf, MycnetError, partsOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { Condition } from "../../core/kit/within.ts";
 import { isOutdated } from "../shared/cluster_format.ts";
 import { currentRelease } from "../shared/release.ts";
@@ -65,7 +65,7 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly placers: readonly ShardPlacer[];
   moveByMs: number | undefined;
   readonly #dependencies: LogHostDependencies;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
   readonly #planned = new Condition();
   readonly #holdDown = new HoldDown();
@@ -92,7 +92,7 @@ export class LogHost implements HostedLog, PlacementContext {
     this.definition = definition;
     this.records = records;
     this.signal = this.#stopped.signal;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#createdMs = host.now();
     const { name, shards } = definition;
     const planLater = (shard?: Shard) => this.planLater(shard);
@@ -354,7 +354,7 @@ export class LogHost implements HostedLog, PlacementContext {
   #schedulePlan(): void {
     if (this.#isPlanDue) return;
     this.#isPlanDue = true;
-    outsideCalls(() => this.host.barrier().then(() => this.#plan(false)));
+    withoutCallContext(() => this.host.barrier().then(() => this.#plan(false)));
   }
 
   /** Steps all shards at a tick, and otherwise only those for which something has changed. */

@@ -14,11 +14,11 @@ import {
 import type { Store } from "../../core/contracts/store.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import { oneOf, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
-import { regularly } from "../../core/kit/time.ts";
+import { repeatEvery } from "../../core/kit/time.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { HostMonitor, type OwnState } from "./host_monitor.ts";
@@ -60,7 +60,7 @@ export interface LogsDependencies {
 /** The `replication-log` plugin's capability. It has no timer or watch until it is used. */
 export class Logs implements ReplicationLog, AsyncDisposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly hosted: Map<string, LogHost> = new Map();
@@ -122,7 +122,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
       });
     }
-    const log = outsideCalls(() =>
+    const log = withoutCallContext(() =>
       new LogHost({
         host,
         self: { node: self.id, datacenter: self.datacenter, rack: self.rack },
@@ -138,7 +138,9 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     );
     this.hosted.set(name, log);
     if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
-    this.#ticks ??= outsideCalls(() => regularly(host, () => this.#tickMs, () => this.#tick()));
+    this.#ticks ??= withoutCallContext(() =>
+      repeatEvery(host, () => this.#tickMs, () => this.#tick())
+    );
     return {
       primary: log.primary,
       notReady: () => log.notReady(),
@@ -154,7 +156,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     }
     const records = new LogRecords(this.#dependencies.host, this.#dependencies.coordination, name);
     this.#records.set(name, records);
-    outsideCalls(() => {
+    withoutCallContext(() => {
       records.watch(this.#stopped.signal);
       this.#reachability.follow(records);
     });

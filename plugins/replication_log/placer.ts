@@ -20,7 +20,7 @@ import {
   wantedHosts,
 } from "@mycnet/protocols/replication";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost } from "../../core/kernel/host.ts";
+import { raceTimeout } from "../../core/kernel/host.ts";
 import { MoveWait } from "./move_wait.ts";
 import type { PlacementContext } from "./placement_context.ts";
 import { keepsPreference, newerHost, withPreference } from "./preference.ts";
@@ -166,7 +166,7 @@ export class ShardPlacer {
       await state.quiesce?.();
       await primary.committed();
     })();
-    await atMost(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
+    await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
   #isAnswering(view: PlacementView, record: ShardRecord): boolean {

@@ -14,8 +14,8 @@ import type { ShardState } from "../../core/contracts/replication_log.ts";
 import type { Store } from "../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { Condition } from "../../core/kit/within.ts";
 import type { Channel } from "./channel.ts";
 import { LogDisk } from "./disk.ts";
@@ -48,7 +48,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly #dependencies: ReplicatorDependencies;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
   readonly #writes = new Condition();
   /** The number of writes in flight, by shard. */
@@ -72,7 +72,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     this.self = dependencies.self;
     this.name = dependencies.name;
     this.isDurable = dependencies.store !== undefined;
-    this.#log = new RareLog(dependencies.host);
+    this.#log = new RateLimitedLogger(dependencies.host);
     this.shards = Array.from(
       { length: dependencies.shards },
       (_, number) => new Shard(this, number),
@@ -239,7 +239,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   #scheduleFlush(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    outsideCalls(() => this.host.barrier().then(this.#flush));
+    withoutCallContext(() => this.host.barrier().then(this.#flush));
   }
 
   readonly #queue = (node: string, message: ShardMessage): void => {

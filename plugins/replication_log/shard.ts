@@ -11,7 +11,7 @@ import { tookOver } from "../../core/contracts/failover.ts";
 import type { ShardPrimary, ShardState } from "../../core/contracts/replication_log.ts";
 import type { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { Turns } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/turns.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
 import { Term } from "./term.ts";
 
@@ -66,7 +66,7 @@ export class Shard {
   readonly snapshotBytes: WeakMap<FollowerProgress, number> = new WeakMap();
   readonly #owner: ShardOwner;
   /** Runs `checkpoint`, `clear` and `load` one at a time. */
-  readonly #turns = new Turns(64, "operations are waiting for the state of a shard");
+  readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");
   #state: ShardState | undefined;
   #applied = 0;
   #checkpointed = 0;

@@ -7,8 +7,8 @@
 import type { ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
 import { logLimits } from "../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, errorFields } from "../../core/kernel/host.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { errorFields, raceTimeout } from "../../core/kernel/host.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { orAborted } from "../../core/kit/within.ts";
 import { randomId, type Shard, type ShardOwner } from "./shard.ts";
 
@@ -30,7 +30,7 @@ interface Outgoing {
 /** Sends and receives the snapshots of one log. */
 export class Snapshots {
   readonly #owner: ShardOwner;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   /** By the id of the new copy. */
   readonly #outgoing = new Map<number, Outgoing>();
   /** The shards that wait for a transfer to end. */
@@ -40,7 +40,7 @@ export class Snapshots {
 
   constructor(owner: ShardOwner) {
     this.#owner = owner;
-    this.#log = new RareLog(owner.host);
+    this.#log = new RateLimitedLogger(owner.host);
   }
 
   /** Starts the transfers that a primary's followers need, as far as the limit allows. */
@@ -158,7 +158,7 @@ export class Snapshots {
       shard.snapshotBytes.set(follower, sentBytes += chunk.length);
       const loaded = new Promise<void>((resolve) => it.loaded = resolve);
       this.#owner.send(it.node, { ...header, step: it.step, sequence, sequenceEpoch, chunk });
-      await atMost(host, stepMs, orAborted(loaded, signal), () => {
+      await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
         throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
       });
       it.step++;

@@ -15,10 +15,10 @@ import { codeOf, type ErrorCode } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { CallError, codeOfReset, type Failure } from "../../core/kit/failure.ts";
 import type { LruCache } from "../shared/lru_cache.ts";
-import { backoffMs, type Deadlines, type TurnClock } from "../../core/kit/time.ts";
+import { backoffMs, type CachedClock, type Deadlines } from "../../core/kit/time.ts";
 import type { Tracing } from "../shared/tracing.ts";
 import type { TakeOver } from "../../core/node/program.ts";
-import type { Ambient } from "../../core/kit/call_context.ts";
+import type { ParentCall } from "../../core/kit/call_context.ts";
 import type { SessionAddress } from "../../core/kit/session_call.ts";
 import type { RelatedCalls } from "./failover.ts";
 import type { RoutingTarget } from "./ranking.ts";
@@ -68,7 +68,7 @@ export class ParkingLot {
 /** The dependencies of outgoing calls. */
 export interface CallDependencies {
   readonly host: Host;
-  readonly clock: TurnClock;
+  readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly routing: Routing;
   readonly router: RuleRouter;
@@ -145,7 +145,7 @@ export interface CallPlan {
   /** The balancer's input, if it differs from the target's default. */
   readonly selection: Selection | undefined;
   /** The parent call, if this call is made while serving one. */
-  readonly ambient: Ambient | undefined;
+  readonly ambient: ParentCall | undefined;
   /** How long an unavailable node is retried before the call fails over to another. */
   readonly waitMs: number;
   /**

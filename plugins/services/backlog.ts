@@ -15,9 +15,9 @@ import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 import { yieldToEventLoop } from "../shared/input_budget.ts";
-import { ownOf } from "../../core/kit/slab.ts";
-import type { Deadlines, TurnClock } from "../../core/kit/time.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { ownedBytes } from "../../core/kit/slab.ts";
+import type { CachedClock, Deadlines } from "../../core/kit/time.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import type { ServedCall } from "./served_call.ts";
 
 /** No further handler starts once the handlers of one turn have run for this long. */
@@ -47,7 +47,7 @@ interface WaitingCall extends Disposable {
 interface BacklogDependencies {
   readonly host: Host;
   /** Read in each turn that brings calls. */
-  readonly clock: TurnClock;
+  readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   /** Starts a call that has waited. */
   begin(call: ServedCall, body: Uint8Array): void;
@@ -128,7 +128,7 @@ export class Backlog implements Disposable {
     const patienceMs = this.#patienceMs(call);
     const waiting: WaitingCall = {
       call,
-      body: ownOf(body),
+      body: ownedBytes(body),
       untilMs: clock.now() + patienceMs,
       [Symbol.dispose]: () => {
         late.cancel();
@@ -138,7 +138,7 @@ export class Backlog implements Disposable {
     const place = this.#queue.add(waiting, call.caller.id, call.priority);
     const late = deadlines.add(patienceMs, () => this.#refuse(place));
     call.waiting = waiting;
-    if (!this.#working) void outsideCalls(() => this.#work());
+    if (!this.#working) void withoutCallContext(() => this.#work());
   }
 
   /**

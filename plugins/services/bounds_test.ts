@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { decodeFailure } from "../../core/kit/failure.ts";
 import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
-import { Deadlines, TurnClock } from "../../core/kit/time.ts";
+import { CachedClock, Deadlines } from "../../core/kit/time.ts";
 import { Tracing } from "../shared/tracing.ts";
 import { cluster, FakeNetwork, server } from "./fakes.ts";
 import { MiddlewareChain } from "./middleware.ts";
@@ -59,7 +59,7 @@ Deno.test("ten thousand calls may wait for a server; one more fails at once, and
 
 Deno.test("the inputs of calls that were given up count until their handlers have finished", async () => {
   const host = new FakeHost();
-  const clock = new TurnClock(host);
+  const clock = new CachedClock(host);
   const [deadlines, chain, tracing] = [new Deadlines(host), new MiddlewareChain(), new Tracing()];
   const results = defaultResultLimits;
   const limits = () => ({ maxConcurrentCalls: 1000, maxDepth: 1, results, rates: new Map() });

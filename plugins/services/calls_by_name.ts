@@ -9,7 +9,7 @@ import { type Deadlines, defaultTimeoutMs } from "../../core/kit/time.ts";
 import type { CallArguments, MethodTarget } from "./attempts.ts";
 import { makingCalls } from "../../core/kit/call_context.ts";
 import type { Directory } from "./directory.ts";
-import { Passage, sourceOnDemand } from "../../core/kit/item_source.ts";
+import { CancellableIterator, sourceOnDemand } from "../../core/kit/item_source.ts";
 import type { Routing } from "./routing.ts";
 import { keyProblem } from "../../core/kit/session_call.ts";
 import { namedSessionTarget } from "./session_target.ts";
@@ -83,7 +83,7 @@ export class CallsByName {
     options: StreamOptions = {},
   ): AsyncIterableIterator<unknown> {
     const { accepted, subscribed, ...others } = options;
-    return new Passage(sourceOnDemand(async () => {
+    return new CancellableIterator(sourceOnDemand(async () => {
       const { target, args } = await this.#prepare(service, method, input, others, true);
       return this.#deps.caller.stream(target, this.#defaults, { ...args, accepted, subscribed });
     }));

@@ -14,12 +14,12 @@ import { type HealthLimits, HealthTracker } from "@mycnet/protocols/health";
 import { textOf } from "@mycnet/protocols/text";
 import type { ServeOptions } from "../../core/contracts/services.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
-import { abortFor, eventual } from "../../core/kernel/callback.ts";
+import { abortSafely, asPromise } from "../../core/kernel/callback.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { regularly } from "../../core/kit/time.ts";
+import { repeatEvery } from "../../core/kit/time.ts";
 import { maxReason } from "../shared/service_record.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 
 /** The settings of service health checks. */
 export interface CheckSettings {
@@ -57,11 +57,11 @@ export class ServiceCheck implements Disposable {
       return { maxLatencyMs: timeoutMs, maxLoss: 0.01, failureThreshold };
     };
     this.#tracker = new HealthTracker(limits);
-    this.#beat = outsideCalls(() =>
-      regularly(host, () => settings().intervalMs, () => void this.#ask())
+    this.#beat = withoutCallContext(() =>
+      repeatEvery(host, () => settings().intervalMs, () => void this.#ask())
     );
     // Not inside `serve`: the check may use variables that the program sets right after it.
-    outsideCalls(() => queueMicrotask(() => void this.#ask()));
+    withoutCallContext(() => queueMicrotask(() => void this.#ask()));
   }
 
   [Symbol.dispose](): void {
@@ -86,7 +86,7 @@ export class ServiceCheck implements Disposable {
       this.#failed(message);
     });
     try {
-      await eventual(check({ signal: running.signal }));
+      await asPromise(check({ signal: running.signal }));
       if (!running.signal.aborted) this.#passed(host.now() - beganMs);
     } catch (error) {
       if (!running.signal.aborted) this.#failed(textOf(error));
@@ -97,7 +97,7 @@ export class ServiceCheck implements Disposable {
 
   #abort(reason: MycnetError): void {
     if (this.#running === undefined) return;
-    abortFor(
+    abortSafely(
       this.#running,
       reason,
       (error) =>

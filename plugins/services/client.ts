@@ -34,12 +34,12 @@ import * as optionRules from "../../core/node/option_rules.ts";
 import type { ProgramClientOptions, TakeOver } from "../../core/node/program.ts";
 import { checkRelation } from "../shared/relation.ts";
 import { type CallArguments, type CallPlan, type MethodTarget, takenOver } from "./attempts.ts";
-import { type Ambient, ambientCall, makingCalls } from "../../core/kit/call_context.ts";
+import { currentCall, makingCalls, type ParentCall } from "../../core/kit/call_context.ts";
 import { kindOf } from "../../core/kit/define_service.ts";
 import { type Failover, failoverOf } from "./failover.ts";
 import { hedgedCall } from "./hedged_call.ts";
 import { ItemQueue } from "./items.ts";
-import { Passage, sourceOnDemand } from "../../core/kit/item_source.ts";
+import { CancellableIterator, sourceOnDemand } from "../../core/kit/item_source.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { StreamCall } from "./stream_call.ts";
 import { UnaryCall } from "./unary_call.ts";
@@ -256,7 +256,7 @@ export class Caller {
   ): Promise<unknown> {
     const { chain, host } = this.#deps;
     const sinceMs = host.now();
-    const ambient = ambientCall();
+    const ambient = currentCall();
     const call = this.#middlewareCall(target, defaults, args, ambient);
     // Handle the takeover here, so that the middleware also runs again after a reload.
     const { takeOver, ...others } = defaults;
@@ -284,7 +284,7 @@ export class Caller {
     defaults: ClientDefaults,
     args: CallArguments,
   ): AsyncIterableIterator<unknown> {
-    const ambient = ambientCall();
+    const ambient = currentCall();
     const call = this.#middlewareCall(target, defaults, args, ambient);
     const last = () => {
       const plan = this.#planOf(target, defaults, args, ambient, call.metadata);
@@ -296,14 +296,14 @@ export class Caller {
       source.next().catch((error) => {
         throw asCallError(error, target);
       });
-    return new Passage({ next, close: source.close });
+    return new CancellableIterator({ next, close: source.close });
   }
 
   #middlewareCall(
     target: MethodTarget,
     defaults: ClientDefaults,
     { input, options = noOptions, session }: CallArguments,
-    ambient: Ambient | undefined,
+    ambient: ParentCall | undefined,
   ): MiddlewareCall {
     const { service, method, kind } = target;
     return {
@@ -327,7 +327,7 @@ export class Caller {
    * target's cached plan.
    */
   #plan(target: MethodTarget, defaults: ClientDefaults, args: CallArguments): CallPlan {
-    const ambient = ambientCall();
+    const ambient = currentCall();
     if (args.options !== undefined || ambient !== undefined || target.uploads) {
       return this.#planOf(target, defaults, args, ambient);
     }
@@ -340,7 +340,7 @@ export class Caller {
     target: MethodTarget,
     defaults: ClientDefaults,
     { items, options = noOptions }: CallArguments,
-    ambient: Ambient | undefined,
+    ambient: ParentCall | undefined,
     metadata?: Readonly<Record<string, string>>,
   ): CallPlan {
     const { timeout, attempts, node, idempotencyKey, affinity, fencingEpoch } = options;

@@ -2,14 +2,14 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { CallContext, MiddlewareCall } from "../../core/contracts/services.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
-import type { Ambient } from "../../core/kit/call_context.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
+import type { ParentCall } from "../../core/kit/call_context.ts";
 import type { SessionCall, SessionCallContext } from "../../core/kit/session_call.ts";
 import { ParsedUpload } from "./items.ts";
 import type { ServedMethod } from "./served_method.ts";
 
 /** The fields of a served call that its contexts expose. */
-interface ContextSource extends Ambient, Omit<CallContext, "service" | "method"> {
+interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {
   readonly method: ServedMethod;
   readonly metadata: CallContext["metadata"];
   readonly priority: Priority;
@@ -26,7 +26,7 @@ export function contextOf(call: ContextSource): CallContext {
 
 class Context implements CallContext {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #call: ContextSource;
@@ -84,7 +84,7 @@ class UploadingContext extends Context {
 class SessionContext extends Context implements SessionCallContext {
   readonly sessionCall: SessionCall;
   readonly sentInput: Uint8Array | undefined;
-  readonly ambient: Ambient;
+  readonly ambient: ParentCall;
 
   constructor(call: ContextSource) {
     super(call);

@@ -3,7 +3,7 @@ import type { Exchange } from "../../core/contracts/peers.ts";
 import type { AnySchema } from "../../core/contracts/services.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import type { SchemaResult } from "../../core/kernel/schema.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import { type Result, type Source, sourceOf } from "../../core/kit/item_source.ts";
 import { parseValue } from "../../core/kit/parsing.ts";
 import { inputError } from "../../core/kit/define_service.ts";
@@ -40,7 +40,7 @@ interface Waiter<T> {
  */
 export class ItemQueue<T> implements AsyncIterableIterator<T> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #owner: ItemQueueOwner;
@@ -153,7 +153,7 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
  */
 export class ParsedUpload implements AsyncIterableIterator<unknown> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #items: ItemQueue<unknown>;

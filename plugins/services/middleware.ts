@@ -14,7 +14,7 @@
  * between it and the source is closed at once.
  */
 import type { Middleware, MiddlewareCall } from "../../core/contracts/services.ts";
-import { Passage, sourceFromHere } from "../../core/kit/item_source.ts";
+import { CancellableIterator, sourceFromHere } from "../../core/kit/item_source.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** The registered middleware, in order. */
@@ -41,10 +41,13 @@ export class MiddlewareChain {
     const all = this.#all;
     const streaming = call.kind === "stream" || call.kind === "duplex";
     /** The stream returned by the most recently completed step. */
-    let given: Passage<unknown> | undefined;
+    let given: CancellableIterator<unknown> | undefined;
     const pass = (answer: unknown) => {
       if (!streaming || answer === given) return answer;
-      return given = new Passage(sourceFromHere(answer as AsyncIterable<unknown>), given);
+      return given = new CancellableIterator(
+        sourceFromHere(answer as AsyncIterable<unknown>),
+        given,
+      );
     };
     const step = async (index: number): Promise<unknown> => {
       if (index === all.length) return pass(await last());

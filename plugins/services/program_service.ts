@@ -2,7 +2,7 @@
 import { coordination } from "../../core/contracts/coordination.ts";
 import { type ServiceDefinition, services, type Serving } from "../../core/contracts/services.ts";
 import type { PluginCatalog, ServingContext } from "../../core/node/catalog.ts";
-import { behindFences } from "../../core/kit/fenced_handler.ts";
+import { withFencing } from "../../core/kit/fenced_handler.ts";
 import { withReadiness } from "./when_ready.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./quorum_guard.ts";
 import type { Locks } from "../../core/contracts/locks.ts";
@@ -52,7 +52,7 @@ function guardedHandlers(
     if (typeof handler !== "function") continue;
     const own: AnyHandler = handler.bind(handlers);
     const isStream = stream !== undefined;
-    guarded[name] = behindFences(fences, quorum?.guard(own, isStream) ?? own, isStream);
+    guarded[name] = withFencing(fences, quorum?.guard(own, isStream) ?? own, isStream);
   }
   return guarded;
 }

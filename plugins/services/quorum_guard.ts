@@ -1,7 +1,7 @@
 /** `requires: "quorum"`: admits calls only while this node holds a lease from the majority. */
 import type { Coordination } from "../../core/contracts/coordination.ts";
 import type { CallContext } from "../../core/contracts/services.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { CallError } from "../../core/kit/failure.ts";
 import { orAborted } from "../../core/kit/within.ts";
 import { KeptLease } from "../shared/coordination/kept_lease.ts";
@@ -63,6 +63,6 @@ export class QuorumGuard implements AsyncDisposable {
   /** Uses at most half of the call's time, so that the caller gets `no_quorum` and no timeout. */
   async #wait({ deadline, signal }: CallContext): Promise<void> {
     const limitMs = Math.max(0, Math.min(this.#waitsUntilMs - this.#host.now(), deadline() / 2));
-    await atMost(this.#host, limitMs, orAborted(this.#firstLease.promise, signal), () => {});
+    await raceTimeout(this.#host, limitMs, orAborted(this.#firstLease.promise, signal), () => {});
   }
 }

@@ -31,15 +31,15 @@ import type { NodeDescription } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import type { PeerLink, Peers } from "../../core/contracts/peers.ts";
 import type { Balancer, RouteExplanation, Selection } from "../../core/contracts/services.ts";
-import { eventual } from "../../core/kernel/callback.ts";
+import { asPromise } from "../../core/kernel/callback.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { adaptiveExponents } from "../shared/balancing.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
-import { Shares } from "../../core/kit/shares.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { FairShareQuota } from "../../core/kit/shares.ts";
 import { backoffMs } from "../../core/kit/time.ts";
 import { worse } from "../../core/node/control.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import type { Offer, Offers } from "./offers.ts";
 import {
   assumeLatencies,
@@ -111,7 +111,7 @@ const avoidance = { initial: 250, cap: 30_000, least: 0.5 };
 export class Routing {
   readonly counts: RoutingCounts = { routed: 0, near: 0, stranded: 0, rebalanced: 0, hotSpots: 0 };
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #peers: Peers;
   readonly #view: Offers;
   readonly #left: (id: string) => boolean;
@@ -121,7 +121,7 @@ export class Routing {
   readonly #services = new Map<string, ServiceNodes>();
   /** The callbacks of calls that wait for a server, each with its service. */
   readonly #waiting = new Map<() => void, string>();
-  readonly #waits = new Shares(2 * maxWaiting);
+  readonly #waits = new FairShareQuota(2 * maxWaiting);
   #linkRevision = 0;
   #dials = 0;
 
@@ -137,7 +137,7 @@ export class Routing {
     },
   ) {
     this.#host = deps.host;
-    this.#log = new RareLog(deps.host);
+    this.#log = new RateLimitedLogger(deps.host);
     this.#peers = deps.peers;
     this.#view = deps.view;
     this.#self = deps.self;
@@ -276,7 +276,7 @@ export class Routing {
       const chosen = nodes[index];
       if (chosen !== undefined) return chosen;
       // An async balancer returns a promise, whose unhandled rejection would end the process.
-      eventual<unknown>(index)?.catch(() => {});
+      asPromise<unknown>(index)?.catch(() => {});
       this.#failed(
         balancer,
         new TypeError(`the balancer returned the invalid index ${index} for ${nodes.length} nodes`),
@@ -324,7 +324,7 @@ export class Routing {
     const link = this.#peers.link(node.id, use);
     if (link !== undefined && !link.full && !(streaming && link.crowded)) return node.link = link;
     if (!streaming || !lacking.crowded) return lacking.writable().then(() => lacking);
-    return outsideCalls(() => this.#peers.connect(node.id, { use })).then((another) => {
+    return withoutCallContext(() => this.#peers.connect(node.id, { use })).then((another) => {
       if (!another.crowded) return another;
       const message = "every link to the node has reached its stream limit";
       throw new MycnetError("overloaded", message);
@@ -356,7 +356,7 @@ export class Routing {
     this.#dials++;
     try {
       // The link outlives the call, and must not inherit its context.
-      const link = await outsideCalls(() => this.#peers.connect(node.id));
+      const link = await withoutCallContext(() => this.#peers.connect(node.id));
       node.failures = 0;
       node.avoidUntil = 0;
       return link;

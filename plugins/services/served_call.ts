@@ -17,7 +17,7 @@ import { inputBytes } from "../shared/keyed.ts";
 import type { IncomingExchange, IncomingHandlers, PeerLink } from "../../core/contracts/peers.ts";
 import type { AnySchema } from "../../core/contracts/services.ts";
 import type { Span } from "../../core/contracts/telemetry.ts";
-import { abortFor, eventual } from "../../core/kernel/callback.ts";
+import { abortSafely, asPromise } from "../../core/kernel/callback.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host, type LogFields } from "../../core/kernel/host.ts";
 import type { SchemaIssue, SchemaResult } from "../../core/kernel/schema.ts";
@@ -29,10 +29,10 @@ import {
   type ExchangeLoss,
   type Failure,
 } from "../../core/kit/failure.ts";
-import { parseValue, sentenceOf } from "../../core/kit/parsing.ts";
+import { formatIssues, parseValue } from "../../core/kit/parsing.ts";
 import { copyOf } from "../../core/kit/slab.ts";
-import type { Deadline, Deadlines, TurnClock } from "../../core/kit/time.ts";
-import { type Ambient, type NestedCall, serveWithin } from "../../core/kit/call_context.ts";
+import type { CachedClock, Deadline, Deadlines } from "../../core/kit/time.ts";
+import { type NestedCall, type ParentCall, serveWithin } from "../../core/kit/call_context.ts";
 import { inputError } from "../../core/kit/define_service.ts";
 import type { SessionCall } from "../../core/kit/session_call.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
@@ -76,7 +76,7 @@ export type ServerExchange =
 /** The part of the server that a served call uses. */
 export interface ServedCallOwner {
   readonly host: Host;
-  readonly clock: TurnClock;
+  readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
   /** The load reported in responses; undefined while the process is idle. */
@@ -86,7 +86,7 @@ export interface ServedCallOwner {
 }
 
 /** An incoming call, from decoding to response. Its exchange and its handler end independently. */
-export class ServedCall implements IncomingHandlers, Ambient, IntrusiveSetMember {
+export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMember {
   setIndex = -1;
   readonly method: ServedMethod;
   readonly caller: Principal;
@@ -375,7 +375,7 @@ export class ServedCall implements IncomingHandlers, Ambient, IntrusiveSetMember
     } catch (error) {
       return this.#threw(error);
     }
-    const later = eventual(result);
+    const later = asPromise(result);
     if (later !== undefined) {
       this.method.lasting = true;
       later.then((value) => this.#returned(value), (error) => this.#threw(error));
@@ -522,7 +522,7 @@ export class ServedCall implements IncomingHandlers, Ambient, IntrusiveSetMember
   #badOutput(part: string, issues: readonly SchemaIssue[], more?: LogFields): Failure {
     return this.#internal("Service handler returned a value that does not match its schema.", {
       part,
-      problems: sentenceOf(issues),
+      problems: formatIssues(issues),
       ...more,
     });
   }
@@ -557,7 +557,7 @@ export class ServedCall implements IncomingHandlers, Ambient, IntrusiveSetMember
     this.#uploaded?.fail(reason);
     if (this.#controller !== undefined) {
       const { log } = this.#owner.host;
-      abortFor(this.#controller, reason, (error) => {
+      abortSafely(this.#controller, reason, (error) => {
         log.error("Abort listener of a call threw.", errorFields(error));
       });
     }

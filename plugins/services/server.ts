@@ -26,10 +26,10 @@ import type { Host } from "../../core/kernel/host.ts";
 import { IntrusiveSet } from "../shared/intrusive_set.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
 import type { KeyedRequests, ResultLimits } from "../shared/keyed.ts";
-import { Shares } from "../../core/kit/shares.ts";
-import type { Deadlines, TurnClock } from "../../core/kit/time.ts";
+import { FairShareQuota } from "../../core/kit/shares.ts";
+import type { CachedClock, Deadlines } from "../../core/kit/time.ts";
 import type { Tracing } from "../shared/tracing.ts";
-import { ownOf } from "../../core/kit/slab.ts";
+import { ownedBytes } from "../../core/kit/slab.ts";
 import { mayBeLate } from "../shared/late_request.ts";
 import { Backlog } from "./backlog.ts";
 import { serveWithin } from "../../core/kit/call_context.ts";
@@ -108,7 +108,7 @@ interface Route extends ServedMethod {
 
 interface ServiceServerDependencies {
   readonly host: Host;
-  readonly clock: TurnClock;
+  readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
   /** Read at each call, so that it may be changed while the node runs. */
@@ -131,7 +131,7 @@ type IncomingCall = ServerExchange & {
 /** The server side of services: registers methods, and admits or rejects incoming calls. */
 export class ServiceServer implements ServedCallOwner, MessageHandler, Disposable {
   readonly host: Host;
-  readonly clock: TurnClock;
+  readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
   readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
@@ -146,9 +146,9 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   /** By `service/method`. */
   readonly #routes = new Map<string, Route>();
   /** Running handlers, by calling node. */
-  readonly #places: Shares;
+  readonly #places: FairShareQuota;
   /** Bytes of their inputs. */
-  readonly #inputs = new Shares(2 * maxInputBytes);
+  readonly #inputs = new FairShareQuota(2 * maxInputBytes);
   /** The callbacks of drains that wait for calls to finish. */
   readonly #draining = new Set<() => void>();
 
@@ -161,7 +161,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.deadlines = deadlines;
     this.chain = chain;
     this.#limits = limits;
-    this.#places = new Shares(() => 2 * limits().maxConcurrentCalls);
+    this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
     this.#keyed = keys;
     keys.limits = () => limits().results;
     this.#tracing = tracing;
@@ -365,7 +365,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     if (owner.leaving) call.leave();
     const { catchingUp } = exchange.link;
     if (catchingUp && mayBeLate(catchingUp, call.deadline())) {
-      this.#admitAfter(catchingUp.done, call, ownOf(body));
+      this.#admitAfter(catchingUp.done, call, ownedBytes(body));
     } else this.#admit(call, body);
     if (call.over) return undefined;
     return keyed === undefined ? call : keyed.handlers(call);

@@ -35,12 +35,12 @@ import type {
 import { type LatentExchange, sporeChanged, type Spores } from "../../core/contracts/spores.ts";
 import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import type { LiveList } from "../../core/kernel/plugin.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
 import { LruCache } from "../shared/lru_cache.ts";
-import { Deadlines, TurnClock } from "../../core/kit/time.ts";
+import { CachedClock, Deadlines } from "../../core/kit/time.ts";
 import { Tracing } from "../shared/tracing.ts";
 import { type CallCounts, ParkingLot, type PinnedNode } from "./attempts.ts";
 import { Caller, makeClient, type NamedOptions, noBalancer, type StreamOptions } from "./client.ts";
@@ -101,7 +101,7 @@ interface ServiceNodeDependencies {
  */
 export class ServiceNode implements Services, AsyncDisposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #deps: ServiceNodeDependencies;
@@ -136,7 +136,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     const { spores, latent, identity: { self } } = deps;
     const deadlines = this.#deadlines = new Deadlines(host);
     const chain = this.#chain;
-    const clock = new TurnClock(host, () => this.#server.turnOver());
+    const clock = new CachedClock(host, () => this.#server.turnOver());
     const memory = this.#memory = deps.memory ?? new ServiceMemory(() => host.now());
     const { keys, places, allowance } = memory;
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
@@ -482,7 +482,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#publish();
     const longestMs = Math.max(...limits);
     const heard = this.#deps.latent.heard(Math.min(longestMs, longestHearingMs));
-    await atMost<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
+    await raceTimeout<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
       await this.#server.drain(name, Math.max(0, limits[at] - tookMs));

@@ -2,7 +2,7 @@
 import type { SessionEvent } from "../../core/contracts/sessions.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import type { CallError } from "../../core/kit/failure.ts";
-import { Passage, sourceOf, sourceOnDemand } from "../../core/kit/item_source.ts";
+import { CancellableIterator, sourceOf, sourceOnDemand } from "../../core/kit/item_source.ts";
 import type { TakeOver } from "../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "./attempts.ts";
 import { ItemQueue } from "./items.ts";
@@ -154,5 +154,5 @@ export function resumeAfterReload(
       return await source.next();
     }
   };
-  return new Passage({ next, close: () => source.close() });
+  return new CancellableIterator({ next, close: () => source.close() });
 }

@@ -12,7 +12,7 @@ import type { PeerLink, Peers } from "../../core/contracts/peers.ts";
 import type { LogRoutes, ReplicationLog } from "../../core/contracts/replication_log.ts";
 import { sessionLimits } from "../../core/contracts/sessions.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { IntrusiveSet, type IntrusiveSetMember } from "../shared/intrusive_set.ts";
 import type { Offer, Offers } from "./offers.ts";
 
@@ -69,7 +69,7 @@ export class SessionType {
   /** Takes the routes from this log from now on. */
   follow(log: ReplicationLog | undefined): void {
     this.#watch?.[Symbol.dispose]();
-    outsideCalls(() => {
+    withoutCallContext(() => {
       this.routes = log?.routes(this.name);
       this.#watch = this.routes?.onChange(() => this.review());
     });
@@ -229,7 +229,7 @@ export class SessionRouter implements Disposable {
     if (host.now() < dial.retryAtMs) return dial.problem;
     this.#dials.set(owner, dial);
     dial.retryAtMs = Infinity;
-    outsideCalls(async () => {
+    withoutCallContext(async () => {
       try {
         await peers.connect(owner, { use });
       } catch (error) {

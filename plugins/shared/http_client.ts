@@ -12,7 +12,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { jsonOr } from "../../core/kit/parsing.ts";
 import { clientWithSystemRoots } from "./system_roots.ts";
-import { within } from "../../core/kit/within.ts";
+import { withTimeout } from "../../core/kit/within.ts";
 import { certificatesIn, keyPairIn, type PemFile } from "./certificates/pem.ts";
 import { type DecodeOptions, readEnv, readText } from "../../core/kit/text_input.ts";
 import { statedReason } from "../../core/kit/error_reason.ts";
@@ -210,7 +210,7 @@ export class HttpClient implements Disposable {
    */
   async ask(question: JsonRequest): Promise<JsonResponse> {
     const { url, timeoutMs: ms, signal } = question;
-    return await within(
+    return await withTimeout(
       { host: this.#host, ms, what: new URL(url).origin, signal },
       async (signal) => await answerOf(await this.#fetch(question, signal)),
     );
@@ -229,7 +229,7 @@ export class HttpClient implements Disposable {
     const end = new AbortController();
     const ended = AbortSignal.any([signal, end.signal]);
     try {
-      const response = await within(
+      const response = await withTimeout(
         { host: this.#host, ms, what: new URL(url).origin, signal: ended },
         async (late) => {
           // The timeout applies only until the response starts, not to its body.

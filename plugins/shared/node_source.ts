@@ -21,8 +21,8 @@ import type { HealthReport } from "../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { backOff } from "../../core/kit/time.ts";
 import { Condition } from "../../core/kit/within.ts";
 
@@ -74,11 +74,11 @@ interface Trouble {
  */
 export class NodeSource implements Discovery, AsyncDisposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
   readonly id: string;
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #registry: Registry;
   readonly #stop = new AbortController();
   readonly #following: Promise<void>;
@@ -95,7 +95,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
   constructor(id: string, host: Host, registry: Registry) {
     this.id = id;
     this.#host = host;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#registry = registry;
     this.#lastResponseMs = host.wallTime();
     this.#following = this.#runWithRetries(

@@ -35,11 +35,11 @@ import { healthSources } from "../../core/contracts/telemetry.ts";
 import { transport } from "../../core/contracts/transport.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
-import { regularly } from "../../core/kit/time.ts";
-import { orAborted, within } from "../../core/kit/within.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
+import { repeatEvery } from "../../core/kit/time.ts";
+import { orAborted, withTimeout } from "../../core/kit/within.ts";
 import { isEnrolled } from "../shared/certificates/enrolled.ts";
 import { BootGate } from "../shared/readiness.ts";
 import { ownNames } from "../shared/removed_nodes.ts";
@@ -148,7 +148,7 @@ interface LinkExchangeDependencies {
 /** Connects the spore gossip state machine to links and timers. */
 export class LinkExchange implements LatentExchange, Disposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly id: string;
@@ -212,7 +212,7 @@ export class LinkExchange implements LatentExchange, Disposable {
       spores.table.heard(link.peer.id, 0, spores.now);
       this.#forget(link);
     }));
-    this.#stop.use(regularly(host, () => config().interval, () => gossip.handleBeat(spores.now)));
+    this.#stop.use(repeatEvery(host, () => config().interval, () => gossip.handleBeat(spores.now)));
     for (const link of peers.links()) gossip.exchange(link);
   }
 
@@ -229,7 +229,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     gossip.exchange(link);
     const partner = link.peer.id;
     const limit = { host, ms: sessionMs, what: partner, signal };
-    const outcome = await within(limit, (late) => orAborted(session.promise, late));
+    const outcome = await withTimeout(limit, (late) => orAborted(session.promise, late));
     if (outcome === undefined) {
       throw new MycnetError("link_lost", `the link to ${partner} was lost`);
     }
@@ -251,7 +251,7 @@ export class LinkExchange implements LatentExchange, Disposable {
         this.#gossip.mark(link, this.#lastMark);
       })
     );
-    await atMost(host, limitMs, Promise.all(all), () => []);
+    await raceTimeout(host, limitMs, Promise.all(all), () => []);
     links.forEach((_, at) => this.#marks.delete(first + at));
   }
 

@@ -27,7 +27,7 @@ import {
 import { duration } from "../../core/kernel/config.ts";
 import { errorFields } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { Turns } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/turns.ts";
 import { hasher } from "./kinds.ts";
 import { contest, nodeDrafts, ownHistory, standAsWriter } from "./registry.ts";
 import { adoptionMs } from "./spores.ts";
@@ -86,7 +86,7 @@ export default plugin;
 class PrimaryMirror {
   readonly #spores: Spores;
   readonly #engine: Coordination;
-  readonly #turns = new Turns(16, "exchanges with the coordination store are already queued");
+  readonly #turns = new SerialQueue(16, "exchanges with the coordination store are already queued");
   /** The last revision applied, so that a slow response cannot undo a later change. */
   #revision = 0;
 

@@ -10,10 +10,10 @@ import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, type SporeTable, sporeTiers } from "@mycnet/protocols/spore";
 import type { Coordination } from "../../core/contracts/coordination.ts";
 import type { SporeDraft } from "../../core/contracts/spores.ts";
-import { standForElection } from "../shared/coordination/elections.ts";
+import { joinElection } from "../shared/coordination/elections.ts";
 import type { Candidacy, Leadership } from "../../core/contracts/locks.ts";
 import type { LockSetup } from "../shared/coordination/locks.ts";
-import { atMost } from "../../core/kernel/host.ts";
+import { raceTimeout } from "../../core/kernel/host.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 
 /** A history of the cluster. */
@@ -31,13 +31,13 @@ export function standAsWriter(
   id: string,
   write: (leadership: Leadership) => Promise<void>,
 ): Candidacy {
-  const candidacy = standForElection(setup, `spores.${id}`, write);
+  const candidacy = joinElection(setup, `spores.${id}`, write);
   const withdraw = async () => await candidacy[Symbol.asyncDispose]();
   return {
     get elected() {
       return candidacy.elected;
     },
-    [Symbol.asyncDispose]: () => atMost(setup.host, farewellMs, withdraw(), () => {}),
+    [Symbol.asyncDispose]: () => raceTimeout(setup.host, farewellMs, withdraw(), () => {}),
   };
 }
 

@@ -31,8 +31,8 @@ import { duration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, maybe, type Plugin } from "../../core/kernel/plugin.ts";
-import { Turns } from "../../core/kernel/turns.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
+import { SerialQueue } from "../../core/kernel/turns.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
 import { HttpClient, httpPermissions, readSecret, tlsFields } from "../shared/http_client.ts";
 import { isKeyMissing, RecordCipher } from "../shared/record_cipher.ts";
 import { backOff } from "../../core/kit/time.ts";
@@ -144,13 +144,13 @@ interface SeedExchangeDependencies {
 
 class SeedExchange implements SporeExchange {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly id: string;
   readonly tier = "seed";
   readonly #dependencies: SeedExchangeDependencies;
-  readonly #turns = new Turns(16, "exchanges with the seed file are already queued");
+  readonly #turns = new SerialQueue(16, "exchanges with the seed file are already queued");
   readonly #attempted = new Condition();
   /** Not aborted while this node is the writer. */
   #leadership = AbortSignal.abort();

@@ -45,8 +45,8 @@ import {
 } from "../../core/contracts/spores.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { freeMethods } from "../../core/kit/free_methods.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { bindMethods } from "../../core/kit/free_methods.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import { compareWithSigner, ownNames } from "../shared/removed_nodes.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs } from "../shared/coordination/latent_tables.ts";
@@ -73,7 +73,7 @@ interface SporesDependencies {
 /** Holds this node's table of spores, and signs the spores that it writes. */
 export class NodeSpores implements Spores, Disposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly table: SporeTable;
@@ -110,7 +110,7 @@ export class NodeSpores implements Spores, Disposable {
       },
       contested: (spore) => this.#contested(spore),
     });
-    const log = new RareLog(host);
+    const log = new RateLimitedLogger(host);
     this.#stop.use(host.on(sporeRefused, ({ isFault, ...fields }) => {
       // Other nodes briefly keep a removed node's spores, which is harmless.
       const isTrouble = isFault || fields.check === "room" || fields.check === "temporal";

@@ -25,7 +25,7 @@ import {
 } from "../../core/contracts/store.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { Turns } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/turns.ts";
 import { MemoryStore } from "../shared/memory_store.ts";
 import { textOf } from "@mycnet/protocols/text";
 
@@ -101,7 +101,7 @@ class OpenFile implements ReservedFile {
   readonly #file: Deno.FsFile;
   readonly #writing: WriteGuard;
   readonly #closed: () => void;
-  readonly #turns = new Turns(64, "writes are already queued for the disk");
+  readonly #turns = new SerialQueue(64, "writes are already queued for the disk");
   /** The file's current seek position. */
   #at = 0;
   /** The error with which further writes reject. */
@@ -160,7 +160,7 @@ class FileStore implements Store, AsyncDisposable {
   #lock: Disposable | undefined;
   /** The error of the last write, if it failed. */
   #problem: MycnetError | undefined;
-  readonly #turns = new Turns(4096, "operations are already queued for the disk");
+  readonly #turns = new SerialQueue(4096, "operations are already queued for the disk");
   readonly #reserved = new Map<string, OpenFile>();
   #closed = false;
 

@@ -8,7 +8,7 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { type Ambient, backgroundCall, runIn } from "../../core/kit/call_context.ts";
+import { backgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
 import { orAborted } from "../../core/kit/within.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
@@ -60,7 +60,7 @@ export class Attempt implements RemoteBranchContext {
   #keySession: string | undefined;
   #keyBranch: string | undefined;
   #session: TransactionContext["session"] | undefined;
-  #outer: Ambient | undefined;
+  #outer: ParentCall | undefined;
   #hasBodyEnded = false;
 
   constructor(setup: AttemptSetup, id: string, attempt: number, deadline: () => number) {
@@ -129,7 +129,7 @@ export class Attempt implements RemoteBranchContext {
   }
 
   /** Returns the context for the calls to the idempotency key's session, outside the body. */
-  keyContext(session: string, outer: Ambient | undefined): RemoteBranchContext {
+  keyContext(session: string, outer: ParentCall | undefined): RemoteBranchContext {
     const { id, attempt, deadline, signal, retry } = this;
     this.#keySession = session;
     return {
@@ -149,7 +149,7 @@ export class Attempt implements RemoteBranchContext {
   /** Runs the body. Its calls inherit from `outer`, and fail on a key that the attempt holds. */
   async runBody<T>(
     body: (tx: TransactionContext) => T,
-    outer: Ambient | undefined,
+    outer: ParentCall | undefined,
   ): Promise<Awaited<T>> {
     this.#outer = outer;
     const chain = () => this.chain();

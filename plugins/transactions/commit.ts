@@ -2,7 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { branchXid, formatGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, errorFields, type Host } from "../../core/kernel/host.ts";
+import { errorFields, type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { backOff } from "../../core/kit/time.ts";
 import type { Attempt, Branch } from "./attempt.ts";
 import { abortedRecord, isWorkLost, receiptsOf } from "./failover.ts";
@@ -131,7 +131,7 @@ export class TwoPhaseCommit {
         }
       }
     };
-    await atMost<unknown>(host, limitMs, Promise.all([...branches].map(commitOne)), () => {});
+    await raceTimeout<unknown>(host, limitMs, Promise.all([...branches].map(commitOne)), () => {});
     this.#releaseAll();
     if (unfinished.size === 0) return this.#deleteRecord();
     if (branches.values().some((it) => it.isRevertible)) await this.#recordProgress(unfinished);
@@ -161,7 +161,7 @@ export class TwoPhaseCommit {
     const unconfirmed = new Set(branches.keys());
     const isRecorded = this.#open !== undefined && abortedRecord(this.#open.record) !== undefined;
     if (!isRecorded) this.#deleteRecord();
-    const briefly = (work: Promise<unknown>) => atMost(host, abortMs, work, () => {});
+    const briefly = (work: Promise<unknown>) => raceTimeout(host, abortMs, work, () => {});
     const aborts = [...branches].map(async ([name, branch]) => {
       const abort = async () => {
         if (!await branch.abort(this.#xid(name))) heldLocks = false;

@@ -9,8 +9,8 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost } from "../../core/kernel/host.ts";
-import { type Ambient, ambientCall, outsideCalls } from "../../core/kit/call_context.ts";
+import { raceTimeout } from "../../core/kernel/host.ts";
+import { currentCall, type ParentCall, withoutCallContext } from "../../core/kit/call_context.ts";
 import { option, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
 import { keyProblem } from "../../core/kit/session_call.ts";
 import { backOff, Deadlines } from "../../core/kit/time.ts";
@@ -43,7 +43,7 @@ type Body<T> = (tx: TransactionContext) => T;
 
 /** The state of one transaction across its attempts. */
 interface Run {
-  readonly outer: Ambient | undefined;
+  readonly outer: ParentCall | undefined;
   readonly deadline: () => number;
   /** Aborts at the timeout, or by the caller's signal. */
   readonly ended: AbortController;
@@ -79,7 +79,7 @@ export class Coordinator implements AsyncDisposable {
   /** Runs a transaction. */
   async run<T>(body: Body<T>, options: TransactionOptions = {}): Promise<Awaited<T>> {
     const { host } = this.#setup;
-    const outer = ambientCall();
+    const outer = currentCall();
     const timeoutMs = Math.min(this.#admit(body, options), outer?.deadline() ?? Infinity);
     const untilMs = host.now() + timeoutMs;
     const deadline = () => Math.max(0, untilMs - host.now());
@@ -96,7 +96,7 @@ export class Coordinator implements AsyncDisposable {
     };
     outer?.adopt(nested);
     // The commit must not be cancelled with the call that started the transaction.
-    const result = outsideCalls(() => this.#retry(run, body, attempts));
+    const result = withoutCallContext(() => this.#retry(run, body, attempts));
     this.#runs.set(run, result);
     try {
       return await result;
@@ -114,7 +114,7 @@ export class Coordinator implements AsyncDisposable {
     const { host, records } = this.#setup;
     if (this.#idSuffix !== undefined) {
       const ended = Promise.allSettled(this.#runs.values()).then(() => records.flushed());
-      await atMost(host, stopMs, ended, () => {});
+      await raceTimeout(host, stopMs, ended, () => {});
     }
     this.#deadlines[Symbol.dispose]();
   }

@@ -8,7 +8,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { type Ambient, backgroundCall, runIn } from "../../core/kit/call_context.ts";
+import { backgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
 import { backOff } from "../../core/kit/time.ts";
 import type { Attempt, AttemptSetup } from "./attempt.ts";
 import { type CommitSetup, repeatRemedy } from "./commit.ts";
@@ -53,7 +53,11 @@ export class KeyedRun {
   }
 
   /** Runs `body` unless the key has a result. Returns the decoded result in both cases. */
-  async run<T>(attempt: Attempt, outer: Ambient | undefined, body: () => Promise<T>): Promise<T> {
+  async run<T>(
+    attempt: Attempt,
+    outer: ParentCall | undefined,
+    body: () => Promise<T>,
+  ): Promise<T> {
     const context = attempt.keyContext(`${keyTypeName}/${this.#key}`, outer);
     const client = keyClient(this.#setup.sessions(context), this.#key);
     const ambient = backgroundCall(outer);

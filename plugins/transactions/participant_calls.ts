@@ -1,7 +1,7 @@
 /** Recovery's calls to one participant, which may be slow or never respond. */
 import type { RecoverableParticipant } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { backoffMs } from "../../core/kit/time.ts";
 import { orAborted } from "../../core/kit/within.ts";
 
@@ -45,7 +45,7 @@ export class ParticipantCalls {
     if (this.#late.delete(key)) return await late as Awaited<T>;
     if (this.#host.now() < this.#pausedUntil) throw this.#timeout();
     const result = (async () => await call())();
-    return await atMost(this.#host, timeoutMs, orAborted(result, this.#signal), () => {
+    return await raceTimeout(this.#host, timeoutMs, orAborted(result, this.#signal), () => {
       const keep = () => this.#keep(key, result);
       result.then(keep, keep);
       this.#pause();

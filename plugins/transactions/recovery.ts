@@ -18,8 +18,8 @@ import { tookOver } from "../../core/contracts/failover.ts";
 import type { RecoverableParticipant } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Timer } from "../../core/kernel/host.ts";
-import { outsideCalls } from "../../core/kit/call_context.ts";
-import { RareLog } from "../../core/kit/rare_log.ts";
+import { withoutCallContext } from "../../core/kit/call_context.ts";
+import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
 import type { CommitSetup } from "./commit.ts";
 import { isWorkLost, revertibleOf } from "./failover.ts";
 import { ParticipantCalls } from "./participant_calls.ts";
@@ -80,7 +80,7 @@ export class Recovery implements Disposable {
   /** The error of each participant that could not finish an overdue transaction in the last sweep. */
   failures: Map<string, string> = new Map();
   readonly #setup: RecoverySetup;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #participants = new Map<string, ParticipantCalls>();
   readonly #down = new Set<string>();
   #sightings = new Map<string, Sighting>();
@@ -92,7 +92,7 @@ export class Recovery implements Disposable {
 
   constructor(setup: RecoverySetup) {
     this.#setup = setup;
-    this.#log = new RareLog(setup.host);
+    this.#log = new RateLimitedLogger(setup.host);
   }
 
   /** Checks whether this very participant is registered. */
@@ -152,7 +152,9 @@ export class Recovery implements Disposable {
       this.#isSweeping = false;
       this.#schedule();
     };
-    this.#timer = outsideCalls(() => host.after(this.#isUrgent ? 0 : sweepMs, () => void run()));
+    this.#timer = withoutCallContext(() =>
+      host.after(this.#isUrgent ? 0 : sweepMs, () => void run())
+    );
   }
 
   async #sweep(): Promise<void> {

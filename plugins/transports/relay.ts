@@ -30,8 +30,8 @@ import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseRelayed, relayAddress } from "../../core/kit/address.ts";
 import { attempt } from "../shared/dialling.ts";
 import { AcceptQueue } from "../shared/listening.ts";
-import { Shares } from "../../core/kit/shares.ts";
-import { orAborted, within } from "../../core/kit/within.ts";
+import { FairShareQuota } from "../../core/kit/shares.ts";
+import { orAborted, withTimeout } from "../../core/kit/within.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
 import { Tunnel, type TunnelOptions } from "./relay/tunnel.ts";
 
@@ -107,12 +107,12 @@ class Relay implements Transport, Disposable {
   readonly arrivals = this.#handler((offer) => this.#arrive(offer));
   readonly #setup: RelaySetup;
   readonly #queue: AcceptQueue;
-  readonly #shares: Shares;
+  readonly #shares: FairShareQuota;
   /**
    * Tunnel quotas by target node, since a target limits the tunnels from this relay regardless of
    * the dialer.
    */
-  readonly #onward = new Map<string, Shares>();
+  readonly #onward = new Map<string, FairShareQuota>();
   readonly #tunnels = new Set<Tunnel>();
   readonly #stopping = new AbortController();
   #forwardedBytes = 0;
@@ -121,7 +121,7 @@ class Relay implements Transport, Disposable {
     this.id = id;
     this.#setup = setup;
     this.#queue = new AcceptQueue(setup.host);
-    this.#shares = new Shares(2 * setup.config.maxTunnels);
+    this.#shares = new FairShareQuota(2 * setup.config.maxTunnels);
   }
 
   /** Picks relays at random on each call to spread the load, preferring rhizomorphs. */
@@ -178,7 +178,7 @@ class Relay implements Transport, Disposable {
     const { self, config: { maxTunnels, forward = self.type !== "hyphae" } } = this.#setup;
     if (!forward) throw new Error(`relaying is disabled on "${self.id}" (relay.forward)`);
     const { id } = exchange.link.peer;
-    const shares = this.#onward.get(node) ?? new Shares(maxTunnels);
+    const shares = this.#onward.get(node) ?? new FairShareQuota(maxTunnels);
     if (!shares.take(id)) {
       throw new Error(
         `"${self.id}" has reached its limit of tunnels from "${id}" to "${node}" ` +
@@ -236,7 +236,7 @@ class Relay implements Transport, Disposable {
           over.abort();
         });
         const limit = { host, ms, what: `"${node}"`, signal: over.signal };
-        within(limit, (signal) => serve({ exchange, tunnel, node, signal }))
+        withTimeout(limit, (signal) => serve({ exchange, tunnel, node, signal }))
           .catch((error) => tunnel.fail("cancelled", textOf(error)));
         return tunnel.events;
       },

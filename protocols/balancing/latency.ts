@@ -63,8 +63,8 @@ export class PeakEwma {
    * Records a request that failed after `ms`, with a timeout of `patienceMs`. Returns the new
    * average.
    */
-  failed(ms: number, patienceMs: number, nowMs: number): number {
-    const doubled = Math.min(2 * this.at(nowMs), patienceMs);
+  failed(ms: number, timeoutMs: number, nowMs: number): number {
+    const doubled = Math.min(2 * this.at(nowMs), timeoutMs);
     this.#answers = warmupSamples;
     return this.#note(Math.max(doubled, ms, minFailureMs), nowMs);
   }

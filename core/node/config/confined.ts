@@ -16,10 +16,10 @@ import type { Entry } from "../../kernel/plan.ts";
 import type { Permissions } from "../../kernel/plugin.ts";
 import { changedOutside, remoteFieldsOf } from "./remote_fields.ts";
 
-const ofMachine = ["read", "write", "env", "run", "ffi"] as const;
+const machinePermissions = ["read", "write", "env", "run", "ffi"] as const;
 
 /** Field names about authorization, authentication and encryption, for plugins that mark no fields. */
-const ofAccess = [
+const accessFields = [
   ["allow", "callers", "services", "anonymous", "read", "write"],
   ["origins", "allowedHosts", "metadata"],
   ["token", "tokens", "jwt", "proxies", "verifyClient", "checkAckSource"],
@@ -31,7 +31,7 @@ const ofAccess = [
 function accessOf(entry: Entry | undefined): Record<string, unknown> {
   const config: { profiles?: object } = entry?.config ?? {};
   return Object.fromEntries([
-    ...Object.entries(config).filter(([field]) => ofAccess.includes(field)),
+    ...Object.entries(config).filter(([field]) => accessFields.includes(field)),
     ...Object.entries(config.profiles ?? {})
       .map(([pair, it]) => [`profiles.${pair}.encryption`, it?.encryption]),
   ]);
@@ -72,7 +72,7 @@ function checkFields(before: Entry | undefined, entry: Entry): void {
 /**
  * @throws `permission_denied` if `wanted` differs from the local configuration in a forbidden way.
  */
-export function checkConfined(declared: readonly Entry[], wanted: readonly Entry[]): void {
+export function checkRemoteChange(declared: readonly Entry[], wanted: readonly Entry[]): void {
   for (const { id, plugin, config } of declared) {
     const after = wanted.find((it) => it.id === id);
     if (after && after.plugin !== plugin) refuse(`${id}: "use" cannot be removed remotely`);
@@ -88,7 +88,9 @@ export function checkConfined(declared: readonly Entry[], wanted: readonly Entry
     if (needs && usesOnlyHttps(before) && !usesOnlyHttps(entry)) {
       refuse(`${entry.id}: https cannot be switched off remotely`);
     }
-    const used = ofMachine.flatMap((kind) => [had?.[kind] ?? [], needs?.[kind] ?? []].flat());
+    const used = machinePermissions.flatMap((kind) =>
+      [had?.[kind] ?? [], needs?.[kind] ?? []].flat()
+    );
     if (needs === undefined || used.length === 0) continue;
     if (!Object.values(needs).includes(true) && isDeepStrictEqual(needs, had)) continue;
     refuse(

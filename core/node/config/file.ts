@@ -195,11 +195,11 @@ export function watchConfig(
       const now = await find();
       // If the file is gone, report that instead of switching to one in a parent folder.
       if (last !== undefined && now?.path !== last.path) await readConfig(last.path);
-      const isMended = lastFailure !== ""; // Report the fix even if the text is the old one.
+      const isFixed = lastFailure !== ""; // Report the fix even if the text is the old one.
       lastFailure = suspected = "";
       if (ended || now === undefined) return;
       const isSame = now.text === last?.text && now.overlay?.text === last.overlay?.text;
-      if (!isMended && now.path === last?.path && isSame) return;
+      if (!isFixed && now.path === last?.path && isSame) return;
       last = now;
       changed(now);
     } catch (error) {

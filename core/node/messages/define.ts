@@ -9,10 +9,10 @@ import { resolveMessageType } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import type { MessageContext, NamedHandler } from "../../contracts/messenger.ts";
 import type { AnySchema } from "../../contracts/services.ts";
-import { eventual } from "../../kernel/callback.ts";
+import { asPromise } from "../../kernel/callback.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { SchemaInput, SchemaOutput } from "../../kernel/schema.ts";
-import { parseValue, sentenceOf } from "../../kit/parsing.ts";
+import { formatIssues, parseValue } from "../../kit/parsing.ts";
 
 /** A message type, created by {@linkcode defineMessage} or predefined in {@linkcode messages}. */
 export interface MessageDefinition<
@@ -110,7 +110,7 @@ export async function toBytes(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const parsed = await parseValue(schema, value);
   if (parsed.issues !== undefined) {
-    const problems = sentenceOf(parsed.issues);
+    const problems = formatIssues(parsed.issues);
     throw new MycnetError("invalid_argument", `"${name}" was not sent: ${problems}`);
   }
   return encoded(value, `"${name}"`);
@@ -127,7 +127,7 @@ export async function replyOf(
 }
 
 /** @throws {MycnetError} `invalid_argument` if the message has no reply schema. */
-export function checkAskable({ name, reply }: MessageDefinition): void {
+export function checkHasReply({ name, reply }: MessageDefinition): void {
   if (reply !== undefined) return;
   throw new MycnetError(
     "invalid_argument",
@@ -153,7 +153,7 @@ export function bytesHandler<D extends MessageDefinition>(
     if (reply === undefined) return undefined;
     return after(parseValue(reply, value), (parsed) => {
       if (parsed.issues === undefined) return encoded(value, `the reply to "${name}"`);
-      const problems = sentenceOf(parsed.issues);
+      const problems = formatIssues(parsed.issues);
       throw new Error(`the handler of "${name}" returned an invalid reply: ${problems}`);
     });
   };
@@ -179,13 +179,13 @@ function read(
   }
   return after(
     parseValue(schema, value),
-    (it) => it.issues === undefined ? it.value : refuse(sentenceOf(it.issues)),
+    (it) => it.issues === undefined ? it.value : refuse(formatIssues(it.issues)),
   );
 }
 
 /** Like `then`, but synchronous for a plain value, so that synchronous handlers need no promise. */
 function after<T, R>(value: T | Promise<T>, next: (value: T) => R): R | Promise<Awaited<R>> {
-  const later = eventual(value);
+  const later = asPromise(value);
   return later === undefined ? next(value as T) : later.then(next) as Promise<Awaited<R>>;
 }
 

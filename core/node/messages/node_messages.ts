@@ -15,17 +15,17 @@ import {
   type RequestOptions,
   type SendOptions,
 } from "../../contracts/messenger.ts";
-import { behindFences } from "../../kit/fenced_handler.ts";
+import { withFencing } from "../../kit/fenced_handler.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { BoundedQueue, type ReaderOptions } from "../../kit/bounded_queue.ts";
-import { freeMethods, lastingMethods } from "../../kit/free_methods.ts";
+import { bindAndCacheMethods, bindMethods } from "../../kit/free_methods.ts";
 import { validateOptions } from "../../kit/options.ts";
 import * as rules from "../option_rules.ts";
 import type { Program } from "../program.ts";
 import {
   bytesHandler,
-  checkAskable,
+  checkHasReply,
   type MessageDefinition,
   type MessageHandlerOf,
   type MessageValue,
@@ -42,7 +42,7 @@ export type BroadcastResult = Awaited<ReturnType<Messenger["broadcast"]>>;
 /** The messaging methods of a node: send, request, broadcast and handle. */
 export abstract class NodeMessages {
   static {
-    lastingMethods(this);
+    bindAndCacheMethods(this);
   }
 
   readonly #program: Program;
@@ -89,12 +89,12 @@ export abstract class NodeMessages {
   ): AsyncDisposable {
     const { fences } = this.#program;
     if (typeof message === "string") {
-      const fenced = behindFences(fences, handler as NamedHandler);
+      const fenced = withFencing(fences, handler as NamedHandler);
       return this.#program.with(messenger, (it) => it.handle(message, fenced));
     }
     const refused = () => void this.#program.invalidMessages++;
     const typed = bytesHandler(message, handler as MessageHandlerOf<MessageDefinition>, refused);
-    const fenced = behindFences(fences, typed);
+    const fenced = withFencing(fences, typed);
     return this.#program.with(messenger, (it) => it.handle(message.name, fenced));
   }
 
@@ -242,7 +242,7 @@ export abstract class NodeMessages {
     value: unknown,
     options: RequestOptions | undefined,
   ): Promise<unknown> {
-    checkAskable(message);
+    checkHasReply(message);
     const bytes = await toBytes(message, value);
     return await replyOf(message, await this.request(node, message.name, bytes, options));
   }
@@ -280,14 +280,14 @@ interface Acknowledgement extends PromiseWithResolvers<void> {
 /** The reader of one stream. It settles acknowledged messages as they are read. */
 class Reader implements AsyncIterableIterator<ReceivedMessage> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #queue: BoundedQueue<ReceivedMessage>;
   readonly #values: AsyncIterableIterator<ReceivedMessage>;
   readonly #unread = new Map<ReceivedMessage, Acknowledgement>();
   /** Guaranteed messages that were read, but are not yet acknowledged. */
-  readonly #inHand: Acknowledgement[] = [];
+  readonly #unacknowledged: Acknowledgement[] = [];
 
   constructor(queue: BoundedQueue<ReceivedMessage>) {
     this.#queue = queue;
@@ -306,7 +306,7 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
   };
 
   async next(): Promise<IteratorResult<ReceivedMessage>> {
-    for (const { resolve } of this.#inHand.splice(0)) resolve();
+    for (const { resolve } of this.#unacknowledged.splice(0)) resolve();
     for (;;) {
       const result = await this.#values.next();
       const handling = this.#unread.get(result.value);
@@ -315,14 +315,14 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
       if (handling.context.reliability !== "guaranteed") handling.resolve();
       // The node stopped or the message timed out, so it will be redelivered.
       else if (handling.context.signal.aborted) continue;
-      else this.#inHand.push(handling);
+      else this.#unacknowledged.push(handling);
       return result;
     }
   }
 
   async return(): Promise<IteratorResult<ReceivedMessage>> {
     const result = await this.#values.return!();
-    this.#giveBack();
+    this.#rejectPending();
     return result;
   }
 
@@ -330,8 +330,10 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
     return this;
   }
 
-  #giveBack(): void {
-    for (const { reject } of [...this.#inHand.splice(0), ...this.#unread.values()]) reject(gone());
+  #rejectPending(): void {
+    for (const { reject } of [...this.#unacknowledged.splice(0), ...this.#unread.values()]) {
+      reject(gone());
+    }
     this.#unread.clear();
   }
 }

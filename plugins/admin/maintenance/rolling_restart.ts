@@ -17,7 +17,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { regularly } from "../../../core/kit/time.ts";
+import { repeatEvery } from "../../../core/kit/time.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Upkeep, "report" | "restart" | "hold"> {
@@ -141,7 +141,7 @@ export class RollingRestart {
     const ids = this.#plan.map(({ id }) => id);
     const restartsSelf = this.#channel.reconnect === undefined && ids.includes(this.#self);
     try {
-      using _holding = regularly(this.#host, () => renewHoldMs, () => void hold(holdMs));
+      using _holding = repeatEvery(this.#host, () => renewHoldMs, () => void hold(holdMs));
       for (const [at, before] of this.#plan.entries()) {
         const isSelf = restartsSelf && before.id === this.#self;
         const isDone = isSelf ? await this.#untilUnblocked(before) : await this.#restart(before);

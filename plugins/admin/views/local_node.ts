@@ -16,7 +16,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { live, type Providers } from "../../../core/kernel/plugin.ts";
 import { hasStateKey, isSecretsOnly } from "../../shared/sealing.ts";
-import { within } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 import { type OwnEvent, type Recorder, recorders } from "../../../core/node/recorder.ts";
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";
@@ -187,7 +187,7 @@ export function viewsOf(
     discovery: async () => ({
       sources: await Promise.all(
         [...deps.discoveries].map((it) =>
-          within({ host, ms: waitMs, what: it.id, signal }, (limit) => it.discover(limit))
+          withTimeout({ host, ms: waitMs, what: it.id, signal }, (limit) => it.discover(limit))
             .then((nodes) => ({ id: it.id, nodes }), (e) => ({ id: it.id, error: textOf(e) }))
         ),
       ),

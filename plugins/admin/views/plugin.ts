@@ -27,7 +27,7 @@ import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { anySignal } from "../../../core/kit/within.ts";
 import { act, counters, digest, needs, type ViewsDependencies, viewsOf } from "./local_node.ts";
 import type { NodeFacts } from "./cluster_view.ts";
-import { kept, levels } from "../../../core/node/recorder.ts";
+import { historyLength, levels } from "../../../core/node/recorder.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
 import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
 import {
@@ -175,7 +175,7 @@ class NodeViews implements Views {
       const ids = node
         ? [node]
         : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      const most = isFirst ? tail : kept;
+      const most = isFirst ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
         const question = { ask: "lines", after: places.get(node), most, level } as const;
         const { items, last, dropped } = await this.#ask(node, question, linesSchema);

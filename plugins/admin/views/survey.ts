@@ -15,7 +15,7 @@ import { RateLimiter } from "@mycnet/protocols/balancing";
 import { textOf } from "@mycnet/protocols/text";
 import type { ClusterEvent, ClusterView, Views } from "../../../core/contracts/views.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { History } from "../../../core/node/history.ts";
 import { buildClusterView, type NodeAnswers, type NodeFacts } from "./cluster_view.ts";
 import type { OwnEvent } from "../../../core/node/recorder.ts";
@@ -121,7 +121,7 @@ export class Survey {
     // Do not wait for nodes whose last poll failed.
     const awaited = [...this.#polls.values()].filter((it) => it.silence === undefined);
     const answers = Promise.all(awaited.map((it) => it.pending));
-    await atMost<unknown>(host, roundWaitMs, answers, () => {});
+    await raceTimeout<unknown>(host, roundWaitMs, answers, () => {});
 
     for (const event of this.#arrived.splice(0).sort((a, b) => a.at - b.at)) {
       this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);

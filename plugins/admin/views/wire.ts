@@ -1,7 +1,7 @@
 /** Schemas of view requests and responses between nodes. They are JSON, validated on receipt. */
 import { Buffer } from "node:buffer";
 import { z } from "zod";
-import { kept, levels } from "../../../core/node/recorder.ts";
+import { historyLength, levels } from "../../../core/node/recorder.ts";
 
 /** The maximum size of a response, in bytes. */
 export const maxAnswerBytes = 4 * 1024 * 1024;
@@ -74,7 +74,7 @@ function historyPageOf<T>(item: z.ZodType<T>, most: number) {
 /** The response to `lines`. */
 export const linesSchema = historyPageOf(
   z.object({ at: time, level, message: text, fields: z.record(z.string(), z.unknown()) }),
-  kept,
+  historyLength,
 );
 
 /** The summary that a survey polls from each node. Counters start at zero when the node starts. */

@@ -11,7 +11,7 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import type { BulkHandler, IncomingBulk } from "../../../core/contracts/bulk.ts";
 import type { IncomingExchange, IncomingHandlers } from "../../../core/contracts/peers.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
+import { abortSafely } from "../../../core/kernel/callback.ts";
 import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Logger } from "../../../core/kernel/host.ts";
 import {
@@ -20,7 +20,7 @@ import {
   failureOf,
   lossError,
 } from "../../../core/kit/failure.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
 import {
   decodeTrailer,
   difference,
@@ -55,7 +55,7 @@ interface IncomingTransferSetup {
 /** One incoming transfer. */
 export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly from: Principal;
@@ -263,7 +263,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     if (error === undefined) return done(this, undefined);
     // Verified data stays readable. Unverified data must not look complete.
     if (this.#receipt === undefined) this.#inflow?.fail(error);
-    abortFor(this.#abort, error, (thrown) => {
+    abortSafely(this.#abort, error, (thrown) => {
       this.#setup.log.error("Abort listener of a transfer threw.", errorFields(thrown));
     });
     done(this, error);

@@ -29,9 +29,9 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
-import { Shares } from "../../../core/kit/shares.ts";
-import { regularly } from "../../../core/kit/time.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { repeatEvery } from "../../../core/kit/time.ts";
 import { LinkFinder } from "../../shared/link_finder.ts";
 import { IncomingTransfer } from "./incoming_transfer.ts";
 import { OutgoingTransfer } from "./outgoing_transfer.ts";
@@ -81,7 +81,7 @@ const utf8 = new TextEncoder();
 /** The transfers of one node. */
 export class NodeBulk implements Bulk, Disposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #host: Host;
@@ -90,8 +90,8 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #outgoing = new Set<OutgoingTransfer>();
   readonly #incoming = new Set<IncomingTransfer>();
   /** Transfer quota per node. A slot is taken before the link exists. */
-  readonly #sending: Shares;
-  readonly #receiving: Shares;
+  readonly #sending: FairShareQuota;
+  readonly #receiving: FairShareQuota;
   readonly #stop = new AbortController();
   readonly #finder: LinkFinder;
   readonly #registration: Disposable;
@@ -108,8 +108,8 @@ export class NodeBulk implements Bulk, Disposable {
     this.#host = host;
     this.#config = config;
     this.#finder = new LinkFinder(peers, this.#stop.signal);
-    this.#sending = new Shares(() => 2 * config().maxTransfers);
-    this.#receiving = new Shares(() => 2 * config().maxTransfers);
+    this.#sending = new FairShareQuota(() => 2 * config().maxTransfers);
+    this.#receiving = new FairShareQuota(() => 2 * config().maxTransfers);
     this.#registration = peers.handle(type, {
       request: (exchange, fields, body, upload) => this.#request(exchange, fields, body, upload),
     });
@@ -287,7 +287,7 @@ export class NodeBulk implements Bulk, Disposable {
   /** Runs the progress checks while there are transfers. */
   #watch(): void {
     const periodMs = () => Math.max(1, this.#config().idleTimeout / ticks);
-    this.#ticker ??= regularly(this.#host, periodMs, () => {
+    this.#ticker ??= repeatEvery(this.#host, periodMs, () => {
       if (this.#active === 0) {
         this.#ticker?.[Symbol.dispose]();
         this.#ticker = undefined;

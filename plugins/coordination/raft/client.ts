@@ -38,7 +38,7 @@ import { IntrusiveSet } from "../../shared/intrusive_set.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/within.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
 import { LeaderRoute } from "./leader_route.ts";
@@ -124,7 +124,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       connect: (node) => this.#connect(node, this.#closing.signal),
       hears: setup.hears,
       isLinked: setup.isLinked,
-      probe: (node) => outsideCalls(() => this.statusOf(node, this.#closing.signal)),
+      probe: (node) => withoutCallContext(() => this.statusOf(node, this.#closing.signal)),
     });
     const direct = setup.services.client(coordinationService, { priority: "high" });
     this.#client = withForwarding(direct, () => this.route.forwarding!);
@@ -295,7 +295,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
         const timeout = mayBeSlow && isHeard ? slowMs : attemptMs;
         const to: GroupCallOptions = { signal: heard ?? signal, timeout, attempts: 1, ...target };
         // Renewals and batches are shared, so they must outlive the handler that started them.
-        return await outsideCalls(() => call(to));
+        return await withoutCallContext(() => call(to));
       } catch (error) {
         signal.throwIfAborted();
         const isLed = isServiceError(coordinationService, error);
@@ -319,7 +319,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   async #connect(node: string, signal: AbortSignal): Promise<void> {
     if (node === this.#setup.node || this.#setup.isLinked(node)) return;
-    await outsideCalls(() => this.#setup.connect?.(node, { signal, timeoutMs: attemptMs }));
+    await withoutCallContext(() => this.#setup.connect?.(node, { signal, timeoutMs: attemptMs }));
   }
 
   async #pause(failures: number, signal: AbortSignal): Promise<void> {
@@ -363,7 +363,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
     if (this.#isFindingLeader) return;
     this.#isFindingLeader = true;
     const to = { signal: this.#closing.signal, ...urgentCall };
-    const status = await outsideCalls(() => this.#client.status({}, to)).catch(() => undefined);
+    const status = await withoutCallContext(() => this.#client.status({}, to)).catch(() =>
+      undefined
+    );
     this.#setLeader(this.#leader ?? status?.leader);
     this.#isFindingLeader = false;
   }

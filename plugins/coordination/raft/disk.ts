@@ -30,7 +30,7 @@ import type {
 import type { Store } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Turns } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/turns.ts";
 import { Journal } from "../../shared/journal/journal.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
 import { joinedMark, noQuorumRemedy as remedy } from "./repair.ts";
@@ -62,7 +62,7 @@ export class RaftDisk implements AsyncDisposable {
   readonly #host: Host;
   readonly #snapshots: SnapshotFiles;
   /** Serializes the operations that involve snapshot files. */
-  readonly #turns = new Turns(1024, "writes are already queued for the disk");
+  readonly #turns = new SerialQueue(1024, "writes are already queued for the disk");
   #journal!: Journal;
   #state: State;
   /** The entries from `index` on are in the journal segment `segment` or a later one. */

@@ -16,7 +16,7 @@ import {
 } from "@mycnet/protocols/coordination";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isServiceError } from "../../../core/kit/failure.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/within.ts";
@@ -107,7 +107,7 @@ export class Feed {
     const watch: Watch = { range, after, isServed, unread: [], bytes: 0 };
     watches.add(range, watch);
     this.#watches.set(table, watches);
-    if (stream === undefined) void outsideCalls(() => this.#run());
+    if (stream === undefined) void withoutCallContext(() => this.#run());
     else if (!isServed) outdate(stream);
     using _listening = onAbort(signal, () => this.#end(table, watch));
     try {

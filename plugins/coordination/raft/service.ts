@@ -33,7 +33,7 @@ import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import type { Handlers, ServiceDefinition } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import { defineService } from "../../../core/kit/define_service.ts";
 import { formatRecord } from "../../shared/cluster_format.ts";
 import { isOutdatedWrite } from "./format.ts";
@@ -217,12 +217,12 @@ export function coordinationHandlers(
   { member: running, policy, admit }: ServiceSetup,
 ): Handlers<ServiceDefinition<MethodsOf<typeof coordinationService>>> {
   /** Bytes of uncommitted writes, by writer. */
-  const undecided = new Shares(defaultRaftConfig.maxUncommittedBytes);
+  const undecided = new FairShareQuota(defaultRaftConfig.maxUncommittedBytes);
   /**
    * Bytes of listings in flight, by reader. A listing retains its entries even if they are
    * overwritten.
    */
-  const listed = new Shares(2 * coordinationLimits.stateBytes);
+  const listed = new FairShareQuota(2 * coordinationLimits.stateBytes);
   /** Runs `work` on the member, and turns {@linkcode NotLeading} into a redirect. */
   const leading = async <T>(work: (member: Member) => T | Promise<T>): Promise<T> => {
     try {
@@ -298,7 +298,7 @@ export function coordinationHandlers(
 
 async function commit(
   member: Member,
-  undecided: Shares,
+  undecided: FairShareQuota,
   policy: Policy,
   caller: Principal,
   { session, answered, commits }: {

@@ -32,7 +32,7 @@ import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { orAborted, within } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/within.ts";
 import { claimBootstrap } from "./bootstrap_claim.ts";
 import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";
@@ -443,7 +443,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       what: "the Raft group",
       signal: this.#closing.signal,
     };
-    const isAdmitted = await within(limit, (signal) => client.join(member.id, signal));
+    const isAdmitted = await withTimeout(limit, (signal) => client.join(member.id, signal));
     if (!isAdmitted) this.#repair.rebuilding = undefined; // The group may not need this node.
   }
 

@@ -7,7 +7,7 @@
  */
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 
 /** How long a registration may take to get from the agent into the catalog, in ms. */
 const graceMs = 15_000;
@@ -17,7 +17,7 @@ const remedy = "grant service:read and node:read to the token in tokenPath or to
 /** Compares what Consul lists with what this node has registered. */
 export class Visibility {
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #name: string;
   /** The instance ids of the latest list; undefined while there is no current one. */
   #listed: ReadonlySet<unknown> | undefined;
@@ -28,7 +28,7 @@ export class Visibility {
   /** @param name names the agent in messages. */
   constructor(host: Host, name: string) {
     this.#host = host;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#name = name;
   }
 

@@ -16,10 +16,10 @@ import {
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort } from "../../../core/kit/address.ts";
-import { within } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 
 /** The timeout of one query, and the attempts per server, since packets get lost. */
-const patienceMs = 2000;
+const queryTimeoutMs = 2000;
 const rounds = 2;
 /** resolv.conf(5) caps `ndots` at this value. */
 const maxNdots = 15;
@@ -109,8 +109,8 @@ export async function ask(
       const question = { id: Math.floor(host.random() * 65_536), name, type };
       const what = `the name server ${formatHostPort(server.host, server.port)}`;
       try {
-        const answer = await within(
-          { host, ms: patienceMs, what, signal },
+        const answer = await withTimeout(
+          { host, ms: queryTimeoutMs, what, signal },
           async (signal) => {
             const short = await overUdp(server, question, signal);
             return short.truncated ? await overTcp(server, question, signal) : short;

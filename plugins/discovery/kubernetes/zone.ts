@@ -12,7 +12,7 @@ import { dirname, resolve } from "node:path";
 import type { Host } from "../../../core/kernel/host.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";
 import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
-import { within } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 import { checkFormat } from "../../shared/formats.ts";
 import { KubeClient } from "../../shared/kubernetes/client.ts";
 import { Informer } from "../../shared/kubernetes/informer.ts";
@@ -70,7 +70,7 @@ async function awaitZone(
   const found = new AbortController();
   const what = `${client.origin} that lists the pod ${pod} in the Service ${ownService}`;
   let zone: string | undefined;
-  await within(
+  await withTimeout(
     { host, ms: zoneTimeout, what, signal: found.signal },
     (signal) =>
       new Informer<EndpointSlice>(host, client, path).run((slices) => {

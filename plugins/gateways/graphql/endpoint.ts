@@ -8,8 +8,8 @@ import { problemOf } from "../../shared/http/problem.ts";
 import type { AdminRoutes, AdminVisitor } from "../../../core/contracts/admin.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import { type CostLimits, parseWithin } from "./cost.ts";
 import { clusterSchema, type Context, type Sources } from "./schema.ts";
 import { parseJsonInput } from "../../../core/kit/json_input.ts";
@@ -19,7 +19,7 @@ const maxBodyBytes = 64 * 1024;
 const cache = { max: 32 };
 
 /** Passes errors in the document through, and reports other errors as the REST routes do. */
-function maskError(error: unknown, log: RareLog): GraphQLError {
+function maskError(error: unknown, log: RateLimitedLogger): GraphQLError {
   let cause = error;
   while (cause instanceof GraphQLError && cause.originalError) cause = cause.originalError;
   if (cause instanceof GraphQLError) return error as GraphQLError;
@@ -31,7 +31,7 @@ function maskError(error: unknown, log: RareLog): GraphQLError {
 
 /** Opens subscriptions. Each counts against the quota from its first read. */
 function subscriber(
-  places: Shares,
+  places: FairShareQuota,
   visitor: AdminVisitor,
   ends: () => AbortSignal[],
 ): Context["subscribe"] {
@@ -109,8 +109,8 @@ export function endpoint(
   stopping: AbortSignal,
 ): AdminRoutes["fetch"] {
   const schema = clusterSchema(sources);
-  const log = new RareLog(sources.host);
-  const places = new Shares(limits.maxSubscriptions);
+  const log = new RateLimitedLogger(sources.host);
+  const places = new FairShareQuota(limits.maxSubscriptions);
   const guard: Plugin<Context> = {
     onParse: ({ setParseFn }) => setParseFn((source) => parseWithin(schema, source, limits)),
     onExecute({ args: { document, operationName, contextValue } }) {

@@ -49,7 +49,7 @@ import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { carryTrace, parseTraceparent } from "../../shared/tracing.ts";
 import {
   type Encoding,
@@ -167,7 +167,7 @@ interface HttpCallsDependencies {
 /** Handles the HTTP calls of one gateway. */
 export class HttpCalls implements AsyncDisposable {
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #services: Services;
   readonly #inFlight: InFlightCalls;
   readonly #idempotencyCache: KeyedRequests;
@@ -177,7 +177,7 @@ export class HttpCalls implements AsyncDisposable {
 
   constructor({ host, services, limits, once, namesNodes }: HttpCallsDependencies) {
     this.#host = host;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#services = services;
     this.#inFlight = new InFlightCalls(host, limits);
     this.#catalog = new Catalog(services);

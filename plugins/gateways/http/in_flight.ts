@@ -8,9 +8,9 @@
  */
 import { jsonTextResponse } from "../../shared/http/problem.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, type Host, type Timer } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout, type Timer } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
 
 /** How long an endless stream may be idle while the gateway stops, in ms. */
@@ -49,7 +49,7 @@ export class InFlightCall {
   /** True if the call has an upload, which may still be being read when the call finishes. */
   uploads = false;
   readonly #deadlines: Deadlines;
-  /** Rejects the pending {@linkcode atMost}. */
+  /** Rejects the pending {@linkcode raceTimeout}. */
   #interrupt: ((reason: unknown) => void) | undefined;
   readonly #abort = new AbortController();
   readonly #finished: (call: InFlightCall) => void;
@@ -195,20 +195,20 @@ export class InFlightCalls implements AsyncDisposable {
   readonly #deadlines: Deadlines;
   readonly #calls = new Map<InFlightCall, string>();
   #limits: InFlightLimits;
-  #shares: Shares;
+  #shares: FairShareQuota;
   #emptied: (() => void) | undefined;
 
   constructor(host: Host, limits: InFlightLimits) {
     this.#host = host;
     this.#deadlines = new Deadlines(host);
     this.#limits = limits;
-    this.#shares = new Shares(limits.maxCalls);
+    this.#shares = new FairShareQuota(limits.maxCalls);
   }
 
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: InFlightLimits) {
     this.#limits = limits;
-    this.#shares = new Shares(limits.maxCalls);
+    this.#shares = new FairShareQuota(limits.maxCalls);
     for (const client of this.#calls.values()) this.#shares.take(client);
   }
 
@@ -246,7 +246,7 @@ export class InFlightCalls implements AsyncDisposable {
         if (quietSinceMs !== undefined && Math.max(quietSinceMs, beganMs) <= untilMs) stop(call);
       }
     });
-    await atMost(this.#host, this.#limits.drainTimeout, idle, () => {});
+    await raceTimeout(this.#host, this.#limits.drainTimeout, idle, () => {});
     this.#emptied ??= () => {};
     for (const call of this.#calls.keys()) stop(call);
     this.#deadlines[Symbol.dispose]();

@@ -28,7 +28,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import { callOptions } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
 import { type Config, covers } from "./config.ts";
@@ -61,7 +61,7 @@ export class Access {
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
   /** Requests that are being authenticated, by client address. */
-  readonly #authenticating: Shares;
+  readonly #authenticating: FairShareQuota;
 
   /** @param own the application's authentication functions, which can change at any time. */
   constructor(host: Host, baseDir: string, config: Config, own: ReadonlySet<Authenticate>) {
@@ -72,7 +72,7 @@ export class Access {
     this.#authenticators = own;
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
     this.#rate = new RateLimiter(config.rate);
-    this.#authenticating = new Shares(config.maxCalls);
+    this.#authenticating = new FairShareQuota(config.maxCalls);
   }
 
   /** True if the listed origins may send cookies. */

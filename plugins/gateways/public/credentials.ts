@@ -6,7 +6,7 @@ import { loadToken, tokenHashOf } from "../../shared/http/token_files.ts";
 import type { Authenticate, GatewayClient } from "../../../core/contracts/gateway.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import type { Config } from "./config.ts";
 import { IssuerKeys } from "./issuer_keys.ts";
 
@@ -40,7 +40,7 @@ function isSameSecret(given: string, secret: string): boolean {
 /** The configured tokens. They are looked up by digest, to prevent timing attacks. */
 export class Tokens {
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #baseDir: string;
   readonly #config: Config["tokens"];
   #clients: Promise<ReadonlyMap<string, GatewayClient>>;
@@ -51,7 +51,7 @@ export class Tokens {
   /** Starts reading the token files, and creates missing ones. */
   constructor(host: Host, baseDir: string, config: Config["tokens"]) {
     this.#host = host;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#baseDir = baseDir;
     this.#config = config;
     this.#readAtMs = host.now();
@@ -146,7 +146,7 @@ function mayNeedNewKey(jose: Jose, token: string, error: unknown): boolean {
  */
 export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Authenticate {
   const { issuer, audience, jwksUrl, claims, services } = config;
-  const log = new RareLog(host);
+  const log = new RateLimitedLogger(host);
   let library: Promise<Jose> | undefined;
   let local: JWTVerifyGetKey | undefined;
   let remote: IssuerKeys | undefined;

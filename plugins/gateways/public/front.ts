@@ -11,7 +11,7 @@
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, networkOf } from "../../../core/kit/address.ts";
 import { AcceptBackoff, asListenError, resourcesExhausted } from "../../shared/listening.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import type { Peer } from "./access.ts";
 
 /** The address of the HTTP server behind the proxy. */
@@ -46,7 +46,7 @@ export class Front implements AsyncDisposable {
   readonly #slots = new Set<ConnectionSlot>();
   /** By the port that the server sees. */
   readonly #byPort = new Map<number, ConnectionSlot>();
-  readonly #held = new Shares(Infinity);
+  readonly #held = new FairShareQuota(Infinity);
 
   /** Listens. @throws `address_in_use` or `address_invalid`. */
   constructor(host: Host, bind: HostPort, most: number, serverPort: () => number) {

@@ -1,7 +1,7 @@
 /** The cache of a JWT issuer's public keys (JWKS). */
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { parseJsonInput } from "../../../core/kit/json_input.ts";
 import { fetchWithSystemRoots } from "../../shared/system_roots.ts";
 import { readTextStream } from "../../../core/kit/text_input.ts";
@@ -18,7 +18,7 @@ const maxBytes = 4 * 1024 * 1024;
 /** Fetches an issuer's keys, and keeps the last good ones for as long as the issuer fails. */
 export class IssuerKeys {
   readonly #host: Host;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #url: string;
   readonly #parse: (set: JSONWebKeySet) => JWTVerifyGetKey;
   #keys: JWTVerifyGetKey | undefined;
@@ -30,7 +30,7 @@ export class IssuerKeys {
   /** @param parse throws for a malformed key set. */
   constructor(host: Host, url: string, parse: (set: JSONWebKeySet) => JWTVerifyGetKey) {
     this.#host = host;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#url = url;
     this.#parse = parse;
   }

@@ -16,7 +16,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { onAbort } from "../../../core/kit/within.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { dateProblem, namesIn, removalsOf } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
@@ -172,7 +172,7 @@ async function persist<T>(
   { host, timeoutMs, stop }: EnrolOptions,
   attempt: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const log = new RareLog(host);
+  const log = new RateLimitedLogger(host);
   const deadline = new AbortController();
   using _timer = host.after(timeoutMs, () => deadline.abort());
   stop?.throwIfAborted();

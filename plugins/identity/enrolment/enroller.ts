@@ -6,7 +6,7 @@ import type { Identity, IssuedCertificate, Issuer } from "../../../core/contract
 import type { Peers } from "../../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Turns } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/turns.ts";
 import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import type { AuditLog } from "../audit.ts";
 import { type Enroller, enrolmentTag } from "./slots.ts";
@@ -34,7 +34,10 @@ export class WorkloadEnroller implements Enroller {
   readonly #dependencies: EnrollerDependencies;
   readonly #perAddress = new RateLimiter(verifyRates.address);
   readonly #total = new RateLimiter(verifyRates.total);
-  readonly #turns = new Turns(verifyRates.total.burst, "workloads are waiting for certificates");
+  readonly #turns = new SerialQueue(
+    verifyRates.total.burst,
+    "workloads are waiting for certificates",
+  );
 
   constructor(dependencies: EnrollerDependencies) {
     this.#dependencies = dependencies;

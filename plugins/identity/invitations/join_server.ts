@@ -29,7 +29,7 @@ import type { Identity, IssuedCertificate, Issuer } from "../../../core/contract
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Turns } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/turns.ts";
 import { formatHostPort, holderOf, networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { Conversation } from "../../shared/conversation.ts";
 import { attempt } from "../../shared/dialling.ts";
@@ -38,7 +38,7 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../shared/listening.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { namesIn } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
@@ -72,13 +72,13 @@ export class JoinServer implements Disposable {
   readonly #dependencies: JoinServerDependencies;
   readonly #joiners: PendingHandshakes;
   readonly #guesses = new FailedAttemptLimiter();
-  readonly #turns = new Turns(maxJoiners, "machines are already waiting for certificates");
-  readonly #log: RareLog;
+  readonly #turns = new SerialQueue(maxJoiners, "machines are already waiting for certificates");
+  readonly #log: RateLimitedLogger;
   readonly #shortage: Disposable;
 
   constructor(dependencies: JoinServerDependencies) {
     const { host } = this.#dependencies = dependencies;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#joiners = new PendingHandshakes(host, () => maxJoiners);
     this.#shortage = host.on(
       resourcesExhausted,

@@ -8,7 +8,7 @@
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { HandoverHook } from "../../../core/contracts/node.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { handOver, leaveHandoverMs } from "../../../core/node/handover.ts";
 import type { Roster } from "../enrolment/roster.ts";
 import type { JoinApi, Pod } from "./api.ts";
@@ -33,11 +33,11 @@ interface StatefulSet {
 /** Takes departed pods out of the member list, the Raft group and the record of certificates. */
 export class Departures {
   readonly #dependencies: DeparturesDependencies;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
 
   constructor(dependencies: DeparturesDependencies) {
     this.#dependencies = dependencies;
-    this.#log = new RareLog(dependencies.host);
+    this.#log = new RateLimitedLogger(dependencies.host);
   }
 
   /** Runs one sweep. It sends no request while all nodes are up. @throws if a request fails. */

@@ -19,7 +19,7 @@ import type {
 } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
 import { type ClusterPaths, type NodePaths, readTextIfExists } from "../../shared/state_files.ts";
 import {
   idProblem,
@@ -65,7 +65,7 @@ export interface IssuerDependencies {
 /** Issues certificates with the node's intermediate CA, recording each before it is signed. */
 export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly #dependencies: IssuerDependencies;

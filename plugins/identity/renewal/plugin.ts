@@ -13,7 +13,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
 import { duration, liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { Turns } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/turns.ts";
 import { checkDatabaseFormat } from "../../shared/formats.ts";
 import { clusterPaths, nodePaths } from "../../shared/state_files.ts";
 import { enrolmentRecords } from "../enrolment/slots.ts";
@@ -70,7 +70,7 @@ const plugin: Plugin<Issuer> = definePlugin({
     const format = checkDatabaseFormat(databases, "issued.db", host.log);
     contribute(healthSources, () => format);
     contribute(enrolmentRecords, issuer);
-    const turns = new Turns(maxWaiting, "nodes are already waiting for certificates");
+    const turns = new SerialQueue(maxWaiting, "nodes are already waiting for certificates");
     own(messenger.handle("certificate.renew", (bytes, context) =>
       turns.take(async () => {
         // The database write blocks the event loop, so let links be served between requests.

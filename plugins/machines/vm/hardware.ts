@@ -11,7 +11,7 @@ import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { sentenceOf } from "../../../core/kit/parsing.ts";
+import { formatIssues } from "../../../core/kit/parsing.ts";
 import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 
@@ -94,7 +94,7 @@ export type Hardware = z.output<typeof hardwareSchema>;
 /** Parses a value. @throws `invalid_argument`, naming the field. */
 export function checked<T>(schema: z.ZodType<T>, value: unknown): T {
   const { data, error } = schema.safeParse(value);
-  if (error !== undefined) throw new MycnetError("invalid_argument", sentenceOf(error.issues));
+  if (error !== undefined) throw new MycnetError("invalid_argument", formatIssues(error.issues));
   return data;
 }
 

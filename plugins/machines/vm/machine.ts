@@ -18,7 +18,7 @@ import type { Primary, Replica } from "../../../core/contracts/memory.ts";
 import type { ConsoleOutput, GuestStatus } from "../../../core/contracts/vm.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
-import { orAborted, within } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/within.ts";
 import { type Hardware, type VmEnvironment, warningsOf } from "./hardware.ts";
 import type { Image } from "./image.ts";
 import { GuestMemory } from "./memory.ts";
@@ -179,7 +179,7 @@ export class Machine implements Replica {
     if (!this.#qemu.gone.aborted) await this.#qemu.pressPowerButton();
     const what = "the guest to the power button (--force skips the graceful shutdown)";
     const limit = { host: this.#environment.host, ms: shutdownMs, what, signal: this.closing };
-    await within(limit, (signal) => orAborted(this.#halted.promise, signal));
+    await withTimeout(limit, (signal) => orAborted(this.#halted.promise, signal));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -25,8 +25,8 @@ import { runCallback } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
-import { clusterEvents, RareLog } from "../../../core/kit/rare_log.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { clusterEvents, RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
 import { type KeySource, parseKey } from "./keys.ts";
@@ -77,7 +77,7 @@ interface GossipDependencies {
 /** Implements the membership contract on the gossip state machines. */
 export class Gossip implements Membership, MemberStates {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly layer: Layer;
@@ -85,9 +85,9 @@ export class Gossip implements Membership, MemberStates {
   readonly #dependencies: GossipDependencies;
   readonly #phi = new PhiDetectors();
   readonly #handlers: UserHandlers;
-  readonly #rareLog: RareLog;
-  readonly #memberLog: RareLog;
-  readonly #pauseLog: RareLog;
+  readonly #rareLog: RateLimitedLogger;
+  readonly #memberLog: RateLimitedLogger;
+  readonly #pauseLog: RateLimitedLogger;
   #conflicts = 0;
   #nameLost = false;
   #partitions = 0;
@@ -100,9 +100,9 @@ export class Gossip implements Membership, MemberStates {
 
   constructor(dependencies: GossipDependencies) {
     this.#dependencies = dependencies;
-    this.#rareLog = new RareLog(dependencies.host);
-    this.#memberLog = new RareLog(dependencies.host, clusterEvents);
-    this.#pauseLog = new RareLog(dependencies.host, { burst: 2, everyMs: 60_000 });
+    this.#rareLog = new RateLimitedLogger(dependencies.host);
+    this.#memberLog = new RateLimitedLogger(dependencies.host, clusterEvents);
+    this.#pauseLog = new RateLimitedLogger(dependencies.host, { burst: 2, everyMs: 60_000 });
     this.#handlers = new UserHandlers(
       dependencies.host,
       (run) => void dependencies.driver.enter(run),

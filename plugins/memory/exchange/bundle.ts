@@ -16,7 +16,7 @@ import type { Transport } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { relayAddress } from "../../../core/kit/address.ts";
-import { backOff, regularly } from "../../../core/kit/time.ts";
+import { backOff, repeatEvery } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/within.ts";
 import type { ExchangeConfig } from "./config.ts";
 
@@ -73,8 +73,8 @@ export class Bundle {
       consecutiveFailures,
     });
     this.#measuredMs = host.now();
-    this.#timers.use(regularly(host, () => config.healthCheckInterval, () => this.#check()));
-    this.#timers.use(regularly(host, () => config.bandwidthMonitorInterval, () => {
+    this.#timers.use(repeatEvery(host, () => config.healthCheckInterval, () => this.#check()));
+    this.#timers.use(repeatEvery(host, () => config.bandwidthMonitorInterval, () => {
       this.#measure();
       this.#findPaths();
     }));

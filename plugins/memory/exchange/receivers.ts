@@ -12,8 +12,8 @@ import { textOf } from "@mycnet/protocols/text";
 import type { PageTarget } from "../../../core/contracts/memory.ts";
 import type { PeerLink } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Shares } from "../../../core/kit/shares.ts";
-import { regularly } from "../../../core/kit/time.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { repeatEvery } from "../../../core/kit/time.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd } from "./zstd.ts";
 
@@ -46,7 +46,7 @@ export class Receivers implements Disposable {
    * The quota of pending bytes, by node. A limit per channel alone would grow with the number of
    * channels.
    */
-  readonly #excess = new Shares(2 * PageReceiver.maxExcessBytes);
+  readonly #excess = new FairShareQuota(2 * PageReceiver.maxExcessBytes);
 
   constructor(host: Host, config: ExchangeConfig) {
     this.#host = host;
@@ -55,7 +55,7 @@ export class Receivers implements Disposable {
 
   accept(node: string, id: string, target: PageTarget): Disposable {
     const config = this.#config;
-    const timer = regularly(this.#host, () => config.healthCheckInterval, () => {
+    const timer = repeatEvery(this.#host, () => config.healthCheckInterval, () => {
       channel.silentMs += config.healthCheckInterval;
       const limitMs = config.silenceTimeout + (channel.isHeard ? 0 : config.connectionTimeout);
       if (channel.silentMs > limitMs) {

@@ -23,7 +23,7 @@ import {
   type Replica,
 } from "../../../core/contracts/memory.ts";
 import type { PeerInfo, Peers } from "../../../core/contracts/peers.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
+import { abortSafely } from "../../../core/kernel/callback.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
@@ -271,7 +271,7 @@ export class Leadership implements Primary {
   /** Ends the leadership. No further checkpoint is released. */
   end(reason: MycnetError): void {
     if (this.signal.aborted) return;
-    abortFor(this.#over, reason, (error) => {
+    abortSafely(this.#over, reason, (error) => {
       this.#dependencies.host.log.error("Abort listener of a memory threw.", errorFields(error));
     });
     for (const { channel } of this.#feeds) channel[Symbol.dispose]();

@@ -11,7 +11,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { tookOver } from "../../../core/contracts/failover.ts";
 import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, errorFields, type Logger } from "../../../core/kernel/host.ts";
+import { errorFields, type Logger, raceTimeout } from "../../../core/kernel/host.ts";
 import {
   channelId,
   Leadership,
@@ -218,7 +218,7 @@ export class LocalReplica {
       this.#moving ??= leadership.moveBackup(node)
         .then(() => replica.idle ? leadership.handOver() : undefined)
         .finally(() => this.#moving = undefined);
-      await atMost(host, answerMs, this.#moving, () => {});
+      await raceTimeout(host, answerMs, this.#moving, () => {});
       return "coming";
     }
     const isDue = host.now() - this.#standbyMs > waitsMs && !leadership.isRecruiting;

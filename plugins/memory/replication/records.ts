@@ -23,7 +23,7 @@ import {
 } from "../../../core/contracts/memory.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import type { RestoreVerifier } from "./restore_verifier.ts";
 
@@ -90,7 +90,7 @@ export class Records {
   readonly #host: Host;
   readonly #verifier: RestoreVerifier;
   readonly #engine: Coordination;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   /** The entries from the watch, which may be stale. */
   readonly #watched = new Map<string, { readonly value: Uint8Array; readonly revision: number }>();
   #recovery = 0;
@@ -99,7 +99,7 @@ export class Records {
     this.#verifier = verifier;
     this.#host = host;
     this.#engine = engine;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
   }
 
   /** The latest recovery seen. Responses from a store that predates it are rejected. */

@@ -12,11 +12,11 @@ import type {
   RegionCommit,
   SharedRegion,
 } from "../../../core/contracts/memory.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
+import { abortSafely } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { pauseWriters } from "../../../core/kit/region_gate.ts";
 import { changedPages, WrittenPages } from "../../shared/written_pages.ts";
 
@@ -38,7 +38,7 @@ export interface RegionSetup {
 /** The {@linkcode Region} that a program has open. */
 export class OpenRegion implements Region {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly name: string;
@@ -129,7 +129,7 @@ export class OpenRegion implements Region {
 
   async #commitEvery(ms: number): Promise<void> {
     const { host } = this.#setup;
-    const log = new RareLog(host);
+    const log = new RateLimitedLogger(host);
     while (true) {
       try {
         await host.sleep(ms, this.signal);
@@ -147,7 +147,7 @@ export class OpenRegion implements Region {
     primary.signal.removeEventListener("abort", this.#deposed);
     this.#written?.[Symbol.dispose]();
     closed();
-    abortFor(this.#over, reason, (error) => {
+    abortSafely(this.#over, reason, (error) => {
       host.log.error("Abort listener of a region threw.", errorFields(error));
     });
   }

@@ -29,7 +29,7 @@ const maxBytes = 2 ** 32;
 /** How often the primary is asked. A change of the record is noticed at once. */
 const askEveryMs = 250;
 /** The minimum time that opening waits for a takeover. */
-const patienceMs = 30_000;
+const answerTimeoutMs = 30_000;
 /** Error codes that are not retried. */
 const final = ["invalid_argument", "memory_lost", "overloaded", "permission_denied"];
 
@@ -120,7 +120,9 @@ export class Regions {
         answeredMs = host.now();
       } catch (error) {
         const code = codeOf(error) ?? "";
-        const limitMs = code === "lock_held" ? untilMs : Math.max(untilMs, answeredMs + patienceMs);
+        const limitMs = code === "lock_held"
+          ? untilMs
+          : Math.max(untilMs, answeredMs + answerTimeoutMs);
         if (!over.aborted && (final.includes(code) || host.now() >= limitMs)) throw error;
       }
       await host.sleep(askEveryMs, over).catch(() => {});

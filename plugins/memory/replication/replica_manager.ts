@@ -2,7 +2,7 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, topic } from "../../../core/kernel/host.ts";
+import { raceTimeout, topic } from "../../../core/kernel/host.ts";
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
 import type { Leadership, ReplicationDependencies } from "./leadership.ts";
 import { type ControlRequest, statusSchema } from "./control_messages.ts";
@@ -203,7 +203,7 @@ export class ReplicaManager implements AsyncDisposable {
     });
     await Promise.all([...this.#replicas.values()].map(async (local) => {
       if (this.#closing.aborted) {
-        await atMost(host, partingMs, Promise.race([local.secured(), last.promise]), () => {});
+        await raceTimeout(host, partingMs, Promise.race([local.secured(), last.promise]), () => {});
       } else if (local.retained !== undefined) this.#retained.push(local.retained);
       await local.end(reason);
     }));

@@ -25,7 +25,7 @@ import type {
 import type { SqlDatabase, SqlRow } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents } from "./contents.ts";
@@ -73,7 +73,7 @@ interface DeadLettersSetup {
 export class DeadLetters {
   count = 0;
   readonly #setup: DeadLettersSetup;
-  readonly #shares: Shares;
+  readonly #shares: FairShareQuota;
   /**
    * Queues of letters that wait for a handler, by sender and message name. True while a queue is
    * being drained.
@@ -85,7 +85,7 @@ export class DeadLetters {
   /** Loads the counts and queues from the database. */
   constructor(setup: DeadLettersSetup) {
     this.#setup = setup;
-    this.#shares = new Shares(() => setup.config.deadLetterBytes);
+    this.#shares = new FairShareQuota(() => setup.config.deadLetterBytes);
     const rows = this.#read(
       `SELECT node, incoming, type, route, reason, count(*) AS count, sum(length(body)) AS bytes
        FROM dead GROUP BY node, incoming, type, route, reason`,

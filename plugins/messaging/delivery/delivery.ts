@@ -41,7 +41,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
-import { TurnClock } from "../../../core/kit/time.ts";
+import { CachedClock } from "../../../core/kit/time.ts";
 import { abortedError } from "../../../core/kit/within.ts";
 import { Counters, type DeliveryConfig } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
@@ -104,13 +104,13 @@ export class NodeDelivery implements Delivery, Disposable {
   #dead: DeadLetters | undefined;
   #expiry: Timer | undefined;
   readonly #countFailure = () => void this.#counters.failed++;
-  readonly #clock: TurnClock;
+  readonly #clock: CachedClock;
 
   /** Resumes sending the messages that an earlier process run left in the outbox. */
   constructor(setup: DeliverySetup) {
     this.#setup = setup;
     const { host, peers, config, databases } = setup;
-    this.#clock = new TurnClock(host);
+    this.#clock = new CachedClock(host);
     this.#outboxCapacity = new OutboxCapacity(config);
     this.#unknownNodes = new UnknownNodeWaiters(host, peers, this.#stop.signal);
     this.#incoming = new IncomingMessages({

@@ -32,7 +32,7 @@ import type { PeerLink } from "../../../core/contracts/peers.ts";
 import type { SqlDatabase } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Timer } from "../../../core/kernel/host.ts";
-import type { Shares } from "../../../core/kit/shares.ts";
+import type { FairShareQuota } from "../../../core/kit/shares.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
@@ -51,7 +51,7 @@ interface GuaranteedSetup {
   readonly counters: Counters;
   readonly store: DeliveryStore;
   /** The bytes that all channels hold, by sender. */
-  readonly held: Shares;
+  readonly held: FairShareQuota;
   readonly sender: string;
   /** The index of the priority lane. */
   readonly index: number;

@@ -24,7 +24,7 @@ import {
   Senders,
 } from "@mycnet/protocols/delivery";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import { GuaranteedChannel } from "./guaranteed_channel.ts";
@@ -77,7 +77,7 @@ export class IncomingMessages implements Disposable {
   readonly #links = new Map<PeerLink, IncomingLink>();
   /** Four channels per sender. A sender that has neither a link nor messages is removed. */
   readonly #guaranteed = new Map<string, (GuaranteedChannel | undefined)[]>();
-  readonly #held = new Shares(maxHeldBytes);
+  readonly #held = new FairShareQuota(maxHeldBytes);
   #closed = false;
 
   constructor(setup: IncomingMessagesSetup) {

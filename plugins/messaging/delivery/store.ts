@@ -20,13 +20,13 @@ import type {
   SqlStatement,
   SqlValue,
 } from "../../../core/contracts/store.ts";
-import { eventual } from "../../../core/kernel/callback.ts";
+import { asPromise } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { checkFormat } from "../../shared/formats.ts";
 import { remedyFor } from "../../shared/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../shared/group_commit.ts";
-import { Shares } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
 import type { OutboxConfig } from "./config.ts";
 import { contentColumns, type Contents, encryptContents, MessageColumns } from "./contents.ts";
 
@@ -71,9 +71,9 @@ interface LaneProgress {
 export class DeliveryStore implements Disposable {
   readonly commits: GroupCommit;
   /** The number of messages in the outbox, by destination. */
-  readonly rows: Shares;
+  readonly rows: FairShareQuota;
   /** The bytes in the outbox, by destination. */
-  readonly bytes: Shares;
+  readonly bytes: FairShareQuota;
   /** The error of the last transaction; undefined if it succeeded. */
   problem: MycnetError | undefined;
   readonly columns: MessageColumns;
@@ -102,8 +102,8 @@ export class DeliveryStore implements Disposable {
    * @throws `unavailable`.
    */
   constructor(databases: Databases, host: Host, limits: OutboxConfig, freed: () => void) {
-    this.rows = new Shares(limits.rows);
-    this.bytes = new Shares(limits.bytes);
+    this.rows = new FairShareQuota(limits.rows);
+    this.bytes = new FairShareQuota(limits.bytes);
     this.#host = host;
     this.#freed = freed;
     this.commits = new GroupCommit(host, {
@@ -329,7 +329,7 @@ export class DeliveryStore implements Disposable {
     this.#database.exec("SAVEPOINT handler");
     try {
       const result = this.#lent.lend(work);
-      const later = eventual(result);
+      const later = asPromise(result);
       if (later !== undefined) {
         later.catch(() => {});
         throw new MycnetError(

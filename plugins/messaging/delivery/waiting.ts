@@ -10,7 +10,7 @@ import type { Peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import type { Shares } from "../../../core/kit/shares.ts";
+import type { FairShareQuota } from "../../../core/kit/shares.ts";
 import { abortedError } from "../../../core/kit/within.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
@@ -23,8 +23,8 @@ export const waiterBytes = 512;
 
 /** The outbox usage, by destination. */
 interface OutboxSize {
-  readonly rows: Shares;
-  readonly bytes: Shares;
+  readonly rows: FairShareQuota;
+  readonly bytes: FairShareQuota;
 }
 
 interface Waiter {

@@ -28,9 +28,9 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { IntrusiveSet } from "../../shared/intrusive_set.ts";
 import type { KeyedRequests } from "../../shared/keyed.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
-import { Shares } from "../../../core/kit/shares.ts";
-import { ownOf } from "../../../core/kit/slab.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { ownedBytes } from "../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/tracing.ts";
 import { mayBeLate } from "../../shared/late_request.ts";
@@ -81,7 +81,7 @@ export class Handlers implements Disposable {
   readonly #keyed: KeyedRequests;
   readonly #receiving: Disposable;
   /** The slots taken by running handlers, by sender. */
-  readonly #handled = new Shares(2 * maxHandled);
+  readonly #handled = new FairShareQuota(2 * maxHandled);
   #disposed = false;
   /** Which messages may start: all, all except guaranteed ones, or none. */
   #begins: "all" | "unkept" | "nothing" = "all";
@@ -101,7 +101,7 @@ export class Handlers implements Disposable {
     this.#delivery = delivery;
     this.#setup = {
       log: host.log,
-      rareLog: new RareLog(host),
+      rareLog: new RateLimitedLogger(host),
       deadlines,
       tracing,
       longestMs,
@@ -208,7 +208,7 @@ export class Handlers implements Disposable {
     }
     const invocation = new Invocation(this.#setup, link.peer, known.name, fields, undefined);
     invocation.places = places;
-    invocation.run(known.handler, ownOf(body));
+    invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
   }
 
@@ -233,7 +233,7 @@ export class Handlers implements Disposable {
     if (!this.#handled.take(from.id, places)) return "busy";
     const invocation = new Invocation(this.#setup, from, known.name, fields, undefined, message);
     invocation.places = places;
-    invocation.run(known.handler, ownOf(body));
+    invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
     if (level === "high") {
       const { failure } = invocation;
@@ -258,7 +258,7 @@ export class Handlers implements Disposable {
     }
     const { catchingUp } = exchange.link;
     return catchingUp && mayBeLate(catchingUp, fields.deadlineMs)
-      ? this.#startAfter(catchingUp.done, known, exchange, fields, ownOf(body))
+      ? this.#startAfter(catchingUp.done, known, exchange, fields, ownedBytes(body))
       : this.#start(known, exchange, fields, body, places);
   }
 
@@ -301,10 +301,10 @@ export class Handlers implements Disposable {
     invocation.places = places;
     const { idempotencyKey: key } = fields;
     let handlers: IncomingHandlers = invocation;
-    if (key === undefined) invocation.run(handler, ownOf(body));
+    if (key === undefined) invocation.run(handler, ownedBytes(body));
     else {
       const request = this.#keyed.enter(peer.id, name, key, body);
-      handlers = runKeyed(request, invocation, handler, ownOf(body));
+      handlers = runKeyed(request, invocation, handler, ownedBytes(body));
     }
     if (invocation.over) return undefined;
     this.#keep(invocation);

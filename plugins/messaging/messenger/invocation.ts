@@ -15,7 +15,7 @@ import type {
 } from "../../../core/contracts/peers.ts";
 import type { SqlDatabase } from "../../../core/contracts/store.ts";
 import type { Span } from "../../../core/contracts/telemetry.ts";
-import { abortFor, eventual } from "../../../core/kernel/callback.ts";
+import { abortSafely, asPromise } from "../../../core/kernel/callback.ts";
 import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Logger } from "../../../core/kernel/host.ts";
 import type { IntrusiveSetMember } from "../../shared/intrusive_set.ts";
@@ -25,8 +25,8 @@ import {
   type ExchangeLoss,
   failureOf,
 } from "../../../core/kit/failure.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import type { Deadline, Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/tracing.ts";
 
@@ -36,7 +36,7 @@ export const stopping = "the serving node is stopping or reloading";
 
 export interface InvocationSetup {
   readonly log: Logger;
-  readonly rareLog: RareLog;
+  readonly rareLog: RateLimitedLogger;
   readonly deadlines: Deadlines;
   readonly tracing: Tracing;
   /** The timeout for the handler of a guaranteed message. */
@@ -55,7 +55,7 @@ export interface InvocationSetup {
  */
 export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSetMember {
   static {
-    freeMethods(this, "transaction");
+    bindMethods(this, "transaction");
   }
 
   setIndex = -1;
@@ -173,7 +173,7 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
       this.#setup.handled(this);
       return this.#fail(error);
     }
-    const later = eventual(result);
+    const later = asPromise(result);
     if (later !== undefined) return this.#answerLater(later);
     this.#setup.handled(this);
     this.#answer(result as Uint8Array | void);
@@ -293,7 +293,7 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     this.#ended = this.failure = reason;
     this.#finish(reason);
     if (this.#abort !== undefined) {
-      abortFor(this.#abort, reason, (error) => {
+      abortSafely(this.#abort, reason, (error) => {
         this.#setup.log.error("Abort listener of a message threw.", errorFields(error));
       });
     }

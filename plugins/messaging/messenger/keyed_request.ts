@@ -1,7 +1,7 @@
 /** Handles a request with an idempotency key: runs its handler once, and replays the response. */
 import type { NamedHandler } from "../../../core/contracts/messenger.ts";
 import type { IncomingHandlers } from "../../../core/contracts/peers.ts";
-import { eventual } from "../../../core/kernel/callback.ts";
+import { asPromise } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import {
   decodeFailure,
@@ -45,7 +45,7 @@ export function runKeyed(
       failed(error);
       throw error;
     }
-    const later = eventual(result);
+    const later = asPromise(result);
     if (later === undefined) answered(result as Uint8Array | void);
     else later.then(answered, failed);
     return later ?? result;

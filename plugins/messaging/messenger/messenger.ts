@@ -38,9 +38,9 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { decodeFailure, type ExchangeLoss, lossError } from "../../../core/kit/failure.ts";
-import { lastingMethods } from "../../../core/kit/free_methods.ts";
+import { bindAndCacheMethods } from "../../../core/kit/free_methods.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../shared/keyed.ts";
-import { ownOf } from "../../../core/kit/slab.ts";
+import { ownedBytes } from "../../../core/kit/slab.ts";
 import { type Deadline, Deadlines, defaultTimeoutMs } from "../../../core/kit/time.ts";
 import { Tracing } from "../../shared/tracing.ts";
 import { anySignal } from "../../../core/kit/within.ts";
@@ -86,7 +86,7 @@ export class NoQuorumError extends MycnetError {
 /** The messenger of one node. */
 export class NodeMessenger implements Messenger, Disposable {
   static {
-    lastingMethods(this);
+    bindAndCacheMethods(this);
   }
 
   readonly #host: Host;
@@ -503,7 +503,7 @@ class PendingRequest implements ExchangeHandlers {
   response(_fields: MessageFields, body: Uint8Array): void {
     if (!this.#settle()) return;
     this.#span?.end();
-    this.#resolve(ownOf(body));
+    this.#resolve(ownedBytes(body));
   }
 
   failure(_fields: MessageFields, body: Uint8Array): void {

@@ -8,7 +8,7 @@
  */
 import type { Connection } from "../../../core/contracts/transport.ts";
 import type { InputBudget, InputReader, PeerInput } from "../../shared/input_budget.ts";
-import { longest, stagedOf } from "../../../core/kit/slab.ts";
+import { maxSlabMessageBytes, stagedOf } from "../../../core/kit/slab.ts";
 
 interface IntakeSetup {
   readonly connection: Connection;
@@ -141,7 +141,8 @@ export class Stage {
   /** Returns the chunk, or its staged copy. */
   place(chunk: Uint8Array): Uint8Array {
     const { messagesReceived } = this.#counters;
-    const small = this.#bytes <= longest * Math.max(1, messagesReceived - this.#messages) &&
+    const small =
+      this.#bytes <= maxSlabMessageBytes * Math.max(1, messagesReceived - this.#messages) &&
       chunk.length <= predictionFactor * this.#bytes;
     this.#messages = messagesReceived;
     this.#bytes = chunk.length;

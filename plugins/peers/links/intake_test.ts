@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
 import { bytes, text } from "../../shared/fakes.ts";
 import { linked, type } from "./fakes.ts";
-import { copyOf, ownOf, stagedOf } from "../../../core/kit/slab.ts";
+import { copyOf, ownedBytes, stagedOf } from "../../../core/kit/slab.ts";
 import { Stage } from "./intake.ts";
 
 Deno.test("messages that take long leave others their turn, and none is lost or overtaken", async () => {
@@ -77,9 +77,13 @@ Deno.test("what is staged outlives its chunk, and is its owner's without another
   chunk.fill(9);
   const small = staged.subarray(10, 20);
   const large = staged.subarray(20, 900);
-  assert.equal(ownOf(small), small);
-  assert.notEqual(ownOf(large).buffer, staged.buffer, "it would keep much that is not its own");
-  assert.notEqual(ownOf(chunk.subarray(0, 10)).buffer, chunk.buffer);
+  assert.equal(ownedBytes(small), small);
+  assert.notEqual(
+    ownedBytes(large).buffer,
+    staged.buffer,
+    "it would keep much that is not its own",
+  );
+  assert.notEqual(ownedBytes(chunk.subarray(0, 10)).buffer, chunk.buffer);
   assert.notEqual(copyOf(small).buffer, small.buffer);
   for (let i = 0; i < 200; i++) stagedOf(chunk);
   assert.deepEqual(small, new Uint8Array(10).fill(7));

@@ -33,7 +33,7 @@ import {
   type Timer,
 } from "../../../core/kernel/host.ts";
 import { InputBudget } from "../../shared/input_budget.ts";
-import { LazyTimer, TurnClock } from "../../../core/kit/time.ts";
+import { CachedClock, LazyTimer } from "../../../core/kit/time.ts";
 import { isBackground, sporeGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
@@ -138,7 +138,7 @@ export class Link implements ExchangeLink {
   #idleSinceMs: number;
   #lastUse: { readonly count: number; readonly atMs: number } | undefined;
   /** A cached clock is precise enough: the machine uses this time only to detect traffic. */
-  readonly #clock: TurnClock;
+  readonly #clock: CachedClock;
 
   private constructor(setup: LinkSetup) {
     // Destructure, so that long-lived closures do not retain the whole setup object.
@@ -150,7 +150,7 @@ export class Link implements ExchangeLink {
     this.#host = host;
     this.#events = setup.events;
     this.heardAtMs = this.#idleSinceMs = host.now();
-    this.#clock = new TurnClock(host, () => {
+    this.#clock = new CachedClock(host, () => {
       // Requests may have brought the next health check forward. Once per turn is often enough to
       // check.
       if (this.ended === undefined) this.#timer.by(this.#machine.nextTimerMs);

@@ -5,7 +5,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { PathInfo } from "../../../core/contracts/peers.ts";
 import type { Timer } from "../../../core/kernel/host.ts";
 import { backoffMs, LazyTimer } from "../../../core/kit/time.ts";
-import { within } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 import type { PathsContext } from "./context.ts";
 import { LinkGroup, type ResumableLink, type RouteChange } from "./group.ts";
 import { moveLink } from "./move.ts";
@@ -302,7 +302,7 @@ export class DialledPaths implements Disposable {
     const from = member.connection.remoteAddress;
     const limit = { host, ms, what: key, signal: AbortSignal.any([active, cancel.signal]) };
     try {
-      await within(limit, async (signal) => {
+      await withTimeout(limit, async (signal) => {
         const standby = cause === "failover" ? to.takeChannel() : undefined;
         const channel = standby ?? await to.dial(signal);
         await moveLink(this.group, member, channel, { cause, reason }, signal);

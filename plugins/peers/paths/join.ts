@@ -8,7 +8,7 @@ import { joinBytes } from "@mycnet/protocols/bytes";
 import { headerBytes, messageTypes, readHeader } from "@mycnet/protocols/frame";
 import { decodeHello, type Hello } from "@mycnet/protocols/negotiation";
 import { parseAddress, transportsFor } from "../../../core/kit/address.ts";
-import { orAborted, within } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/within.ts";
 import { mismatch } from "./admission.ts";
 import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
@@ -25,7 +25,7 @@ export function openChannel(
   signal: AbortSignal,
 ): Promise<Channel> {
   const { host, timeoutMs } = context;
-  return within({ host, ms: timeoutMs, what: address, signal }, async (signal) => {
+  return withTimeout({ host, ms: timeoutMs, what: address, signal }, async (signal) => {
     const parsed = parseAddress(address);
     const [transport] = transportsFor(parsed, context.transports());
     if (transport === undefined) throw new Error(`no transport is running for ${address}`);

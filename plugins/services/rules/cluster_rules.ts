@@ -17,7 +17,7 @@ import { z } from "zod";
 import { sporeChanged, type Spores } from "../../../core/contracts/spores.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { formatVersions } from "../../shared/formats.ts";
 import { maxRoutes, type RouteRules } from "../route_rules.ts";
 import { jsonRules, serviceProblem } from "./schema.ts";
@@ -40,12 +40,12 @@ interface ClusterRulesDependencies {
 /** Publishes the cluster's rules, and applies those that arrive. */
 export class ClusterRules implements Disposable {
   readonly #deps: ClusterRulesDependencies;
-  readonly #log: RareLog;
+  readonly #log: RateLimitedLogger;
   readonly #stop = new DisposableStack();
 
   constructor(deps: ClusterRulesDependencies) {
     const { host, spores } = this.#deps = deps;
-    this.#log = new RareLog(host);
+    this.#log = new RateLimitedLogger(host);
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => this.#arrived(held.spore, gone)));
     for (const { spore } of spores.table.tier("latent").values()) this.#arrived(spore, false);
   }

@@ -15,7 +15,7 @@ import {
 import type { Host } from "../../../core/kernel/host.ts";
 import { validateOptions } from "../../../core/kit/options.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { freeMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/free_methods.ts";
 import { notFinalized } from "../../shared/cluster_format.ts";
 import { scheduleOf, timerPolicyFormat, timerRules } from "./timers.ts";
 
@@ -47,7 +47,7 @@ export interface DraftOwner {
 /** The context that a handler gets. */
 export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   static {
-    freeMethods(this);
+    bindMethods(this);
   }
 
   readonly key: string;

@@ -2,9 +2,9 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { CallContext } from "../../../core/contracts/services.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
+import { abortSafely } from "../../../core/kernel/callback.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import type { Ambient, NestedCall } from "../../../core/kit/call_context.ts";
+import type { NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
 
 /**
  * The context of a call or timer while its handler runs.
@@ -12,12 +12,12 @@ import type { Ambient, NestedCall } from "../../../core/kit/call_context.ts";
  * A served call outlives the handler until the change is committed, and ends before it if the
  * handler is given up. A run ends with the handler, so it behaves as a service's call does.
  */
-export class HandlerRun implements CallContext, Ambient, NestedCall {
+export class HandlerRun implements CallContext, ParentCall, NestedCall {
   finished = false;
   readonly sessions: readonly string[];
   readonly #host: Pick<Host, "log">;
   readonly #call: CallContext;
-  readonly #parent: Ambient;
+  readonly #parent: ParentCall;
   #controller: AbortController | undefined;
   #nested: Set<NestedCall> | undefined;
   #aborted: { readonly reason: unknown } | undefined;
@@ -26,7 +26,7 @@ export class HandlerRun implements CallContext, Ambient, NestedCall {
   constructor(
     host: Pick<Host, "log">,
     call: CallContext,
-    parent: Ambient,
+    parent: ParentCall,
     sessions: readonly string[],
   ) {
     this.#host = host;
@@ -108,7 +108,7 @@ export class HandlerRun implements CallContext, Ambient, NestedCall {
     if (this.#aborted !== undefined || this.finished) return;
     this.#aborted = { reason };
     if (this.#controller !== undefined) {
-      abortFor(this.#controller, reason, (error) => {
+      abortSafely(this.#controller, reason, (error) => {
         this.#host.log.error("Abort listener of a call threw.", errorFields(error));
       });
     }

@@ -9,13 +9,13 @@ import type {
 import type { ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import type { HostSessionOptions, SubscribeInput } from "../../../core/contracts/sessions.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import {
   notOwner,
   type SessionCall,
   type SessionCallContext,
 } from "../../../core/kit/session_call.ts";
-import { Deadlines, TurnClock } from "../../../core/kit/time.ts";
+import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import type { Counters } from "./calls.ts";
@@ -61,7 +61,7 @@ export class HostedType implements AsyncDisposable {
   readonly #dependencies: ShardDependencies;
   readonly #shards: (Shard | undefined)[] = [];
   readonly #hotKeys = new HotKeys();
-  readonly #clock: TurnClock;
+  readonly #clock: CachedClock;
   readonly #routes: LogRoutes;
   readonly #served: AsyncDisposable & ReadinessProbe;
   readonly #hostLog: () => HostedLog;
@@ -74,7 +74,7 @@ export class HostedType implements AsyncDisposable {
     const { name, host, definition } = type;
     const { shards, durability, ifLost } = definition.session;
     this.#type = type;
-    this.#clock = new TurnClock(host);
+    this.#clock = new CachedClock(host);
     this.#dependencies = {
       type,
       self: node.self,
@@ -88,7 +88,7 @@ export class HostedType implements AsyncDisposable {
         timersStopped: 0,
         expired: 0,
       },
-      log: new RareLog(host),
+      log: new RateLimitedLogger(host),
       timerSlots: new Semaphore(maxConcurrentTimers),
       deadlines: new Deadlines(host),
     };

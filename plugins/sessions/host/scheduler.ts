@@ -11,10 +11,10 @@ import {
 import type { CallContext } from "../../../core/contracts/services.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
-import type { RareLog } from "../../../core/kit/rare_log.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import type { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
+import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../core/kit/time.ts";
 import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "./calls.ts";
 import { Effects } from "./draft.ts";
@@ -48,7 +48,7 @@ export interface SchedulerDependencies {
   readonly calls: Calls;
   readonly subscriptions: Subscriptions;
   readonly counters: Counters;
-  readonly log: RareLog;
+  readonly log: RateLimitedLogger;
   /** Limits the type's running timers on this node. */
   readonly timerSlots: Semaphore;
   /** Returns this node, which is the caller of timers. */
@@ -67,7 +67,7 @@ export class Scheduler {
   constructor(dependencies: SchedulerDependencies) {
     this.#dependencies = dependencies;
     this.#host = dependencies.type.host;
-    this.#timer = new LazyTimer(this.#host, () => outsideCalls(() => this.#scan()));
+    this.#timer = new LazyTimer(this.#host, () => withoutCallContext(() => this.#scan()));
     const stop = (): void => this.#timer[Symbol.dispose]();
     dependencies.term.primary.signal.addEventListener("abort", stop, { once: true });
     this.scanAt(1);
@@ -204,7 +204,7 @@ export class Scheduler {
       const isFromNewer = version > type.definition.version;
       if (parsed.issues !== undefined) {
         isTooOld ||= isFromNewer;
-        throw new TypeError(`the input does not match its schema: ${sentenceOf(parsed.issues)}`);
+        throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
       const input = parsed.value;
       if (isFromNewer && strippedFields(decode(timer[3]), input).length !== stripped) {

@@ -3,7 +3,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { Databases } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { damagedPrefix } from "../../shared/damaged_files.ts";
 import { fileName, isDamage, openOnDisk, type SessionDatabase } from "./database.ts";
@@ -36,7 +36,7 @@ export class SessionFile implements AsyncDisposable {
   constructor(dependencies: SessionFileDependencies) {
     this.#dependencies = dependencies;
     this.#open();
-    this.#running = outsideCalls(() => this.#run());
+    this.#running = withoutCallContext(() => this.#run());
   }
 
   /** Returns the database. @throws `unavailable` while it is being repaired. */

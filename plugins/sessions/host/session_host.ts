@@ -7,7 +7,7 @@ import type { Databases } from "../../../core/contracts/store.ts";
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../core/kit/define_service.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
@@ -53,7 +53,7 @@ export class SessionHost implements AsyncDisposable {
     let hosted: HostedType;
     try {
       const dependencies = { ...this.#node, database: own ? () => own : this.#openDurable() };
-      hosted = outsideCalls(() => new HostedType(type, dependencies, options));
+      hosted = withoutCallContext(() => new HostedType(type, dependencies, options));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();
       throw error;

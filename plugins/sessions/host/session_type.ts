@@ -16,12 +16,12 @@ import {
 } from "@mycnet/protocols/sessions";
 import type { AnySchema, CallContext } from "../../../core/contracts/services.ts";
 import { type SessionDefinition, sessionLimits } from "../../../core/contracts/sessions.ts";
-import { eventual } from "../../../core/kernel/callback.ts";
+import { asPromise } from "../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
+import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
 import { decodeState } from "./stored_state.ts";
 import { hasStrippedFields, strippedFields, withStoredFields } from "./unknown_fields.ts";
@@ -185,7 +185,7 @@ export class SessionType {
   /** A new or migrated state is stored only if the handler changes the session. */
   #created({ key, method }: Invocation): Eventual<Uint8Array> {
     const created = this.#handlers.create!(key);
-    const later = eventual(created);
+    const later = asPromise(created);
     if (later !== undefined) method.isSynchronous = false;
     return andThen(later ?? created, (it) => this.#encodeState(it, "the state from create"));
   }
@@ -203,7 +203,7 @@ export class SessionType {
     try {
       const migrated = this.#handlers.migrate!(decodeState(state), stateVersion);
       const encoded = this.#encodeState(
-        eventual(migrated) ?? migrated,
+        asPromise(migrated) ?? migrated,
         "the state from migrate",
         state,
       );
@@ -229,7 +229,7 @@ export class SessionType {
     }
     if (!(before instanceof Uint8Array)) forbidState(draft, before);
     const result = method.handler(input, draft);
-    const later = eventual(result);
+    const later = asPromise(result);
     if (later === undefined) {
       method.isSynchronous ??= true;
       return this.#finish(before, draft, result, invocation);
@@ -325,6 +325,6 @@ function encodeState(state: unknown): Uint8Array {
 export function validated(schema: AnySchema, value: unknown, what: string): Eventual<unknown> {
   return andThen(parseValue(schema, value), (parsed) => {
     if (parsed.issues === undefined) return parsed.value;
-    throw new TypeError(`${what} does not match its schema: ${sentenceOf(parsed.issues)}`);
+    throw new TypeError(`${what} does not match its schema: ${formatIssues(parsed.issues)}`);
   });
 }

@@ -3,7 +3,7 @@ import { decode } from "@mycnet/protocols/codec";
 import { decodeRecord, eventRow, recordRow, resumePosition } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { Passage } from "../../../core/kit/item_source.ts";
+import { CancellableIterator } from "../../../core/kit/item_source.ts";
 import type { Term } from "./term.ts";
 
 /** An event, or a marker that only tells the subscriber its position. */
@@ -90,7 +90,7 @@ export class Subscriptions {
       if (isClosed) return {};
       return { value: { sequence: this.#add(key, after, subscriber), marker: true } };
     };
-    return new Passage<Item>({
+    return new CancellableIterator<Item>({
       next: () => isStarted ? subscriber.next() : start(),
       close: () => {
         isClosed = true;

@@ -9,13 +9,13 @@ import {
   transactionLimits,
 } from "../../../core/contracts/transactions.ts";
 import { codeOf, partsOf } from "../../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import {
-  type Ambient,
-  ambientCall,
   backgroundCall,
-  outsideCalls,
+  currentCall,
+  type ParentCall,
   runIn,
+  withoutCallContext,
 } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../../../core/kit/session_call.ts";
@@ -49,7 +49,7 @@ interface BodyCall {
   readonly key: string;
   readonly input: unknown;
   readonly options: CallOptions | undefined;
-  readonly ambient: Ambient;
+  readonly ambient: ParentCall;
 }
 
 /** Returns the function that creates `tx.session` for an attempt. */
@@ -99,7 +99,7 @@ function admit(
   context: RemoteBranchContext,
   session: string,
   options: CallOptions | undefined,
-): Ambient {
+): ParentCall {
   context.checkActive();
   if (options?.idempotencyKey !== undefined) {
     throw new CallError("invalid_argument", "idempotencyKey does not apply inside a transaction", {
@@ -124,7 +124,7 @@ function admit(
     });
   }
   context.sessions.add(session);
-  return { ...backgroundCall(ambientCall()), sessions, deadline: context.deadline };
+  return { ...backgroundCall(currentCall()), sessions, deadline: context.deadline };
 }
 
 /** Waits until this node knows how many shards a type has. */
@@ -139,7 +139,7 @@ async function shardOf(
     const shard = routes.shardOf(key);
     if (shard !== undefined) known.resolve(shard);
   });
-  return await atMost(host, defaultTimeoutMs, known.promise, () => {
+  return await raceTimeout(host, defaultTimeoutMs, known.promise, () => {
     const message = `no node is known to host ${name} (${routes.describe(undefined)})`;
     throw new CallError("unavailable", message);
   });
@@ -211,7 +211,9 @@ class ShardBranch implements RemoteBranch {
     const { client, key, options, ambient } = this.#first;
     const own = { timeout, metadata: { ...ambient.metadata, ...options?.metadata } };
     const session = { key, transaction: this.#header() };
-    return outsideCalls(() => client[controlMethod](control, own, session) as Promise<boolean>);
+    return withoutCallContext(() =>
+      client[controlMethod](control, own, session) as Promise<boolean>
+    );
   }
 
   #header(): string {

@@ -4,7 +4,7 @@
  * The candidate that holds the lock leads until its work ends, the lock may be lost, or it
  * withdraws. It then queues again, after a backoff that grows while its work keeps failing.
  */
-import { abortFor, eventual } from "../../../core/kernel/callback.ts";
+import { abortSafely, asPromise } from "../../../core/kernel/callback.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
@@ -16,10 +16,10 @@ import { checkName, type LockSetup, takeLock } from "./locks.ts";
 const pauses = { initial: 1000, cap: 30_000, least: 0.5 };
 
 /** Joins an election. @param run the leader's work. When it ends, another candidate takes over. */
-export function standForElection(
+export function joinElection(
   { host, engine, owner }: LockSetup,
   name: string,
-  run: (office: Leadership) => unknown,
+  run: (leadership: Leadership) => unknown,
 ): Candidacy {
   checkName(name);
   const withdrawn = new AbortController();
@@ -30,14 +30,14 @@ export function standForElection(
   let isAtWork = false;
 
   /** Waits for the lock and serves one term. @returns false after an error. */
-  const stand = async (): Promise<boolean> => {
+  const serveTerm = async (): Promise<boolean> => {
     try {
       await using lock = await takeLock(setup, name, { signal });
       if (signal.aborted) return true;
       won = lock;
       host.log.info("This node was elected leader", { election: name, epoch: lock.epoch });
       // The lock is kept until the work has ended, also when this node withdraws.
-      const office: Leadership = {
+      const leadership: Leadership = {
         signal: AbortSignal.any([lock.signal, signal]),
         epoch: lock.epoch,
         get fence() {
@@ -46,7 +46,7 @@ export function standForElection(
       };
       isAtWork = true;
       try {
-        await eventual(run(office));
+        await asPromise(run(leadership));
       } finally {
         isAtWork = false;
       }
@@ -64,7 +64,7 @@ export function standForElection(
   };
   const work = (async () => {
     for (let failures = 0; !signal.aborted;) {
-      failures = await stand() ? 0 : failures + 1;
+      failures = await serveTerm() ? 0 : failures + 1;
       await backOff(host, pauses, failures, signal);
     }
   })();
@@ -73,7 +73,7 @@ export function standForElection(
       return won?.held ?? false;
     },
     async [Symbol.asyncDispose]() {
-      abortFor(withdrawn, undefined, (error) => {
+      abortSafely(withdrawn, undefined, (error) => {
         const fields = { election: name, ...errorFields(error) };
         host.log.error("A leadership abort listener threw", fields);
       });

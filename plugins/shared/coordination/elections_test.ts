@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
-import { standForElection } from "./elections.ts";
+import { joinElection } from "./elections.ts";
 import type { Leadership } from "../../../core/contracts/locks.ts";
 import { FakeGroup, ttlMs } from "./fakes.ts";
 
@@ -18,7 +18,7 @@ function cluster() {
   };
   const stand = (owner: string, run: (office: Leadership) => unknown = serve(owner)) => {
     const engine = group.node(owner);
-    return { engine, candidate: standForElection({ host, engine, owner }, "scheduler", run) };
+    return { engine, candidate: joinElection({ host, engine, owner }, "scheduler", run) };
   };
   return { host, log, stand };
 }
@@ -68,7 +68,7 @@ Deno.test("an election may have a name that is too long for calls made in office
   const engine = new FakeGroup(host).node("a");
   const name = "x".repeat(200);
   let began = 0;
-  await using _candidate = standForElection({ host, engine, owner: "a" }, name, () => began++);
+  await using _candidate = joinElection({ host, engine, owner: "a" }, name, () => began++);
   await host.advance(1);
   assert.equal(began, 1);
 });

@@ -1,5 +1,5 @@
 /** A bounded wait for a cron job or leader callback, which may ignore its abort signal. */
-import { atMost, type Host, type LogFields } from "../../../core/kernel/host.ts";
+import { type Host, type LogFields, raceTimeout } from "../../../core/kernel/host.ts";
 
 /** How long work has to end once its signal has aborted, in ms. */
 export const endingMs = 5000;
@@ -16,7 +16,7 @@ export function untilEnd(
   fields: LogFields,
   isAtWork: () => boolean,
 ): Promise<void> {
-  return atMost(host, endingMs, work, () => {
+  return raceTimeout(host, endingMs, work, () => {
     if (!isAtWork()) {
       return host.log.info(
         "Timed out waiting for the coordination group",

@@ -4,7 +4,7 @@ import type {
   TableChanges,
   TableEntry,
 } from "../../../core/contracts/coordination.ts";
-import { outsideCalls } from "../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { orAborted } from "../../../core/kit/within.ts";
 
 interface Waiter extends PromiseWithResolvers<TableEntry | undefined> {
@@ -53,7 +53,7 @@ class LockQueue {
 
   constructor(engine: Coordination, table: string, onClose: () => void) {
     this.#onClose = onClose;
-    void outsideCalls(() => this.#follow(engine, table));
+    void withoutCallContext(() => this.#follow(engine, table));
   }
 
   async wait(

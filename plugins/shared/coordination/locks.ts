@@ -18,7 +18,7 @@ import type {
   TableEntry,
 } from "../../../core/contracts/coordination.ts";
 import { tookOver } from "../../../core/contracts/failover.ts";
-import { abortFor } from "../../../core/kernel/callback.ts";
+import { abortSafely } from "../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
@@ -45,7 +45,7 @@ const retries = { initial: 100, cap: 5000, least: 0.5 };
 const [leastAnswerMs, usualAnswerMs] = [2000, 10_000];
 
 /** The retry delay while a recovered group grants no locks, in ms. */
-const againMs = 500;
+const recoveryRetryMs = 500;
 
 /** Signals that the wait timed out. The caller gets an error that names the holder instead. */
 const tooLate = new Error("timed out waiting for the lock");
@@ -74,7 +74,7 @@ export async function takeLock(
   const mine = { table, key, value: encode({ node: owner, since: host.wallTime() }), bound: true };
   const lateMs = host.now() + waitMs;
   /** Runs a wait with the remaining timeout. A free lock needs no timer or signal. */
-  const inLine = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+  const waitInQueue = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
     const late = new AbortController();
     const leftMs = Math.max(0, lateMs - host.now());
     using _timer = Number.isFinite(leftMs)
@@ -91,14 +91,14 @@ export async function takeLock(
     const leftMs = Math.ceil(untilMs - host.now());
     return { signal, timeout: Math.min(usualAnswerMs, Math.max(leastAnswerMs, leftMs)) };
   };
-  let mayStand = false;
+  let mayBeWritten = false;
   let ownLease: Lease | undefined;
   try {
     while (true) {
       // Get the lease first: if that fails, there is no record to delete.
       ownLease = await engine.lease(inTime());
-      const stood: boolean = mayStand;
-      mayStand = true;
+      const mayHaveBeenWritten: boolean = mayBeWritten;
+      mayBeWritten = true;
       const free = { if: [{ table, revision: 0 }], then: [mine], else: waitMs === 0 ? [] : [mine] };
       // Behind another waiter the lock cannot be free, and etcd reads the whole queue to compare.
       const isQueued = waitMs > 0 && hasWaiters(engine, table);
@@ -111,24 +111,24 @@ export async function takeLock(
         },
       );
       if (written === undefined) {
-        await inLine((signal) => host.sleep(againMs, signal));
+        await waitInQueue((signal) => host.sleep(recoveryRetryMs, signal));
         continue;
       }
       const { held, revision, lease } = written;
       if (!held && waitMs === 0) {
-        mayStand = stood;
+        mayBeWritten = mayHaveBeenWritten;
         throw await heldBy(setup, name, table, lease);
       }
       const entry = held && !isQueued
         ? { created: revision, revision }
-        : await inLine((signal) => turn(setup, { table, key, revision }, lease, signal));
+        : await waitInQueue((signal) => turn(setup, { table, key, revision }, lease, signal));
       // After a process pause, the lease may have expired since the response.
       if (entry === undefined || !lease.held) continue;
       const record = { table, key, revision: entry.revision };
       return new HeldLock(setup, name, entry.created, record, lease);
     }
   } catch (error) {
-    if (mayStand) void takeBack(setup, { table, key });
+    if (mayBeWritten) void deleteRecord(setup, { table, key });
     if (error === tooLate) throw await heldBy(setup, name, table, ownLease);
     if (signal?.aborted && prefix === "lock/") warnIfOwn(host, name, table, ownLease);
     throw error;
@@ -209,7 +209,7 @@ function warnIfOwn(host: Host, name: string, table: string, lease: Lease | undef
 }
 
 /** Deletes a record, and retries until it succeeds or the lease ends. */
-async function takeBack(
+async function deleteRecord(
   { host, engine }: LockSetup,
   { table, key }: Pick<TableEntry, "table" | "key">,
 ): Promise<void> {
@@ -237,7 +237,7 @@ class HeldLock implements Lock {
   /** Created on demand, because most holders never read the signal. */
   #over: AbortController | undefined;
   readonly #lost = () => this.#end();
-  #isLetGo = false;
+  #isReleased = false;
   #released: Promise<void> | undefined;
 
   constructor(
@@ -260,13 +260,13 @@ class HeldLock implements Lock {
   }
 
   get held(): boolean {
-    return !this.#isLetGo && this.#lease.held;
+    return !this.#isReleased && this.#lease.held;
   }
 
   get signal(): AbortSignal {
     if (this.#over === undefined) {
       this.#over = new AbortController();
-      if (this.#isLetGo || this.#lease.signal.aborted) this.#end();
+      if (this.#isReleased || this.#lease.signal.aborted) this.#end();
       else this.#lease.signal.addEventListener("abort", this.#lost, { once: true });
     }
     return this.#over.signal;
@@ -282,22 +282,22 @@ class HeldLock implements Lock {
 
   async #release(): Promise<void> {
     if (this.#lease.signal.aborted) return;
-    this.#isLetGo = true;
+    this.#isReleased = true;
     ownLocks.get(this.#lease)?.delete(this.record.table);
     this.#end();
     // The lock also ends with its lease.
-    await orAborted(takeBack(this.#setup, this.record), this.#lease.signal).catch(() => {});
+    await orAborted(deleteRecord(this.#setup, this.record), this.#lease.signal).catch(() => {});
   }
 
   #end(): void {
     if (this.#over === undefined) return;
     const { signal } = this.#lease;
     signal.removeEventListener("abort", this.#lost);
-    const reason = this.#isLetGo
+    const reason = this.#isReleased
       ? new MycnetError("aborted", `the lock "${this.name}" was released`)
       : signal.reason;
     const { log } = this.#setup.host;
-    abortFor(this.#over, reason, (error) => {
+    abortSafely(this.#over, reason, (error) => {
       log.error("A lock's abort listener threw", {
         lock: this.name,
         ...errorFields(error),

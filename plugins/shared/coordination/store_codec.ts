@@ -5,14 +5,14 @@ import { isDeepStrictEqual } from "node:util";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { Schema, SchemaResult } from "../../../core/kernel/schema.ts";
-import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
-import { RareLog } from "../../../core/kit/rare_log.ts";
+import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
+import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { addedFields, pinDefaults } from "./stored_form/defaults.ts";
 import { UpdateMerge } from "./stored_form/merge.ts";
 
 /** One log per node, because a program may open a store for each request. */
-const logs = new WeakMap<Host, RareLog>();
+const logs = new WeakMap<Host, RateLimitedLogger>();
 
 /** Encodes and parses the values of one store. */
 export class StoreCodec {
@@ -42,7 +42,7 @@ export class StoreCodec {
     const finish = (parsed: SchemaResult<unknown>): Uint8Array | Promise<Uint8Array> => {
       if (parsed.issues === undefined) return this.#pin(key, bytes, input, parsed.value);
       const problem = `the stored value would fail validation when read: ${
-        sentenceOf(parsed.issues)
+        formatIssues(parsed.issues)
       }`;
       return this.#refuse(key, value, `${this.#place(key)} was not written: ${problem}`);
     };
@@ -56,7 +56,7 @@ export class StoreCodec {
       const parsing = parseValue(this.#schema, decode(bytes));
       const parsed = parsing instanceof Promise ? await parsing : parsing;
       if (parsed.issues === undefined) return parsed.value;
-      const problems = sentenceOf(parsed.issues);
+      const problems = formatIssues(parsed.issues);
       throw new MycnetError(
         "corrupted",
         `${this.#place(key)} does not match its schema: ${problems}`,
@@ -82,7 +82,7 @@ export class StoreCodec {
 
   /** Logs a warning about a record, at most once in ten seconds for each store. */
   warn(message: string, key: string, error?: string): void {
-    if (!logs.has(this.#host)) logs.set(this.#host, new RareLog(this.#host));
+    if (!logs.has(this.#host)) logs.set(this.#host, new RateLimitedLogger(this.#host));
     const fields = { store: this.#name, key, ...error !== undefined && { error } };
     logs.get(this.#host)!.say("warn", message, fields, this.#name);
   }
@@ -109,7 +109,7 @@ export class StoreCodec {
   /** Rejects with the schema's error for the value itself, or else with `otherwise`. */
   async #refuse(key: string, value: unknown, otherwise: string): Promise<never> {
     const { issues } = await parseValue(this.#schema, value);
-    const message = issues && `${this.#place(key)} was not written: ${sentenceOf(issues)}`;
+    const message = issues && `${this.#place(key)} was not written: ${formatIssues(issues)}`;
     throw new MycnetError("invalid_argument", message ?? otherwise);
   }
 

@@ -21,7 +21,7 @@ import { createHash, timingSafeEqual } from "node:crypto";
 import { isIP } from "node:net";
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, type Host, topic } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout, topic } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, isLoopback } from "../../../core/kit/address.ts";
 import { AcceptBackoff, resourcesExhausted } from "../listening.ts";
 import { problem, problemResponse } from "./problem.ts";
@@ -208,7 +208,7 @@ export class AdminServer implements AsyncDisposable {
     this.#stop.abort();
     await this.#replacing;
     await this.#cutAll();
-    if (this.#closed !== undefined) await atMost(this.#host, flushMs, this.#closed, () => {});
+    if (this.#closed !== undefined) await raceTimeout(this.#host, flushMs, this.#closed, () => {});
   }
 
   #listen(): Deno.HttpServer<Deno.NetAddr> {

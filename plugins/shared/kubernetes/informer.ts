@@ -9,7 +9,7 @@
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { within } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 import { type KubeClient, maxObjects, requestTimeoutMs, withQuery } from "./client.ts";
 import { retryAfterMsOf, StatusError, statusOf } from "./status.ts";
 import type { KubeObject } from "./types.ts";
@@ -87,12 +87,15 @@ export class Informer<T extends KubeObject> {
     const ms = seconds * 1000 + requestTimeoutMs;
     let limit: AbortSignal | undefined;
     try {
-      await within({ host: this.#host, ms, what: this.#client.origin, signal }, async (signal) => {
-        for await (const event of this.#client.lines(path, limit = signal)) {
-          this.#apply(event);
-          listener([...this.#objects.values()]);
-        }
-      });
+      await withTimeout(
+        { host: this.#host, ms, what: this.#client.origin, signal },
+        async (signal) => {
+          for await (const event of this.#client.lines(path, limit = signal)) {
+            this.#apply(event);
+            listener([...this.#objects.values()]);
+          }
+        },
+      );
       listener([...this.#objects.values()]);
     } catch (error) {
       if (statusOf(error) === 410) return void (this.#version = undefined);

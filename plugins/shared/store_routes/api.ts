@@ -12,8 +12,8 @@ import { drained } from "../../../core/contracts/node.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
-import { parseValue, sentenceOf } from "../../../core/kit/parsing.ts";
-import { within } from "../../../core/kit/within.ts";
+import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
+import { withTimeout } from "../../../core/kit/within.ts";
 import { RequestLimit } from "./request_limit.ts";
 import type {
   deleteQuery,
@@ -136,7 +136,7 @@ export class StoreApi {
     using _place = this.#writes.enter();
     const { host, schemas } = this.#setup;
     const { signal } = request;
-    const body = await within(
+    const body = await withTimeout(
       { host, ms: bodyMs, what: "the client", signal },
       (late) => readJson(limitBody(request, maxJsonBytes), late, parseJson),
     );
@@ -146,7 +146,7 @@ export class StoreApi {
     const issues = schema && (await parseValue(schema, value)).issues;
     if (issues !== undefined) {
       const message = `value: does not match the schema of store ${JSON.stringify(store)}`;
-      throw new MycnetError("invalid_argument", `${message}: ${sentenceOf(issues)}`, {
+      throw new MycnetError("invalid_argument", `${message}: ${formatIssues(issues)}`, {
         remedy: "Correct the value, or add --force to write it without the check.",
       });
     }

@@ -8,13 +8,13 @@ import { type SignedSpore, sporeLimits } from "@mycnet/protocols/spore";
 import { dirname } from "node:path";
 import { z } from "zod";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../../core/kernel/host.ts";
-import { Turns } from "../../../core/kernel/turns.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { SerialQueue } from "../../../core/kernel/turns.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
 import { type HttpClient, maxAnswerBytes } from "../../shared/http_client.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
 import { publicMode, writeFileAtomic } from "../../shared/state_files.ts";
-import { orAborted, within } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/within.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 
 /** Files named by a suffix of the location. All methods reject if the storage is unreachable. */
@@ -107,11 +107,11 @@ export function folderStorage(
   cipher: RecordCipher = RecordCipher.of(host),
 ): SeedStorage {
   // A hung mount blocks the calling thread, so only one operation runs at a time.
-  const turns = new Turns(32, "reads and writes are already queued for the seed folder");
+  const turns = new SerialQueue(32, "reads and writes are already queued for the seed folder");
   const inTime = <T>(signal: AbortSignal, work: () => Promise<T>) =>
-    within({ host, ms: timeoutMs, what: dirname(location), signal }, (late) => {
+    withTimeout({ host, ms: timeoutMs, what: dirname(location), signal }, (late) => {
       const done = turns.take(() => late.aborted ? Promise.reject(late.reason) : work());
-      return orAborted(done, late).finally(() => atMost(host, graceMs, done, () => undefined));
+      return orAborted(done, late).finally(() => raceTimeout(host, graceMs, done, () => undefined));
     });
   return storageOf(location, cipher, {
     get: (suffix, signal) =>

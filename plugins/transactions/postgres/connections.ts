@@ -1,6 +1,6 @@
 /** One interface over the `pg` and `postgres` drivers, neither of which is imported. */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 
 /** The result of a statement. */
 export interface PostgresResult<Row> {
@@ -63,14 +63,14 @@ export const responseMs = 15_000;
 
 /** Returns the result of `work`. @throws `timeout` after {@linkcode responseMs}. */
 export function inTime<T>(host: Host, work: Promise<T>): Promise<T> {
-  return atMost(host, responseMs, work, () => {
+  return raceTimeout(host, responseMs, work, () => {
     throw new MycnetError("timeout", `PostgreSQL did not respond in ${responseMs} ms`);
   });
 }
 
 /** Checks whether `work` settles within `limitMs`. */
 export function settles(host: Host, limitMs: number, work: PromiseLike<unknown>): Promise<boolean> {
-  return atMost(host, limitMs, Promise.allSettled([work]).then(() => true), () => false);
+  return raceTimeout(host, limitMs, Promise.allSettled([work]).then(() => true), () => false);
 }
 
 /** Returns the columns of a result's first row. A driver may be configured to rename them. */

@@ -1,6 +1,6 @@
 /** The adapter for a `Pool` of the `pg` package. */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { atMost, type Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { orAborted } from "../../../core/kit/within.ts";
 import {
   closeGraceMs,
@@ -93,7 +93,7 @@ function connectionOf(client: Client, host: Host): Connection {
   const rollBack = () => client.query("ROLLBACK").then(() => true, () => false);
   const close = async () => {
     const isClean = await settles(host, closeGraceMs, last) &&
-      await atMost(host, responseMs, rollBack(), () => false);
+      await raceTimeout(host, responseMs, rollBack(), () => false);
     release(client, isClean);
     return isClean;
   };

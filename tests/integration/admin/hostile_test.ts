@@ -9,7 +9,7 @@ import { messenger } from "../../../core/contracts/messenger.ts";
 import { type ConfigView, views } from "../../../core/contracts/views.ts";
 import { definePlugin } from "../../../core/kernel/plugin.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { checkConfined } from "../../../core/node/config/confined.ts";
+import { checkRemoteChange } from "../../../core/node/config/confined.ts";
 import { Recorder } from "../../../core/node/recorder.ts";
 import type { Node } from "../../../mod.ts";
 import partition from "../../../plugins/faults/partition.ts";
@@ -62,8 +62,8 @@ Deno.test("a setting from afar reaches no file, variable or program of the machi
     ] as const
   ) {
     const entries = (more = {}) => [{ id: "it", plugin, config: { ...config, ...more } }];
-    checkConfined(entries(), entries());
-    assert.throws(() => checkConfined(entries(), entries(changed)), denied);
+    checkRemoteChange(entries(), entries());
+    assert.throws(() => checkRemoteChange(entries(), entries(changed)), denied);
   }
 });
 
@@ -204,8 +204,8 @@ browserTest("a node that lies neither styles the dashboard nor stops it", async 
 
 Deno.test("what is insecure is switched on by a node's own file alone", () => {
   const entries = [{ id: "partition", plugin: partition, config: { insecure: true } }];
-  assert.throws(() => checkConfined([], entries), denied);
-  checkConfined(entries, entries);
+  assert.throws(() => checkRemoteChange([], entries), denied);
+  checkRemoteChange(entries, entries);
 });
 
 Deno.test("a rhizomorph reads the log and the configuration of those that let it", async () => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { capability, definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { settingsPlugin } from "../../../plugins/settings/plugin.ts";
-import { checkConfined } from "../../../core/node/config/confined.ts";
+import { checkRemoteChange } from "../../../core/node/config/confined.ts";
 import { remoteFieldsOf } from "../../../core/node/config/remote_fields.ts";
 import { builtIns } from "../../../plugins/mod.ts";
 
@@ -24,7 +24,7 @@ function pluginOf(config: z.ZodType): Plugin<unknown> {
 function refusal(plugin: Plugin<unknown>, before: object | undefined, after: object) {
   const entries = (config?: object) => config === undefined ? [] : [{ id: "it", plugin, config }];
   try {
-    checkConfined(entries(before), entries(after));
+    checkRemoteChange(entries(before), entries(after));
   } catch (error) {
     return (error as Error).message;
   }
@@ -109,7 +109,7 @@ Deno.test("a server cannot be switched from https to http remotely", async () =>
 
 Deno.test("a plugin that `use` names cannot be replaced remotely by the built-in of its id", () => {
   const [own, builtIn] = [fields, fields].map((it) => [{ id: "policy", plugin: pluginOf(it) }]);
-  assert.throws(() => checkConfined(own, builtIn), /policy: "use" cannot be removed remotely/);
+  assert.throws(() => checkRemoteChange(own, builtIn), /policy: "use" cannot be removed remotely/);
 });
 
 Deno.test("every built-in plugin lists its remote fields, and none is a secret", async () => {

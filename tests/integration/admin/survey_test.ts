@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { FakeHost } from "../../../core/kernel/fakes.ts";
 import { History } from "../../../core/node/history.ts";
-import { kept, Recorder } from "../../../core/node/recorder.ts";
+import { historyLength, Recorder } from "../../../core/node/recorder.ts";
 import { maxPolledPerRound, roundMs } from "../../../plugins/admin/views/survey.ts";
 import { crowd } from "./fake_cluster.ts";
 
@@ -54,14 +54,14 @@ Deno.test("what a node remembers is bounded, and a storm of retries does not pus
   const recorder = new Recorder(new FakeHost(), undefined, () => Promise.resolve());
   const circle: Record<string, unknown> = {};
   circle.self = circle;
-  for (let i = 0; i <= kept; i++) {
+  for (let i = 0; i <= historyLength; i++) {
     recorder.host.log.info("A line", { circle, huge: "x".repeat(1e5) });
   }
   const { items } = recorder.lines.after();
-  assert.ok(items.length === kept && JSON.stringify(items[0]).length < 2000);
+  assert.ok(items.length === historyLength && JSON.stringify(items[0]).length < 2000);
   recorder.note("node_failed");
   await recorder.listen(
-    ReadableStream.from(Array(2 * kept).fill({ type: "call_retried", node: "b" })),
+    ReadableStream.from(Array(2 * historyLength).fill({ type: "call_retried", node: "b" })),
   );
   assert.equal(recorder.events.after().items[0].type, "node_failed");
 });

@@ -16,7 +16,7 @@ import { entriesOf, kindOf, type Path, type Snapshot, snapshotOf, valueAt } from
 const maxProbes = 32;
 
 /** Where a part is, in the stored form and in the new value. */
-interface Place {
+interface MergePaths {
   readonly from: Path;
   readonly to: Path;
 }
@@ -62,7 +62,12 @@ export class UpdateMerge {
     return merged;
   }
 
-  async #merge(stored: unknown, before: Snapshot, next: Snapshot, at: Place): Promise<unknown> {
+  async #merge(
+    stored: unknown,
+    before: Snapshot,
+    next: Snapshot,
+    at: MergePaths,
+  ): Promise<unknown> {
     if (before.digest === next.digest) return stored;
     const { kind } = next;
     if (kind !== undefined && kind === before.kind && kind === kindOf(stored)) {
@@ -79,7 +84,7 @@ export class UpdateMerge {
     stored: ReadonlyMap<unknown, unknown>,
     before: Snapshot,
     next: Snapshot,
-    { from, to }: Place,
+    { from, to }: MergePaths,
   ): Promise<object | undefined> {
     // Keys that are objects are equal only by identity, which a decoded copy does not have.
     if (before.children.keys().some((key) => typeof key === "object")) return undefined;
@@ -122,7 +127,7 @@ export class UpdateMerge {
     stored: unknown[],
     before: Snapshot,
     next: Snapshot,
-    { from, to }: Place,
+    { from, to }: MergePaths,
   ): Promise<object | undefined> {
     const [were, are] = [[...before.children.values()], [...next.children.values()]];
     if (stored.length !== were.length) return undefined;
