@@ -20,7 +20,7 @@
  * ```
  * @module
  */
-import type { NodeOptions } from "./core/node/config/declaration.ts";
+import type { NodeOptions } from "./core/node/config/options.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";

@@ -29,7 +29,7 @@ export {
   resolveDeclaration,
   type SchemaParts,
   type UsedPlugin,
-} from "./core/kernel/declaration.ts";
+} from "./core/kernel/plugins_config.ts";
 export { durationMs, parseDuration } from "./core/kernel/config.ts";
 export * from "./core/kernel/errors.ts";
 export {

@@ -30,7 +30,7 @@
  * ```
  * @module
  */
-import type { NodeOptions } from "./core/node/config/declaration.ts";
+import type { NodeOptions } from "./core/node/config/options.ts";
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 import type { BuiltInStart } from "./simulator/node.ts";

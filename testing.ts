@@ -21,7 +21,7 @@
  * (`@mycnet/runtime/simulation`).
  * @module
  */
-import { bindMethods } from "./core/kit/free_methods.ts";
+import { bindMethods } from "./core/kit/bind_methods.ts";
 import {
   consoleWarnings,
   nullable,
@@ -29,10 +29,10 @@ import {
   type OptionRules,
   validateOptions,
 } from "./core/kit/options.ts";
-import type { NodeOptions } from "./core/node/config/declaration.ts";
+import type { NodeOptions } from "./core/node/config/options.ts";
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
-import { isRecord } from "./core/kernel/declaration.ts";
+import { isRecord } from "./core/kernel/plugins_config.ts";
 import type { Entry } from "./core/kernel/plan.ts";
 import { MycnetError } from "./core/kernel/errors.ts";
 import { createHost } from "./core/kernel/real_host.ts";

@@ -13,7 +13,7 @@ import { entriesIn, readSecret } from "../plugins/shared/state_files.ts";
 import { fetchWithSystemRoots } from "../plugins/shared/system_roots.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
 import { stateFolder } from "./state_folder.ts";
-import { onAbort } from "../core/kit/within.ts";
+import { onAbort } from "../core/kit/timeout.ts";
 import { unquote } from "../core/kit/text_input.ts";
 import { errorReason } from "../core/kit/error_reason.ts";
 

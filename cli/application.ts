@@ -1,5 +1,5 @@
 /** The application and the plugins that a user's own entry module passes by value. */
-import { isRecord } from "../core/kernel/declaration.ts";
+import { isRecord } from "../core/kernel/plugins_config.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { isPlugin } from "../core/kernel/plugin.ts";
 import { unknownKey } from "../core/kernel/schema.ts";

@@ -10,12 +10,12 @@ import {
   composeSchema,
   resolveDeclaration,
   type UsedPlugin,
-} from "../core/kernel/declaration.ts";
+} from "../core/kernel/plugins_config.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { declaredPermissions, type Entry, mergePermissions } from "../core/kernel/plan.ts";
 import type { Permissions, Plugin } from "../core/kernel/plugin.ts";
 import { createHost, importModule, untrappedNow } from "../core/kernel/real_host.ts";
-import { checkShape } from "../core/node/config/declaration.ts";
+import { checkShape } from "../core/node/config/options.ts";
 import { findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
 import { createNodeWith, resolveEntries } from "../core/node/create_node.ts";

@@ -1,6 +1,6 @@
 /** Locates a command's configuration file and state folder. */
 import { dirname, resolve } from "node:path";
-import type { NodeConfig } from "../core/node/config/declaration.ts";
+import type { NodeConfig } from "../core/node/config/options.ts";
 import { type ConfigFile, findConfig } from "../core/node/config/file.ts";
 import type { CliIo } from "./io.ts";
 

@@ -1,8 +1,8 @@
 /** Which built-in plugins run when the configuration does not name them. */
 import { resolve } from "node:path";
-import { type Declaration, isRecord } from "../core/kernel/declaration.ts";
+import { type Declaration, isRecord } from "../core/kernel/plugins_config.ts";
 import type { Entry } from "../core/kernel/plan.ts";
-import type { MycnetConfig } from "../core/node/config/declaration.ts";
+import type { MycnetConfig } from "../core/node/config/options.ts";
 import { hasKeys } from "./settings/plugin.ts";
 
 /** The plugins that run unless switched off. {@linkcode defaultsFor} adds more. */

@@ -6,7 +6,7 @@
  *
  * A new built-in plugin's name starts with `mycnet.`, because a user's plugin may have any other.
  */
-import type { BuiltIns } from "../core/kernel/declaration.ts";
+import type { BuiltIns } from "../core/kernel/plugins_config.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
 import { contractAdapter } from "./adapters/adapter.ts";
 import { balancersOf, defaultsFor, standalone } from "./defaults.ts";

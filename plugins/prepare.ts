@@ -1,7 +1,7 @@
 /** Steps that run once before a node's plugins start, such as obtaining its keys. */
-import { isRecord } from "../core/kernel/declaration.ts";
+import { isRecord } from "../core/kernel/plugins_config.ts";
 import type { Host } from "../core/kernel/host.ts";
-import type { MycnetConfig, NodeConfig } from "../core/node/config/declaration.ts";
+import type { MycnetConfig, NodeConfig } from "../core/node/config/options.ts";
 import type { JoinDial } from "./identity/join_conversation.ts";
 import type { PrepareStep } from "./shared/prepare_step.ts";
 

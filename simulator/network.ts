@@ -16,7 +16,7 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Connection } from "../core/contracts/transport.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import { type Delay, medianOf, type Random, sample } from "./random.ts";
 import { floorTicks, type Loop, type Scheduler } from "./scheduler.ts";
 

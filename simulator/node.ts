@@ -21,7 +21,7 @@ import type { Entry } from "../core/kernel/plan.ts";
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Host, MinimalHost } from "../core/kernel/host.ts";
 import type { Plugin, WithOptional } from "../core/kernel/plugin.ts";
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import { Node } from "../core/node/node.ts";
 import type { MachineClock, Network } from "./network.ts";
 import { bindNode, registerProcess, runOnLoop } from "./process.ts";

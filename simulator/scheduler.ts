@@ -11,7 +11,7 @@
  */
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Timer } from "../core/kernel/host.ts";
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import { runOnLoop } from "./process.ts";
 
 const ticksPerMs = 1024;

@@ -9,7 +9,7 @@
  * `barrier()` is an event at the current time, after all events that are already due. A turn of the
  * real event loop would let virtual time overtake the code that awaits it.
  */
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import {
   createLogger,
   errorFields,

@@ -7,7 +7,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../core/kernel/errors.ts";
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import { type LinkConditions, MachineClock, Network } from "./network.ts";
 import {
   type CrashOptions,

@@ -22,7 +22,7 @@ import {
 } from "../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../core/kernel/errors.ts";
 import type { Plugin } from "../core/kernel/plugin.ts";
-import { bindMethods } from "../core/kit/free_methods.ts";
+import { bindMethods } from "../core/kit/bind_methods.ts";
 import type { Random } from "./random.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";
 

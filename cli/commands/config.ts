@@ -1,7 +1,7 @@
 /** `mycnet config`: reads, changes and compares the configuration of running nodes. */
 import { textOf } from "@mycnet/protocols/text";
 import type { ClusterView, ConfigView } from "../../core/contracts/views.ts";
-import { isRecord } from "../../core/kernel/declaration.ts";
+import { isRecord } from "../../core/kernel/plugins_config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { differences } from "../../core/node/recorder.ts";

@@ -21,7 +21,7 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { formatHostPort, isWildcard, parseAddress, parseHostPort } from "../../core/kit/address.ts";
 import { AppResources } from "../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import type { CliIo } from "../io.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../logging.ts";
 import { loadApp, moduleSpecifier } from "../module.ts";

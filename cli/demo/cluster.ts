@@ -8,7 +8,7 @@ import process from "node:process";
 import { adminTokenPath } from "../../plugins/shared/http/token_files.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { readSecret } from "../../plugins/shared/state_files.ts";
-import { Condition } from "../../core/kit/within.ts";
+import { Condition } from "../../core/kit/timeout.ts";
 import { initCluster } from "../../plugins/identity/authority.ts";
 import type { Node } from "../../core/node/node.ts";
 import { AdminClient } from "../admin_client.ts";

@@ -8,7 +8,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields } from "../../core/kernel/host.ts";
-import type { NodeOptions } from "../../core/node/config/declaration.ts";
+import type { NodeOptions } from "../../core/node/config/options.ts";
 import type { Node } from "../../core/node/node.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import type { Report } from "./children.ts";

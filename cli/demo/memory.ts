@@ -6,7 +6,7 @@
  */
 import { coordination } from "../../core/contracts/coordination.ts";
 import type { Region } from "../../core/contracts/memory.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
 /** The state that a node reports. */

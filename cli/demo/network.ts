@@ -9,7 +9,7 @@ import type { PathInfo } from "../../core/contracts/peers.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { hostOf } from "../../core/kit/address.ts";
 import { defineService } from "../../core/kit/define_service.ts";
-import { untilAborted } from "../../core/kit/within.ts";
+import { untilAborted } from "../../core/kit/timeout.ts";
 import type { Node } from "../../core/node/node.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 

@@ -10,7 +10,7 @@
 import { z } from "zod";
 import { coordination, type CoordinationStatus } from "../../core/contracts/coordination.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
-import { untilAborted } from "../../core/kit/within.ts";
+import { untilAborted } from "../../core/kit/timeout.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
 /**

@@ -5,7 +5,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { Host } from "../../core/kernel/host.ts";
-import { untilAborted } from "../../core/kit/within.ts";
+import { untilAborted } from "../../core/kit/timeout.ts";
 import type { Node } from "../../core/node/node.ts";
 import { defineService } from "../../core/kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";

@@ -1,5 +1,5 @@
 /** Reads the plugin settings that a manifest depends on from a project's configuration. */
-import { isRecord } from "../../core/kernel/declaration.ts";
+import { isRecord } from "../../core/kernel/plugins_config.ts";
 import { isLoopback, parseHostPort } from "../../core/kit/address.ts";
 
 /** A public gateway that listens beyond loopback. */

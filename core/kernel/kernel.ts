@@ -22,7 +22,7 @@ import { type Entry, hardProviders, prepare, type PreparedEntry, soleProvider } 
 import { codeOf, type ErrorCode, MycnetError } from "./errors.ts";
 import { Instance, type InstanceContext } from "./instance.ts";
 import { ContributionList } from "./live_list.ts";
-import { SerialQueue } from "./turns.ts";
+import { SerialQueue } from "./serial_queue.ts";
 
 /** Options of a {@linkcode Kernel}. */
 export interface KernelOptions {

@@ -6,7 +6,7 @@
  * generator that awaits forever cannot be closed from outside, and has to watch its signal.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { bindMethods } from "./free_methods.ts";
+import { bindMethods } from "./bind_methods.ts";
 
 type Items<T> = AsyncIterable<T> | Iterable<T>;
 export type Result<T> = IteratorResult<T, undefined>;

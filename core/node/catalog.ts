@@ -5,12 +5,12 @@ import type {
   ServiceDefinition,
   Serving,
 } from "../contracts/services.ts";
-import type { BuiltIns, Declaration } from "../kernel/declaration.ts";
+import type { BuiltIns, Declaration } from "../kernel/plugins_config.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import type { Capability, ContractAdapter, Plugin } from "../kernel/plugin.ts";
-import type { MycnetConfig, NodeConfig } from "./config/declaration.ts";
+import type { MycnetConfig, NodeConfig } from "./config/options.ts";
 import type { Program } from "./program.ts";
 
 /** The parts of a node that `node.serve` and `node.host` need. */

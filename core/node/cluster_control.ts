@@ -11,7 +11,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Capability } from "../kernel/plugin.ts";
 import { validateOptions, validateStrictly } from "../kit/options.ts";
-import { anySignal } from "../kit/within.ts";
+import { anySignal } from "../kit/timeout.ts";
 import * as rules from "./option_rules.ts";
 import type { Joiner, KnownNode } from "./program.ts";
 

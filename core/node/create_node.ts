@@ -8,29 +8,28 @@
 import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { runtimeVersion } from "../contracts/node.ts";
-import { type Declaration, mergeDeclarations, resolveDeclaration } from "../kernel/declaration.ts";
+import {
+  type Declaration,
+  mergeDeclarations,
+  resolveDeclaration,
+} from "../kernel/plugins_config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
 import { completeHost, errorFields, type Host, raceTimeout } from "../kernel/host.ts";
 import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
-import { SerialQueue } from "../kernel/turns.ts";
+import { SerialQueue } from "../kernel/serial_queue.ts";
 import { unsupportedDeno } from "../kit/deno_version.ts";
 import { validateStrictly } from "../kit/options.ts";
 import type { PluginCatalog } from "./catalog.ts";
-import {
-  checkShape,
-  mergeConfig,
-  type MycnetConfig,
-  type NodeOptions,
-} from "./config/declaration.ts";
+import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
 import { withRenamedKeys } from "./config/renamed_keys.ts";
 import { type ControlDependencies, controlPlugin } from "./control.ts";
 import { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
-import { checkRemoteChange } from "./config/confined.ts";
+import { checkRemoteChange } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
 import { Startup } from "./startup.ts";
 

@@ -5,7 +5,7 @@ import { clusterTest } from "../../tests/harness/leaks.ts";
 import type { Host } from "../kernel/host.ts";
 import type { BootReport } from "../kernel/kernel.ts";
 import { createHost } from "../kernel/real_host.ts";
-import type { NodeOptions } from "./config/declaration.ts";
+import type { NodeOptions } from "./config/options.ts";
 import { createNodeWith } from "./create_node.ts";
 import { initCluster } from "../../plugins/identity/authority.ts";
 import { TestNodes } from "./node_fakes.ts";

@@ -2,7 +2,7 @@
 import { catalog } from "../../plugins/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
 import type { LoggedLine } from "../kernel/fakes.ts";
-import type { NodeOptions } from "./config/declaration.ts";
+import type { NodeOptions } from "./config/options.ts";
 import { createNodeWith } from "./create_node.ts";
 import type { Node } from "./node.ts";
 

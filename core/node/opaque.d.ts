@@ -3,7 +3,7 @@
  * sources, and all plugins, out of the type check of a user's program.
  */
 import type { PluginCatalog } from "./catalog.ts";
-import type { NodeOptions } from "./config/declaration.ts";
+import type { NodeOptions } from "./config/options.ts";
 import type { Node } from "./node.ts";
 
 /** See create_node.ts. */

@@ -8,8 +8,8 @@ export type {
   NodeOptions,
   ProfileConfig,
   ProfilesConfig,
-} from "./config/declaration.ts";
-export type { DeclaredPlugin } from "../kernel/declaration.ts";
+} from "./config/options.ts";
+export type { DeclaredPlugin } from "../kernel/plugins_config.ts";
 export type { Attach } from "./program.ts";
 export { type BulkControl, Node, type NodeServeOptions } from "./node.ts";
 export type { ClusterControl } from "./cluster_control.ts";

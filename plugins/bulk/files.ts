@@ -27,7 +27,7 @@ import {
   type Plugin,
 } from "../../core/kernel/plugin.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { FairShareQuota } from "../../core/kit/shares.ts";
+import { FairShareQuota } from "../../core/kit/fair_share_quota.ts";
 import { nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { Client, fileRoutes } from "./files/routes.ts";
 import { Folder, PrivateFiles } from "./files/folder.ts";

@@ -48,7 +48,7 @@ import {
 } from "../shared/etcd.ts";
 import { encodeFormat, formatRecord } from "../shared/cluster_format.ts";
 import { isFinal, isNoSpace } from "../shared/etcd_errors.ts";
-import { anySignal, orAborted, withTimeout } from "../../core/kit/within.ts";
+import { anySignal, orAborted, withTimeout } from "../../core/kit/timeout.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
 import { EtcdTables } from "./etcd/tables.ts";
 import { EtcdWatches } from "./etcd/watches.ts";

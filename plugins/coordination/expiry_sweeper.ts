@@ -1,7 +1,7 @@
 /** Deletes the keys whose time to live has passed. One elected node does it for the cluster. */
 import type { Coordination, TableEntry } from "../../core/contracts/coordination.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { backOff, type Deadline, Deadlines } from "../../core/kit/time.ts";
 import { joinElection } from "../shared/coordination/elections.ts";
 import { decodeExpiry, type Expiry, expiryTable } from "../shared/coordination/expiry_records.ts";

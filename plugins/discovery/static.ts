@@ -9,7 +9,7 @@ import { z } from "zod";
 import { type DiscoveredNode, type Discovery, discovery } from "../../core/contracts/discovery.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { addressField } from "../../core/kit/address.ts";
-import { Condition } from "../../core/kit/within.ts";
+import { Condition } from "../../core/kit/timeout.ts";
 
 const address = addressField().describe("The node's address: host:port or scheme://host:port.");
 

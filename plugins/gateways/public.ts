@@ -23,7 +23,7 @@ import { services } from "../../core/contracts/services.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { errorFields } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin, type Scope } from "../../core/kernel/plugin.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { isReady } from "../shared/readiness.ts";
 import { HttpCalls, pathOf } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";

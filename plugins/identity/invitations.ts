@@ -34,7 +34,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { nodePaths, readTextIfExists } from "../shared/state_files.ts";
 import { checkChain, tagsProblem } from "../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../shared/certificates/credentials.ts";

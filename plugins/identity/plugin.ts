@@ -35,7 +35,7 @@ import { type HealthReport, healthSources } from "../../core/contracts/telemetry
 import { codeOf, errorCodes, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import {
   clusterPaths,
   isUsableFolder,

@@ -39,7 +39,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { nodePaths } from "../shared/state_files.ts";
 import {
   checked,

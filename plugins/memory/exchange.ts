@@ -17,7 +17,7 @@ import { transport } from "../../core/contracts/transport.ts";
 import { liveConfig } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 import { Bundle } from "./exchange/bundle.ts";
 import { Channel } from "./exchange/channel.ts";
 import { exchangeConfig } from "./exchange/config.ts";

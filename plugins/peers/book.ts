@@ -10,7 +10,7 @@
  */
 import type { PeerHint } from "../../core/contracts/peers.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { FairShareQuota } from "../../core/kit/shares.ts";
+import { FairShareQuota } from "../../core/kit/fair_share_quota.ts";
 import { parseAddress, rank } from "../../core/kit/address.ts";
 
 /** The maximum number of addresses used from one hint or hello. */

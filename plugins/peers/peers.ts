@@ -33,7 +33,7 @@ import type { Connection } from "../../core/contracts/transport.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { isAddress, parseAddress } from "../../core/kit/address.ts";
-import { bindAndCacheMethods } from "../../core/kit/free_methods.ts";
+import { bindAndCacheMethods } from "../../core/kit/bind_methods.ts";
 import { backoffMs, repeatEvery } from "../../core/kit/time.ts";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";

@@ -25,7 +25,7 @@ import {
   peerUp,
 } from "../../core/contracts/peers.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { clusterEvents, RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { clusterEvents, RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkCloseReason, Refusal } from "@mycnet/protocols/link";
 import type { Hello } from "@mycnet/protocols/negotiation";

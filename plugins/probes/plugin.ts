@@ -22,7 +22,7 @@ import {
   type Scope,
 } from "../../core/kernel/plugin.ts";
 import { bindField, formatHostPort, parseHostPort } from "../../core/kit/address.ts";
-import { withTimeout } from "../../core/kit/within.ts";
+import { withTimeout } from "../../core/kit/timeout.ts";
 import { AdminServer } from "../shared/http/server.ts";
 import { isReady } from "../shared/readiness.ts";
 import { judge, type Observation, type Verdict } from "./admission.ts";

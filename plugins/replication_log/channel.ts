@@ -8,7 +8,7 @@ import {
 import type { PeerLink, Peers } from "../../core/contracts/peers.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 
 /** The frame type of a batch of shard messages. Its route is the log's name. */
 export const batchType: number = messageTypes["shards.batch"];

@@ -16,7 +16,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { oneOf, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
 import { repeatEvery } from "../../core/kit/time.ts";
 import { batchType, Channel } from "./channel.ts";

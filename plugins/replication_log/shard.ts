@@ -11,7 +11,7 @@ import { tookOver } from "../../core/contracts/failover.ts";
 import type { ShardPrimary, ShardState } from "../../core/contracts/replication_log.ts";
 import type { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { SerialQueue } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/serial_queue.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
 import { Term } from "./term.ts";
 

@@ -8,8 +8,8 @@ import type { ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
 import { logLimits } from "../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 import { randomId, type Shard, type ShardOwner } from "./shard.ts";
 
 /** The transfers that one log sends at a time. */

@@ -2,7 +2,7 @@
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { logLimits, type ShardPrimary } from "../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 
 /** Beyond this many batches, waiters join the latest one. */
 const maxBatches = 1024;

@@ -2,7 +2,7 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { CallContext, MiddlewareCall } from "../../core/contracts/services.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import type { ParentCall } from "../../core/kit/call_context.ts";
 import type { SessionCall, SessionCallContext } from "../../core/kit/session_call.ts";
 import { ParsedUpload } from "./items.ts";

@@ -3,7 +3,7 @@ import type { Exchange } from "../../core/contracts/peers.ts";
 import type { AnySchema } from "../../core/contracts/services.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import type { SchemaResult } from "../../core/kernel/schema.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { type Result, type Source, sourceOf } from "../../core/kit/item_source.ts";
 import { parseValue } from "../../core/kit/parsing.ts";
 import { inputError } from "../../core/kit/define_service.ts";

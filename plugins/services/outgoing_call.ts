@@ -37,7 +37,7 @@ import type { Span } from "../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../core/kernel/errors.ts";
 import { type CallError, decodeFailure } from "../../core/kit/failure.ts";
 import { type Deadline, defaultTimeoutMs } from "../../core/kit/time.ts";
-import { onAbort } from "../../core/kit/within.ts";
+import { onAbort } from "../../core/kit/timeout.ts";
 import {
   type AttemptFailure,
   type CallArguments,

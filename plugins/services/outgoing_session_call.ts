@@ -17,7 +17,7 @@ import type { NestedCall } from "../../core/kit/call_context.ts";
 import { type CallError, decodeFailure, type Failure } from "../../core/kit/failure.ts";
 import { controlMethod, isNotOwner, type SessionCall } from "../../core/kit/session_call.ts";
 import { backoffMs, type Deadline } from "../../core/kit/time.ts";
-import { onAbort } from "../../core/kit/within.ts";
+import { onAbort } from "../../core/kit/timeout.ts";
 import {
   type CallArguments,
   type CallDependencies,

@@ -3,7 +3,7 @@ import type { Coordination } from "../../core/contracts/coordination.ts";
 import type { CallContext } from "../../core/contracts/services.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { CallError } from "../../core/kit/failure.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 import { KeptLease } from "../shared/coordination/kept_lease.ts";
 
 /** Why a call is refused. */

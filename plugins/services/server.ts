@@ -26,7 +26,7 @@ import type { Host } from "../../core/kernel/host.ts";
 import { IntrusiveSet } from "../shared/intrusive_set.ts";
 import { encodeFailure } from "../../core/kit/failure.ts";
 import type { KeyedRequests, ResultLimits } from "../shared/keyed.ts";
-import { FairShareQuota } from "../../core/kit/shares.ts";
+import { FairShareQuota } from "../../core/kit/fair_share_quota.ts";
 import type { CachedClock, Deadlines } from "../../core/kit/time.ts";
 import type { Tracing } from "../shared/tracing.ts";
 import { ownedBytes } from "../../core/kit/slab.ts";

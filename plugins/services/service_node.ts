@@ -37,7 +37,7 @@ import type { HealthReport, MetricFamily } from "../../core/contracts/telemetry.
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import type { LiveList } from "../../core/kernel/plugin.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { defaultResultLimits, KeyedRequests } from "../shared/keyed.ts";
 import { LruCache } from "../shared/lru_cache.ts";
 import { CachedClock, Deadlines } from "../../core/kit/time.ts";

@@ -4,7 +4,7 @@ import { parseDuration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Capability } from "../../core/kernel/plugin.ts";
 import { option, type OptionRules, validateOptions } from "../../core/kit/options.ts";
-import { abortedError } from "../../core/kit/within.ts";
+import { abortedError } from "../../core/kit/timeout.ts";
 import type { ServingContext } from "../../core/node/catalog.ts";
 
 const defaultTimeout = "30s";

@@ -25,7 +25,7 @@ import { jsonFields } from "../../core/kit/parsing.ts";
 import { blockCodecNames, loadBlockCodec } from "../shared/block_codecs.ts";
 import { keyPermissions } from "../shared/sealing.ts";
 import { clusterPaths, entriesIn, nodePaths, readTextIfExists } from "../shared/state_files.ts";
-import type { ProfilesConfig } from "../../core/node/config/declaration.ts";
+import type { ProfilesConfig } from "../../core/node/config/options.ts";
 
 // `mycnet.profiles`: overrides of the link profiles in protocols/negotiation.
 

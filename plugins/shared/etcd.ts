@@ -27,7 +27,7 @@ import {
   serverField,
   tlsFields,
 } from "./http_client.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 
 /** Settings of a plugin that works with etcd. */
 export const etcdFields = {

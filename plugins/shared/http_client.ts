@@ -12,7 +12,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { jsonOr } from "../../core/kit/parsing.ts";
 import { clientWithSystemRoots } from "./system_roots.ts";
-import { withTimeout } from "../../core/kit/within.ts";
+import { withTimeout } from "../../core/kit/timeout.ts";
 import { certificatesIn, keyPairIn, type PemFile } from "./certificates/pem.ts";
 import { type DecodeOptions, readEnv, readText } from "../../core/kit/text_input.ts";
 import { statedReason } from "../../core/kit/error_reason.ts";

@@ -15,7 +15,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { type ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
 import { decodeFailure } from "../../core/kit/failure.ts";
 import { copyOf } from "../../core/kit/slab.ts";
-import { fairShare } from "../../core/kit/shares.ts";
+import { fairShare } from "../../core/kit/fair_share_quota.ts";
 
 /** The default bounds. */
 export const defaultResultLimits: ResultLimits = Object.freeze({

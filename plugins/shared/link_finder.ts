@@ -11,7 +11,7 @@
 import type { SendOptions } from "../../core/contracts/messenger.ts";
 import type { LinkUse, PeerLink, Peers } from "../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { abortedError, anySignal } from "../../core/kit/within.ts";
+import { abortedError, anySignal } from "../../core/kit/timeout.ts";
 
 /** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;

@@ -21,10 +21,10 @@ import type { HealthReport } from "../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../core/kit/time.ts";
-import { Condition } from "../../core/kit/within.ts";
+import { Condition } from "../../core/kit/timeout.ts";
 
 /** The maximum number of nodes used from one source. */
 const maxNodes = 10_000;

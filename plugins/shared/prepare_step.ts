@@ -1,6 +1,6 @@
 /** The interface of a step in plugins/prepare.ts. */
 import type { Host } from "../../core/kernel/host.ts";
-import type { MycnetConfig, NodeConfig } from "../../core/node/config/declaration.ts";
+import type { MycnetConfig, NodeConfig } from "../../core/node/config/options.ts";
 
 /** What a {@linkcode PrepareStep} is called with. */
 export interface PrepareContext {

@@ -8,7 +8,7 @@ import { messageTypes, noFields } from "@mycnet/protocols/frame";
 import { linkDown, type PeerLink } from "../../core/contracts/peers.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 
 /** Such a peer's first message on a link is a MessagePack map of four keys that starts with this one. */
 const digestPrefix = encode({ digest: 0, after: 0, upTo: 0, ask: 0 }).slice(0, "digest".length + 2);

@@ -27,7 +27,7 @@ import {
 import { duration } from "../../core/kernel/config.ts";
 import { errorFields } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { SerialQueue } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/serial_queue.ts";
 import { hasher } from "./kinds.ts";
 import { contest, nodeDrafts, ownHistory, standAsWriter } from "./registry.ts";
 import { adoptionMs } from "./spores.ts";

@@ -45,8 +45,8 @@ import {
 } from "../../core/contracts/spores.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { bindMethods } from "../../core/kit/free_methods.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { bindMethods } from "../../core/kit/bind_methods.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { compareWithSigner, ownNames } from "../shared/removed_nodes.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs } from "../shared/coordination/latent_tables.ts";

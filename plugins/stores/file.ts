@@ -25,7 +25,7 @@ import {
 } from "../../core/contracts/store.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { SerialQueue } from "../../core/kernel/turns.ts";
+import { SerialQueue } from "../../core/kernel/serial_queue.ts";
 import { MemoryStore } from "../shared/memory_store.ts";
 import { textOf } from "@mycnet/protocols/text";
 

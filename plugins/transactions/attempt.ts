@@ -9,7 +9,7 @@ import {
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { backgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
 

@@ -14,7 +14,7 @@ import { currentCall, type ParentCall, withoutCallContext } from "../../core/kit
 import { option, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
 import { keyProblem } from "../../core/kit/session_call.ts";
 import { backOff, Deadlines } from "../../core/kit/time.ts";
-import { abortedError, onAbort, orAborted } from "../../core/kit/within.ts";
+import { abortedError, onAbort, orAborted } from "../../core/kit/timeout.ts";
 import { Attempt } from "./attempt.ts";
 import { TwoPhaseCommit } from "./commit.ts";
 import { KeyedRun, type KeyedSetup, type KeysState } from "./keyed_run.ts";

@@ -3,7 +3,7 @@ import type { RecoverableParticipant } from "../../core/contracts/transactions.t
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { backoffMs } from "../../core/kit/time.ts";
-import { orAborted } from "../../core/kit/within.ts";
+import { orAborted } from "../../core/kit/timeout.ts";
 
 /** How long recovery waits for one call, in ms. */
 const timeoutMs = 2000;

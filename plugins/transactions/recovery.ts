@@ -19,7 +19,7 @@ import type { RecoverableParticipant } from "../../core/contracts/transactions.t
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Timer } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
-import { RateLimitedLogger } from "../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import type { CommitSetup } from "./commit.ts";
 import { isWorkLost, revertibleOf } from "./failover.ts";
 import { ParticipantCalls } from "./participant_calls.ts";

@@ -30,8 +30,8 @@ import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { parseRelayed, relayAddress } from "../../core/kit/address.ts";
 import { attempt } from "../shared/dialling.ts";
 import { AcceptQueue } from "../shared/listening.ts";
-import { FairShareQuota } from "../../core/kit/shares.ts";
-import { orAborted, withTimeout } from "../../core/kit/within.ts";
+import { FairShareQuota } from "../../core/kit/fair_share_quota.ts";
+import { orAborted, withTimeout } from "../../core/kit/timeout.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
 import { Tunnel, type TunnelOptions } from "./relay/tunnel.ts";
 

@@ -11,7 +11,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { basename, dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { isRecord } from "../../kernel/declaration.ts";
+import { isRecord } from "../../kernel/plugins_config.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, Timer } from "../../kernel/host.ts";
 import { jsonOr } from "../../kit/parsing.ts";

@@ -1,7 +1,7 @@
 /** Configuration keys of earlier releases that have moved to another plugin. */
 import { z } from "zod";
 import { requiredDuration } from "../../kernel/config.ts";
-import { isRecord } from "../../kernel/declaration.ts";
+import { isRecord } from "../../kernel/plugins_config.ts";
 import type { Logger } from "../../kernel/host.ts";
 import type { Entry } from "../../kernel/plan.ts";
 

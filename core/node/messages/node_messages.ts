@@ -19,7 +19,7 @@ import { withFencing } from "../../kit/fenced_handler.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host } from "../../kernel/host.ts";
 import { BoundedQueue, type ReaderOptions } from "../../kit/bounded_queue.ts";
-import { bindAndCacheMethods, bindMethods } from "../../kit/free_methods.ts";
+import { bindAndCacheMethods, bindMethods } from "../../kit/bind_methods.ts";
 import { validateOptions } from "../../kit/options.ts";
 import * as rules from "../option_rules.ts";
 import type { Program } from "../program.ts";

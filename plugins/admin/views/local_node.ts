@@ -16,7 +16,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { live, type Providers } from "../../../core/kernel/plugin.ts";
 import { hasStateKey, isSecretsOnly } from "../../shared/sealing.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 import { type OwnEvent, type Recorder, recorders } from "../../../core/node/recorder.ts";
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";

@@ -24,7 +24,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
-import { anySignal } from "../../../core/kit/within.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
 import { act, counters, digest, needs, type ViewsDependencies, viewsOf } from "./local_node.ts";
 import type { NodeFacts } from "./cluster_view.ts";
 import { historyLength, levels } from "../../../core/node/recorder.ts";

@@ -20,7 +20,7 @@ import {
   failureOf,
   lossError,
 } from "../../../core/kit/failure.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import {
   decodeTrailer,
   difference,

@@ -15,7 +15,7 @@ import { codeOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { BoundedQueue } from "../../../core/kit/bounded_queue.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { Condition, onAbort, orAborted } from "../../../core/kit/within.ts";
+import { Condition, onAbort, orAborted } from "../../../core/kit/timeout.ts";
 import type { EtcdTables } from "./tables.ts";
 
 /** How many watches of a table get a stream of their own. */

@@ -37,7 +37,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { IntrusiveSet } from "../../shared/intrusive_set.ts";
 import { CallError, isServiceError } from "../../../core/kit/failure.ts";
 import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/within.ts";
+import { onAbort } from "../../../core/kit/timeout.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";

@@ -30,7 +30,7 @@ import type {
 import type { Store } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { Journal } from "../../shared/journal/journal.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
 import { joinedMark, noQuorumRemedy as remedy } from "./repair.ts";

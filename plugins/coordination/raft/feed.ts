@@ -19,7 +19,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isServiceError } from "../../../core/kit/failure.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/within.ts";
+import { onAbort } from "../../../core/kit/timeout.ts";
 import {
   coordinationService,
   indexRanges,

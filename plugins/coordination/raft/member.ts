@@ -31,7 +31,7 @@ import {
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/within.ts";
+import { onAbort } from "../../../core/kit/timeout.ts";
 import type { RaftDisk } from "./disk.ts";
 import { ElectionObserver } from "./election_observer.ts";
 

@@ -33,7 +33,7 @@ import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import type { Handlers, ServiceDefinition } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { defineService } from "../../../core/kit/define_service.ts";
 import { formatRecord } from "../../shared/cluster_format.ts";
 import { isOutdatedWrite } from "./format.ts";

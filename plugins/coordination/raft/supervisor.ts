@@ -32,7 +32,7 @@ import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { orAborted, withTimeout } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/timeout.ts";
 import { claimBootstrap } from "./bootstrap_claim.ts";
 import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";

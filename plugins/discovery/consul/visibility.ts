@@ -7,7 +7,7 @@
  */
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 
 /** How long a registration may take to get from the agent into the catalog, in ms. */
 const graceMs = 15_000;

@@ -16,7 +16,7 @@ import {
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort } from "../../../core/kit/address.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 
 /** The timeout of one query, and the attempts per server, since packets get lost. */
 const queryTimeoutMs = 2000;

@@ -12,7 +12,7 @@ import { dirname, resolve } from "node:path";
 import type { Host } from "../../../core/kernel/host.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";
 import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 import { checkFormat } from "../../shared/formats.ts";
 import { KubeClient } from "../../shared/kubernetes/client.ts";
 import { Informer } from "../../shared/kubernetes/informer.ts";

@@ -49,7 +49,7 @@ import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { carryTrace, parseTraceparent } from "../../shared/tracing.ts";
 import {
   type Encoding,

@@ -10,7 +10,7 @@ import { jsonTextResponse } from "../../shared/http/problem.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout, type Timer } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { Deadlines } from "../../../core/kit/time.ts";
 
 /** How long an endless stream may be idle while the gateway stops, in ms. */

@@ -28,7 +28,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { callOptions } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
 import { type Config, covers } from "./config.ts";

@@ -6,7 +6,7 @@ import { loadToken, tokenHashOf } from "../../shared/http/token_files.ts";
 import type { Authenticate, GatewayClient } from "../../../core/contracts/gateway.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import type { Config } from "./config.ts";
 import { IssuerKeys } from "./issuer_keys.ts";
 

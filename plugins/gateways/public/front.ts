@@ -11,7 +11,7 @@
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, networkOf } from "../../../core/kit/address.ts";
 import { AcceptBackoff, asListenError, resourcesExhausted } from "../../shared/listening.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import type { Peer } from "./access.ts";
 
 /** The address of the HTTP server behind the proxy. */

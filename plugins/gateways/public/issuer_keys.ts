@@ -1,7 +1,7 @@
 /** The cache of a JWT issuer's public keys (JWKS). */
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { parseJsonInput } from "../../../core/kit/json_input.ts";
 import { fetchWithSystemRoots } from "../../shared/system_roots.ts";
 import { readTextStream } from "../../../core/kit/text_input.ts";

@@ -6,7 +6,7 @@ import type { Identity, IssuedCertificate, Issuer } from "../../../core/contract
 import type { Peers } from "../../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import type { AuditLog } from "../audit.ts";
 import { type Enroller, enrolmentTag } from "./slots.ts";

@@ -2,7 +2,7 @@
 import { resolve } from "node:path";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { formatIssue, parseWith, type Schema } from "../../../core/kernel/schema.ts";
-import type { NodeConfig } from "../../../core/node/config/declaration.ts";
+import type { NodeConfig } from "../../../core/node/config/options.ts";
 import type { PrepareContext } from "../../shared/prepare_step.ts";
 import { enrol, type EnrolOptions } from "./enrol.ts";
 

@@ -29,7 +29,7 @@ import type { Identity, IssuedCertificate, Issuer } from "../../../core/contract
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { formatHostPort, holderOf, networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { Conversation } from "../../shared/conversation.ts";
 import { attempt } from "../../shared/dialling.ts";
@@ -38,7 +38,7 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../shared/listening.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { namesIn } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";

@@ -8,7 +8,7 @@
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { HandoverHook } from "../../../core/contracts/node.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { handOver, leaveHandoverMs } from "../../../core/node/handover.ts";
 import type { Roster } from "../enrolment/roster.ts";
 import type { JoinApi, Pod } from "./api.ts";

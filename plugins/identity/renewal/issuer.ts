@@ -19,7 +19,7 @@ import type {
 } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { type ClusterPaths, type NodePaths, readTextIfExists } from "../../shared/state_files.ts";
 import {
   idProblem,

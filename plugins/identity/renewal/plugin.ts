@@ -13,7 +13,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
 import { duration, liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { SerialQueue } from "../../../core/kernel/turns.ts";
+import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { checkDatabaseFormat } from "../../shared/formats.ts";
 import { clusterPaths, nodePaths } from "../../shared/state_files.ts";
 import { enrolmentRecords } from "../enrolment/slots.ts";

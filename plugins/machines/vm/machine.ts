@@ -18,7 +18,7 @@ import type { Primary, Replica } from "../../../core/contracts/memory.ts";
 import type { ConsoleOutput, GuestStatus } from "../../../core/contracts/vm.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
-import { orAborted, withTimeout } from "../../../core/kit/within.ts";
+import { orAborted, withTimeout } from "../../../core/kit/timeout.ts";
 import { type Hardware, type VmEnvironment, warningsOf } from "./hardware.ts";
 import type { Image } from "./image.ts";
 import { GuestMemory } from "./memory.ts";

@@ -15,7 +15,7 @@ import type { Settings } from "../../../core/contracts/node.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkFormat } from "../../shared/formats.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import {
   clusterPaths,
   privateMode,

@@ -17,7 +17,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { relayAddress } from "../../../core/kit/address.ts";
 import { backOff, repeatEvery } from "../../../core/kit/time.ts";
-import { Condition } from "../../../core/kit/within.ts";
+import { Condition } from "../../../core/kit/timeout.ts";
 import type { ExchangeConfig } from "./config.ts";
 
 /** Maximum direct addresses used. */

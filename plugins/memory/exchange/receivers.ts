@@ -12,7 +12,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { PageTarget } from "../../../core/contracts/memory.ts";
 import type { PeerLink } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd } from "./zstd.ts";

@@ -27,7 +27,7 @@ import { abortSafely } from "../../../core/kernel/callback.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { Condition } from "../../../core/kit/within.ts";
+import { Condition } from "../../../core/kit/timeout.ts";
 import { CheckpointMeter } from "./meter.ts";
 import type { Ask } from "./control_messages.ts";
 import type { MemoryRecord, Records } from "./records.ts";

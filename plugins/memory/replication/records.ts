@@ -23,7 +23,7 @@ import {
 } from "../../../core/contracts/memory.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import type { RestoreVerifier } from "./restore_verifier.ts";
 

@@ -15,8 +15,8 @@ import type {
 import { abortSafely } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { pauseWriters } from "../../../core/kit/region_gate.ts";
 import { changedPages, WrittenPages } from "../../shared/written_pages.ts";
 

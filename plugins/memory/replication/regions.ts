@@ -16,7 +16,7 @@ import type {
 } from "../../../core/contracts/memory.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { anySignal, orAborted } from "../../../core/kit/within.ts";
+import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
 import type { ReplicationDependencies } from "./leadership.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
 import type { Prospect } from "./control_messages.ts";

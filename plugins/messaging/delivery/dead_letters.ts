@@ -25,7 +25,7 @@ import type {
 import type { SqlDatabase, SqlRow } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents } from "./contents.ts";

@@ -42,7 +42,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { CachedClock } from "../../../core/kit/time.ts";
-import { abortedError } from "../../../core/kit/within.ts";
+import { abortedError } from "../../../core/kit/timeout.ts";
 import { Counters, type DeliveryConfig } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";

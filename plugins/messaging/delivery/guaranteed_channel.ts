@@ -32,7 +32,7 @@ import type { PeerLink } from "../../../core/contracts/peers.ts";
 import type { SqlDatabase } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Timer } from "../../../core/kernel/host.ts";
-import type { FairShareQuota } from "../../../core/kit/shares.ts";
+import type { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";

@@ -24,7 +24,7 @@ import {
   Senders,
 } from "@mycnet/protocols/delivery";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import { GuaranteedChannel } from "./guaranteed_channel.ts";

@@ -16,7 +16,7 @@ import {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
-import { abortedError } from "../../../core/kit/within.ts";
+import { abortedError } from "../../../core/kit/timeout.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { waiterBytes } from "./waiting.ts";
 import type { DeadLetters } from "./dead_letters.ts";

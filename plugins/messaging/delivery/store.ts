@@ -26,7 +26,7 @@ import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { checkFormat } from "../../shared/formats.ts";
 import { remedyFor } from "../../shared/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../shared/group_commit.ts";
-import { FairShareQuota } from "../../../core/kit/shares.ts";
+import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import type { OutboxConfig } from "./config.ts";
 import { contentColumns, type Contents, encryptContents, MessageColumns } from "./contents.ts";
 

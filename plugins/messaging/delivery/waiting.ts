@@ -10,8 +10,8 @@ import type { Peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import type { FairShareQuota } from "../../../core/kit/shares.ts";
-import { abortedError } from "../../../core/kit/within.ts";
+import type { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
+import { abortedError } from "../../../core/kit/timeout.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
 

@@ -25,8 +25,8 @@ import {
   type ExchangeLoss,
   failureOf,
 } from "../../../core/kit/failure.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import type { Deadline, Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/tracing.ts";
 

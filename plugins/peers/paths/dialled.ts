@@ -5,7 +5,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { PathInfo } from "../../../core/contracts/peers.ts";
 import type { Timer } from "../../../core/kernel/host.ts";
 import { backoffMs, LazyTimer } from "../../../core/kit/time.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 import type { PathsContext } from "./context.ts";
 import { LinkGroup, type ResumableLink, type RouteChange } from "./group.ts";
 import { moveLink } from "./move.ts";

@@ -17,7 +17,7 @@ import { z } from "zod";
 import { sporeChanged, type Spores } from "../../../core/contracts/spores.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { formatVersions } from "../../shared/formats.ts";
 import { maxRoutes, type RouteRules } from "../route_rules.ts";
 import { jsonRules, serviceProblem } from "./schema.ts";

@@ -15,7 +15,7 @@ import {
 import type { Host } from "../../../core/kernel/host.ts";
 import { validateOptions } from "../../../core/kit/options.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { bindMethods } from "../../../core/kit/free_methods.ts";
+import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { notFinalized } from "../../shared/cluster_format.ts";
 import { scheduleOf, timerPolicyFormat, timerRules } from "./timers.ts";
 

@@ -9,7 +9,7 @@ import type {
 import type { ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import type { HostSessionOptions, SubscribeInput } from "../../../core/contracts/sessions.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import {
   notOwner,
   type SessionCall,

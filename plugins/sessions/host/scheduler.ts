@@ -12,7 +12,7 @@ import type { CallContext } from "../../../core/contracts/services.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import type { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../core/kit/time.ts";

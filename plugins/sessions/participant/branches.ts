@@ -20,7 +20,7 @@ import {
 import { CallError } from "../../../core/kit/failure.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../../../core/kit/session_call.ts";
 import { defaultTimeoutMs } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/within.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
 import type { ProgramClientOptions } from "../../../core/node/program.ts";
 import {
   checkDurable,

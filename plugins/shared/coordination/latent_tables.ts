@@ -20,7 +20,7 @@ import { sporeChanged, type SporeDraft, type Spores } from "../../../core/contra
 import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { orAborted } from "../../../core/kit/within.ts";
+import { orAborted } from "../../../core/kit/timeout.ts";
 
 const kind = "store";
 /** The lifetime of a tombstone in ms, for ordinary and for bound values. */

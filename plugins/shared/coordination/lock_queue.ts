@@ -5,7 +5,7 @@ import type {
   TableEntry,
 } from "../../../core/contracts/coordination.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { orAborted } from "../../../core/kit/within.ts";
+import { orAborted } from "../../../core/kit/timeout.ts";
 
 interface Waiter extends PromiseWithResolvers<TableEntry | undefined> {
   /** The revision at which its record was written. The watch may not have reached it yet. */

@@ -23,7 +23,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { anySignal, orAborted } from "../../../core/kit/within.ts";
+import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
 import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
 

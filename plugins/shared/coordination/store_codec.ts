@@ -6,7 +6,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { Schema, SchemaResult } from "../../../core/kernel/schema.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
-import { RateLimitedLogger } from "../../../core/kit/rare_log.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { addedFields, pinDefaults } from "./stored_form/defaults.ts";
 import { UpdateMerge } from "./stored_form/merge.ts";

@@ -20,7 +20,7 @@ import { type Host, type Topic, topic } from "../../../core/kernel/host.ts";
 import type { Schema, SchemaInput, SchemaOutput } from "../../../core/kernel/schema.ts";
 import { invalidOption, validateOptions } from "../../../core/kit/options.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/within.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
 import { decodeExpiry, expiryKey, expiryTable, expiryWrite } from "./expiry_records.ts";
 import { checkName } from "./locks.ts";
 import type { Lock } from "../../../core/contracts/locks.ts";

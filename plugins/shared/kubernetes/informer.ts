@@ -9,7 +9,7 @@
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 import { type KubeClient, maxObjects, requestTimeoutMs, withQuery } from "./client.ts";
 import { retryAfterMsOf, StatusError, statusOf } from "./status.ts";
 import type { KubeObject } from "./types.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { untilAborted } from "../../../core/kit/within.ts";
+import { untilAborted } from "../../../core/kit/timeout.ts";
 import { maxObjects } from "./client.ts";
 import { Informer, type InformerClient } from "./informer.ts";
 import { StatusError } from "./status.ts";

@@ -13,7 +13,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
-import { withTimeout } from "../../../core/kit/within.ts";
+import { withTimeout } from "../../../core/kit/timeout.ts";
 import { RequestLimit } from "./request_limit.ts";
 import type {
   deleteQuery,

@@ -2,7 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { TransactionBranch } from "../../../core/contracts/transactions.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { orAborted } from "../../../core/kit/within.ts";
+import { orAborted } from "../../../core/kit/timeout.ts";
 import type { Receipted } from "../failover.ts";
 import {
   columnsOf,

@@ -3,7 +3,7 @@ import { isIPv6 } from "node:net";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { isLoopback, parseHostPort } from "../../../core/kit/address.ts";
-import { onAbort, orAborted } from "../../../core/kit/within.ts";
+import { onAbort, orAborted } from "../../../core/kit/timeout.ts";
 import { attempt, resolveHostPort } from "../../shared/dialling.ts";
 import { bootstrapCa, bootstrapName } from "./certificate.ts";
 import { QuicConnection, type QuicContext } from "./connection.ts";

@@ -5,7 +5,7 @@ import { parseHostPort } from "../../../core/kit/address.ts";
 import type { Attempt } from "../../shared/dialling.ts";
 import { AcceptBackoff, AcceptQueue } from "../../shared/listening.ts";
 import { TcpConnection } from "./connection.ts";
-import { onAbort } from "../../../core/kit/within.ts";
+import { onAbort } from "../../../core/kit/timeout.ts";
 
 /** How long an aborted dial may still succeed and be closed, in ms. */
 const abortGraceMs = 50;

@@ -9,7 +9,7 @@ import { messenger } from "../../../core/contracts/messenger.ts";
 import { type ConfigView, views } from "../../../core/contracts/views.ts";
 import { definePlugin } from "../../../core/kernel/plugin.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { checkRemoteChange } from "../../../core/node/config/confined.ts";
+import { checkRemoteChange } from "../../../core/node/config/remote_changes.ts";
 import { Recorder } from "../../../core/node/recorder.ts";
 import type { Node } from "../../../mod.ts";
 import partition from "../../../plugins/faults/partition.ts";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { checkShape, mergeConfig, type MycnetConfig } from "./declaration.ts";
+import { checkShape, mergeConfig, type MycnetConfig } from "./options.ts";
 import { defaultsFor } from "../../../plugins/defaults.ts";
 
 Deno.test("node and profiles are merged key by key, plugins instance by instance", () => {

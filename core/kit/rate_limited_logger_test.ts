@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createLogger, type LogFields } from "../kernel/host.ts";
-import { RateLimitedLogger } from "./rare_log.ts";
+import { RateLimitedLogger } from "./rate_limited_logger.ts";
 
 Deno.test("a line is written once in ten seconds for each matter, and says how often it was left out", () => {
   let now = 0;

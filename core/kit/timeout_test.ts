@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { anySignal, orAborted } from "./within.ts";
+import { anySignal, orAborted } from "./timeout.ts";
 
 Deno.test("whoever waits gets what was promised, or hears why the signal aborted", async () => {
   const { signal } = new AbortController();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { FairShareQuota } from "./shares.ts";
+import { FairShareQuota } from "./fair_share_quota.ts";
 
 /** Takes one at a time until it is refused. */
 function fill(shares: FairShareQuota, holder: string): number {

@@ -5,7 +5,7 @@
  * instance.
  */
 import type { NodeCapacity, NodeType } from "@mycnet/protocols/identity";
-import { type DeclaredPlugin, isRecord } from "../../kernel/declaration.ts";
+import { type DeclaredPlugin, isRecord } from "../../kernel/plugins_config.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { LogLevel, LogSink, MinimalHost } from "../../kernel/host.ts";
 import type { BootReport } from "../../kernel/kernel.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { duration } from "./config.ts";
-import { composeSchema, mergeDeclarations, resolveDeclaration } from "./declaration.ts";
+import { composeSchema, mergeDeclarations, resolveDeclaration } from "./plugins_config.ts";
 import { capability, definePlugin, type Plugin, providePlugin } from "./plugin.ts";
 import { importModule } from "./real_host.ts";
 import { jsonSchemaOf, type Schema } from "./schema.ts";
