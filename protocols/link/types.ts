@@ -197,7 +197,7 @@ export interface LinkSigner {
   ): string | undefined;
 }
 
-/** The transport's authentication of the peer. */
+/** The transport's authentication of the peer. `fiat` means unauthenticated. */
 export type LinkAuthentication =
   | { readonly kind: "fiat" }
   | { readonly kind: "verified"; readonly principal: Principal }
