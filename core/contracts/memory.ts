@@ -40,7 +40,12 @@ export interface ChannelStatus {
   readonly pageBytes: number;
   /** Bytes of pages and attachments that were sent, after compression. */
   readonly wireBytes: number;
-  /** The network paths, shared with other channels to the same node. */
+  /**
+   * The network paths, shared with other channels to the same node. The built-in plugins always set
+   * it. It is not enumerable: JSON and copies have only `ways`.
+   */
+  readonly paths?: readonly PathStatus[];
+  /** @deprecated Read {@linkcode ChannelStatus.paths}. A provider must still set this member. */
   readonly ways: readonly PathStatus[];
 }
 

@@ -77,7 +77,7 @@ const plugin: Plugin<MemoryExchange> = definePlugin({
       type: "gauge",
       read: () =>
         [...bundles].flatMap(([peer, bundle]) =>
-          bundle.ways().map((it) => ({ labels: { peer, way: it.address }, value: it.throughput }))
+          bundle.paths().map((it) => ({ labels: { peer, way: it.address }, value: it.throughput }))
         ),
     });
     return {

@@ -80,6 +80,21 @@ Deno.test("a backup takes over and finds another though nobody has the region op
   assert.equal(last.bytes[7], 7);
 });
 
+Deno.test("a status has its paths under both names, and its JSON only under the old one", async () => {
+  await using cluster = await clusterOf(3);
+  const [observer, a] = cluster.nodes;
+  await using region = await a.memory("orders", { bytes });
+  await region.commit();
+  for (const node of [observer, a]) {
+    const [{ status }] = await node.get(replication).list();
+    const channel = status!.channel!;
+    assert.ok(channel.paths!.length > 0);
+    assert.equal(channel.paths, channel.ways);
+    const json = JSON.parse(JSON.stringify(channel));
+    assert.deepEqual(["ways" in json, "paths" in json], [true, false]);
+  }
+});
+
 Deno.test("a standby becomes the backup, and gets the region at a failover", async () => {
   await using cluster = await clusterOf(4);
   const [decider, a, b, c] = cluster.nodes;

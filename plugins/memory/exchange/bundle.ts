@@ -139,7 +139,7 @@ export class Bundle {
     });
   }
 
-  ways(): PathStatus[] {
+  paths(): PathStatus[] {
     return [...this.#paths].map(([address, { links, pastBytes, throughput, problem }]) => {
       const all = [...links].map((link) => this.striping.figures(link));
       const has = (health: string) => all.some((it) => it.health === health);
@@ -252,7 +252,7 @@ export class Bundle {
 
   #measure(): void {
     const nowMs = this.#setup.host.now();
-    for (const { address, bytes } of this.ways()) {
+    for (const { address, bytes } of this.paths()) {
       const path = this.#paths.get(address)!;
       path.throughput = (bytes - path.measuredBytes) * 1000 / (nowMs - this.#measuredMs);
       path.measuredBytes = bytes;

@@ -9,6 +9,7 @@ import {
 import type { ChannelStatus, PageChannel } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { withPaths } from "../channel_status.ts";
 import type { Bundle } from "./bundle.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd, zstdRate } from "./zstd.ts";
@@ -87,7 +88,7 @@ export class Channel implements PageChannel {
   status(): ChannelStatus {
     const { lagBytes, filledPages, sent } = this.#sender;
     const filled = this.#fillPages === 0 ? 1 : filledPages / this.#fillPages;
-    return { lagBytes, filled, ...sent, ways: this.#bundle.ways() };
+    return withPaths({ lagBytes, filled, ...sent, ways: this.#bundle.paths() });
   }
 
   /** Ends the channel, and fails everything in flight. */

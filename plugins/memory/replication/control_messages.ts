@@ -6,6 +6,7 @@ import { z } from "zod";
 import type { Messenger } from "../../../core/contracts/messenger.ts";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
+import { withPaths } from "../channel_status.ts";
 
 const name = z.string().max(200);
 const id = z.string().max(40);
@@ -53,7 +54,7 @@ export const statusSchema = z.object({
       bytes: figure,
       problem: text.exactOptional(),
     })).max(256),
-  }).optional(),
+  }).transform(withPaths).optional(),
 });
 
 /** A control request. */

@@ -28,6 +28,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
+import { withPaths } from "../channel_status.ts";
 import { CheckpointMeter } from "./meter.ts";
 import type { Ask } from "./control_messages.ts";
 import type { MemoryRecord, Records } from "./records.ts";
@@ -264,7 +265,7 @@ export class Leadership implements Primary {
       checkpoint: this.#number,
       ...this.#meter.read(),
       ...(this.#problem !== undefined && { problem: this.#problem }),
-      ...(feed && { channel: { node: feed.node, ...feed.channel.status() } }),
+      ...(feed && { channel: withPaths({ node: feed.node, ...feed.channel.status() }) }),
     };
   }
 
