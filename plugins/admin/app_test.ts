@@ -274,7 +274,7 @@ Deno.test("leave answers before the node goes", async () => {
 Deno.test("a wrong method is a 405 that names the right ones, an unknown path a 404", async () => {
   await using fixture = new AdminFixture();
   const app = await fixture.runPure();
-  const cases = [["/api/v1/network/peers/b", "GET"], ["/api/v1/network/join", "POST"]];
+  const cases = [["/api/v1/network/peers/b", "GET, HEAD"], ["/api/v1/network/join", "POST"]];
   for (const [path, allow] of cases) {
     const response = await ask(app, path, { method: "DELETE" });
     assert.equal(response.headers.get("allow"), allow);

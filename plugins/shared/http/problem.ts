@@ -204,8 +204,10 @@ export function noRoute(path: string): Response {
   });
 }
 
-/** Creates a 405 response. @param allow the allowed methods, such as `"GET, POST"`. */
-export function notAllowed(allow: string): Response {
+/** Creates a 405 response. @param methods such as `"GET, POST"`. GET implies HEAD. */
+export function notAllowed(methods: string): Response {
+  const all = methods.split(", ").flatMap((it) => it === "GET" ? [it, "HEAD"] : it);
+  const allow = [...new Set(all)].join(", ");
   return problemResponse(
     problem("method_not_allowed", `method not allowed; use ${allow}`),
     { allow },

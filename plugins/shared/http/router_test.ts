@@ -34,7 +34,7 @@ Deno.test("a route ignores a trailing slash and decodes its parameters once", as
 });
 
 Deno.test("another method gets 405 with Allow, and another path 404", async () => {
-  for (const [path, allow] of [["/items", "GET, POST"], ["/items/a", "GET, DELETE"]]) {
+  for (const [path, allow] of [["/items", "GET, HEAD, POST"], ["/items/a", "GET, HEAD, DELETE"]]) {
     const { status, headers } = await send("PUT", path);
     assert.deepEqual([status, headers.get("allow")], [405, allow]);
   }
