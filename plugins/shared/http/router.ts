@@ -90,12 +90,20 @@ export async function runRoute(
   return result === undefined ? new Response(null, { status: 204 }) : json(result);
 }
 
-/** Decodes the escapes of unreserved characters, which mean the same either way (RFC 3986, 2.3). */
+/** Decodes the escapes of unreserved characters and upper-cases the others (RFC 3986, 6.2.2). */
 function normalizePath(path: string): string {
-  return path.replace(/%[2-7][\da-f]/gi, (escape) => {
-    const character = decodeURIComponent(escape);
-    return /[\w.~-]/.test(character) ? character : escape;
+  return path.replace(/%[\da-f]{2}/gi, (escape) => {
+    const character = String.fromCharCode(parseInt(escape.slice(1), 16));
+    return /[\w.~-]/.test(character) ? character : escape.toUpperCase();
   });
+}
+
+/** Escapes a route's literal text as a URL does. The `{pattern}` of a parameter is left as it is. */
+function escapeLiterals(path: string): string {
+  return path.replace(
+    /(\{.*?\}(?=\/|$))|%[\da-f]{2}|[^!-~]+|["<>`]/gi,
+    (text, pattern) => pattern ?? (text[0] === "%" ? normalizePath(text) : encodeURI(text)),
+  );
 }
 
 /** Dispatches requests to the routes of one group. The first matching route wins. */
@@ -130,7 +138,9 @@ class Router {
   #match(method: string, { pathname }: URL): Match {
     if (this.#patterns === undefined) {
       this.#patterns = new PatternRouter();
-      for (const route of this.#routes) this.#patterns.add("ALL", route.path, route);
+      for (const route of this.#routes) {
+        this.#patterns.add("ALL", escapeLiterals(route.path), route);
+      }
     }
     const [matches] = this.#patterns.match("ALL", normalizePath(pathname));
     const wanted = method === "HEAD" ? "GET" : method;
