@@ -13,12 +13,13 @@
 import { type Context, Hono, type Next } from "hono";
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
-import type { AdminRoutes, AdminVisitor } from "../../core/contracts/admin.ts";
+import type { AdminRoutes, AdminScope, AdminVisitor } from "../../core/contracts/admin.ts";
 import type { NodeControl } from "../../core/contracts/node.ts";
 import { isReady } from "../shared/readiness.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import type { Access, Grant } from "./access.ts";
+import { Misses } from "./misses.ts";
 import { chunksOf, limitBody, requestError } from "../shared/http/body.ts";
 import {
   isInternal,
@@ -43,9 +44,9 @@ export interface AdminAppDependencies {
   readonly bodyTimeoutMs: number;
 }
 
-/** Per-request state. `missing` is a group's 404 or 405, which is more specific than the default. */
+/** Per-request state. `misses` is set once a group has passed the request on. */
 interface Env {
-  Variables: { missing: Response | undefined; grant: Grant };
+  Variables: { misses: Misses | undefined; grant: Grant };
   Bindings: { requestId: string; isBounded: boolean; owner: AdminRoutes | undefined };
 }
 
@@ -94,7 +95,7 @@ function build(
   app.notFound((context) => {
     const { pathname } = new URL(context.req.url);
     if (!isOpen(control)) return notReady();
-    return context.get("missing") ?? noRoute(pathname);
+    return context.get("misses")?.response() ?? noRoute(pathname);
   });
 
   app.get("/livez", () => new Response(null, { status: 200 }));
@@ -114,7 +115,7 @@ function build(
   mount(app, groups.filter((it) => it.open === true), guarded, deps);
   app.use("*", async (context, next) => {
     const { raw } = context.req;
-    const missing = context.get("missing");
+    const missing = context.get("misses")?.response();
     // The plugin that knows the visitor's token may not have started.
     if (!isOpen(control) && !access.grantOf(raw)) return notReady();
     if (missing !== undefined && !access.grantOf(raw)) return missing;
@@ -144,18 +145,27 @@ function mustOperate({ name, scope }: Grant): void {
   );
 }
 
-/** True if the `read` scope is enough for this request to a group. */
-function isForReaders(group: AdminRoutes, request: Request): boolean {
-  if (group.scope === "read") return true;
+/** Returns the scope that a group declares for a request, or undefined if it lists no such route. */
+function declaredScope(group: AdminRoutes, request: Request): AdminScope | undefined {
   const router = routerOf(group);
-  if (router !== undefined) return router.requiredScope(request) === "read";
+  if (router !== undefined) {
+    const scope = router.requiredScope(request);
+    return scope === "open" ? "read" : scope;
+  }
   const { method, url } = request;
   const asked = new URL(url).pathname.split("/");
-  return (group.operations ?? []).some((it) => {
+  const listed = (group.operations ?? []).filter((it) => {
     const words = it.path.split("/");
-    return it.method === method && scopeOf(it) === "read" && words.length === asked.length &&
+    return it.method === method && words.length === asked.length &&
       words.every((word, i) => word.startsWith(":") || word === asked[i]);
   });
+  if (listed.length === 0) return undefined;
+  return listed.some((it) => scopeOf(it) === "read") ? "read" : "operate";
+}
+
+/** True if a request to a group needs the scope `operate`. */
+function isForOperators(group: AdminRoutes, request: Request): boolean {
+  return group.open !== true && group.scope !== "read" && declaredScope(group, request) !== "read";
 }
 
 /** Mounts a built-in route. Its GET responses have an ETag. */
@@ -221,7 +231,10 @@ function visitorOf(request: Request, { access }: AdminAppDependencies): AdminVis
   };
 }
 
-/** Mounts groups. A 404 falls through to the next matching group, and finally to `later`. */
+/**
+ * Mounts groups. A request goes on to the next matching group, and finally to `later`, after a 404,
+ * a declared path's 405, or a reader's 403 for a route that the group does not list.
+ */
 function mount(
   app: Hono<Env>,
   groups: readonly AdminRoutes[],
@@ -236,18 +249,25 @@ function mount(
       const { owner } = context.env;
       if (owner !== undefined && owner !== group) return await next();
       let response: Response;
+      let isAdmitted = false;
       try {
-        if (group.open !== true && !isForReaders(group, raw)) mustOperate(context.get("grant"));
+        if (isForOperators(group, raw)) mustOperate(context.get("grant"));
+        isAdmitted = true;
         // A body can be read only once, so a group that may fall through gets a copy.
         const request = shared && owner === undefined && raw.body !== null ? raw.clone() : raw;
         response = await group.fetch(request, visitorOf(raw, deps));
       } catch (error) {
         response = failure(error, raw, context.env.requestId, deps.host);
       }
-      // A later group may serve the same path with another method.
-      const isWrongMethod = response.status === 405 && routerOf(group) !== undefined;
-      if (response.status !== 404 && !isWrongMethod) return response;
-      if (isWrongMethod || context.get("missing") === undefined) context.set("missing", response);
+      const { status } = response;
+      const isWrongMethod = status === 405 && routerOf(group) !== undefined;
+      const isRefused = status === 403 && !isAdmitted;
+      if (status !== 404 && !isWrongMethod && !isRefused) return response;
+      const isDeclared = declaredScope(group, raw) !== undefined;
+      if (isDeclared && status !== 404) return response;
+      const misses = context.get("misses") ?? new Misses();
+      misses.add(response, isDeclared);
+      context.set("misses", misses);
       await next();
     };
     app.all(pattern(group.path), answer);

@@ -115,10 +115,10 @@ class Router {
     this.#routes = routes;
   }
 
-  /** Returns the scope of the route that handles a request, or `operate` if none does. */
-  requiredScope(request: Request): AdminScope | "open" {
+  /** Returns the scope of the route that handles a request, or undefined if none does. */
+  requiredScope(request: Request): AdminScope | "open" | undefined {
     const { route } = this.#match(request.method, new URL(request.url));
-    return route === undefined ? "operate" : scopeOf(route);
+    return route && scopeOf(route);
   }
 
   async fetch(request: Request, visitor: AdminVisitor): Promise<Response> {

@@ -55,7 +55,7 @@ Deno.test("a request needs the scope of the route that handles it", async () => 
     assert.equal(await read("GET", path), "secret");
     assert.deepEqual([scope("GET", path), scope("HEAD", path)], ["operate", "operate"]);
   }
-  assert.deepEqual([scope("GET", "/items/a"), scope("PUT", "/items/a")], ["read", "operate"]);
+  assert.deepEqual([scope("GET", "/items/a"), scope("PUT", "/items/a")], ["read", undefined]);
 });
 
 Deno.test("HEAD has the headers of GET, and cancels its stream", async () => {
