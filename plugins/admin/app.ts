@@ -19,6 +19,7 @@ import { isReady } from "../shared/readiness.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import type { Access, Grant } from "./access.ts";
+import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";
 import { chunksOf, limitBody, requestError } from "../shared/http/body.ts";
 import {
@@ -50,9 +51,6 @@ interface Env {
   Bindings: { requestId: string; isBounded: boolean; owner: AdminRoutes | undefined };
 }
 
-/** Valid mount points. Hono would read `:` and `*` as patterns. */
-const mountable = /^\/$|^(\/[\w.~-]+)+$/;
-
 /** Returns the Hono pattern that matches a path and everything below it. */
 function pattern(path: string): string {
   return path === "/" ? "/*" : `${path}/*`;
@@ -60,9 +58,7 @@ function pattern(path: string): string {
 
 /** True if a request could match both mount points. */
 function overlap(a: string, b: string): boolean {
-  const under = (inner: string, outer: string) =>
-    outer === "/" || inner === outer || inner.startsWith(`${outer}/`);
-  return under(a, b) || under(b, a);
+  return isUnder(a, b) || isUnder(b, a);
 }
 
 /** Renders a thrown value as a problem document, and logs internal errors. */
@@ -290,7 +286,7 @@ export class AdminApp {
 
   /** Adds a group until disposed. A path that cannot be mounted is logged and left out. */
   add(group: AdminRoutes, plugin: string): Disposable {
-    if (!mountable.test(group.path)) {
+    if (!isMountable(group.path)) {
       this.#deps.host.log.error(
         "Cannot mount a plugin's routes: the path must have the form /word/word",
         {
@@ -299,6 +295,12 @@ export class AdminApp {
         },
       );
       return { [Symbol.dispose]() {} };
+    }
+    for (const { path } of group.operations?.filter((it) => !isServed(it, group)) ?? []) {
+      this.#deps.host.log.error(
+        "Cannot serve a plugin's route: its path must start with the path of its group",
+        { plugin, path, group: group.path },
+      );
     }
     this.#groups.push(group);
     this.#app = undefined;

@@ -41,11 +41,14 @@ export function openApi(
     schemas[key] = JSON.parse(JSON.stringify(schema).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
     return { [type]: { schema: { $ref } } };
   };
+  const ids = new Set<string>();
   for (const it of operations) {
     const method = it.method.toLowerCase();
     const words = it.path.replace("/api/v1", "").match(/\w+/g) ?? [];
-    const operationId = [method, ...words].join("_");
-    (paths[it.path.replace(/:(\w+)/g, "{$1}")] ??= {})[method] = {
+    const item = paths[it.path.replace(/:(\w+)/g, "{$1}")] ??= {};
+    if (method in item) continue; // The first declaration handles the request.
+    const operationId = claimId(ids, [method, ...words].join("_"));
+    item[method] = {
       operationId,
       summary: it.summary,
       tags: words.slice(0, 1),
@@ -85,12 +88,27 @@ export function openApi(
   return { openapi: "3.1.0", info: { title: "mycnet admin", version }, paths, components };
 }
 
+/** Adds an id to `taken`, with a number appended if it is there already, and returns it. */
+function claimId(taken: Set<string>, wanted: string): string {
+  let id = wanted;
+  for (let n = 2; taken.has(id); n++) id = `${wanted}_${n}`;
+  taken.add(id);
+  return id;
+}
+
 function parametersOf({ path, query }: AdminOperation): object[] {
   const inPath = [...path.matchAll(/:(\w+)/g)]
     .map(([, name]) => ({ name, in: "path", required: true, schema: text }));
-  const inQuery = Object.entries(
-    (query && jsonSchemaOf(query).properties) as Record<string, JsonSchema> ?? {},
-  )
-    .map(([name, schema]) => ({ name, in: "query", description: schema.description, schema }));
+  const { properties = {}, required = [] } = (query ? jsonSchemaOf(query) : {}) as {
+    properties?: Record<string, JsonSchema>;
+    required?: string[];
+  };
+  const inQuery = Object.entries(properties).map(([name, schema]) => ({
+    name,
+    in: "query",
+    ...(required.includes(name) && { required: true }),
+    description: schema.description,
+    schema,
+  }));
   return [...inPath, ...inQuery];
 }

@@ -3,6 +3,7 @@ import { z } from "zod";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Access } from "./access.ts";
+import { servedOperations } from "./mounts.ts";
 import { openApi } from "./openapi.ts";
 import { json } from "../shared/http/problem.ts";
 import type { NodeView } from "./summaries.ts";
@@ -83,8 +84,8 @@ export function pageRoutes(
       handler() {
         const all = [
           ...table.map(operationOf),
-          ...[...groups].flatMap((it) => it.operations ?? []),
           ...routes.map(operationOf),
+          ...[...groups].flatMap(servedOperations),
         ];
         const hasGateway = [...groups].some(({ path }) => path === "/services");
         const services = hasGateway ? view.services()?.list() ?? [] : [];
