@@ -257,12 +257,12 @@ export class HttpCalls implements AsyncDisposable {
     const methods = all.find((it) => it.name === service)?.methods;
     const named = (name: string, among: readonly { readonly name: string }[]) =>
       JSON.stringify(name) + didYouMean(name, among.map((it) => it.name));
-    return new MycnetError(
-      "not_found",
-      methods === undefined
-        ? `unknown service ${named(service, all)}`
-        : `${service} has no method ${named(method, methods)}`,
-    );
+    if (methods === undefined) {
+      return new MycnetError("not_found", `unknown service ${named(service, all)}`);
+    }
+    return new MycnetError("not_found", `${service} has no method ${named(method, methods)}`, {
+      details: { reason: "unknown_method" },
+    });
   }
 
   /** Whether something that no node serves right now is expected back. */
