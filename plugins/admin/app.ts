@@ -13,6 +13,7 @@
 import { type Context, Hono, type Next } from "hono";
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
+import { unescape } from "node:querystring";
 import type { AdminRoutes, AdminScope, AdminVisitor } from "../../core/contracts/admin.ts";
 import type { NodeControl } from "../../core/contracts/node.ts";
 import { isReady } from "../shared/readiness.ts";
@@ -153,10 +154,13 @@ function declaredScope(group: AdminRoutes, request: Request): AdminScope | undef
   const listed = (group.operations ?? []).filter((it) => {
     const words = it.path.split("/");
     return it.method === method && words.length === asked.length &&
-      words.every((word, i) => word.startsWith(":") || word === asked[i]);
+      words.every((word, i) => word.startsWith(":") || word === unescape(asked[i]));
   });
   if (listed.length === 0) return undefined;
-  return listed.some((it) => scopeOf(it) === "read") ? "read" : "operate";
+  // The most specific operations decide, so `/:id` does not open `/secret` to readers.
+  const parameters = listed.map((it) => it.path.split("/:").length);
+  const specific = listed.filter((_, i) => parameters[i] === Math.min(...parameters));
+  return specific.every((it) => scopeOf(it) === "read") ? "read" : "operate";
 }
 
 /** True if a request to a group needs the scope `operate`. */

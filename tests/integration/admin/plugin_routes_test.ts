@@ -112,3 +112,26 @@ clusterTest("the gateway tells an unknown method from an unknown service by reas
   assert.equal(await reasonOf("/services/orders/cancel"), "unknown_method");
   assert.equal(await reasonOf("/services/refunds/cancel"), undefined);
 });
+
+clusterTest(
+  "the most specific operation of a group with its own fetch sets the scope",
+  async () => {
+    const listed = (path: string, scope: "read" | "operate") =>
+      ({ method: "GET", path, summary, scope }) as const;
+    const operations = [
+      listed("/h/:id", "read"),
+      listed("/h/secret", "operate"),
+      listed("/h/keys/:id", "operate"),
+      listed("/h/keys/public", "read"),
+      listed("/h/:id/size", "read"),
+    ];
+    await using it = await start({ path: "/h", operations, fetch: () => new Response("ok") });
+    const statusOf = async (what: string) => (await it.ask(what, bearer(it.viewer))).status;
+    for (const what of ["/h/1", "/h/%E0", "/h/keys/public", "/h/1/size"]) {
+      assert.equal(await statusOf(what), 200, what);
+    }
+    for (const what of ["/h/secret", "/h/%73ecret", "/h/keys/1", "/h/keys/size"]) {
+      assert.equal(await statusOf(what), 403, what);
+    }
+  },
+);
