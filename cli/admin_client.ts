@@ -296,6 +296,14 @@ export class AdminClient {
     return await (await this.ask(path, { limitMs })).json() as T;
   }
 
+  /** Like `get`, for a route that not every node has. @throws `plugin_missing` if it is absent. */
+  getFromPlugin<T>(path: string, missing: string, remedy: string): Promise<T> {
+    return this.get<T>(path).catch((error) => {
+      if (codeOf(error) !== "not_found") throw error;
+      throw new MycnetError("plugin_missing", missing, { remedy });
+    });
+  }
+
   /**
    * Yields the items of an endless event stream until the signal aborts. Iteration throws
    * `node_unreachable` if the node stops or the stream is idle for too long.

@@ -1,7 +1,7 @@
 /**
  * `mycnet failovers`: shows the work that failed nodes held, its new owners and the takeover times.
  */
-import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import type { FailoverStatus, FailoversView } from "../../plugins/shared/failover_views.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
@@ -48,15 +48,9 @@ function showOne(out: Output, record: FailoverStatus): void {
   if (total > listed) out.note(`${total - listed} more takeovers are counted, but not listed.`);
 }
 
-async function list(client: AdminClient): Promise<FailoversView> {
-  try {
-    return await client.get<FailoversView>("/api/v1/failovers");
-  } catch (error) {
-    if (codeOf(error) !== "not_found") throw error;
-    throw new MycnetError("plugin_missing", "this node does not record failovers", {
-      remedy: "Connect to a node of this release that runs a coordination plugin.",
-    });
-  }
+function list(client: AdminClient): Promise<FailoversView> {
+  const remedy = "Connect to a node of this release that runs a coordination plugin.";
+  return client.getFromPlugin("/api/v1/failovers", "this node does not record failovers", remedy);
 }
 
 export const failovers: Command = defineCommand({

@@ -1,6 +1,6 @@
 /** `mycnet memory`: shows, fails over and removes replicated memory regions. */
 import type { MemoryStatus } from "../../core/contracts/memory.ts";
-import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
@@ -57,15 +57,9 @@ function showOne(out: Output, memory: MemoryStatus): void {
   );
 }
 
-async function list(client: AdminClient): Promise<MemoryStatus[]> {
-  try {
-    return (await client.get<{ memories: MemoryStatus[] }>(path)).memories;
-  } catch (error) {
-    if (codeOf(error) !== "not_found") throw error;
-    throw new MycnetError("plugin_missing", "memory replication is not enabled on this node", {
-      remedy: 'Add "replication": {} to mycnet.plugins.',
-    });
-  }
+function list(client: AdminClient): Promise<{ memories: MemoryStatus[] }> {
+  const remedy = 'Add "replication": {} to mycnet.plugins.';
+  return client.getFromPlugin(path, "memory replication is not enabled on this node", remedy);
 }
 
 export const memory: Command = defineCommand({
@@ -88,7 +82,7 @@ export const memory: Command = defineCommand({
       );
     }
     const client = await AdminClient.open(context);
-    const memories = await list(client);
+    const { memories } = await list(client);
     if (operation === undefined) {
       if (out.json) out.value({ memories });
       else if (memories.length === 0) out.line("There are no replicated memory regions.");

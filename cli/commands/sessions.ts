@@ -1,6 +1,6 @@
 /** `mycnet sessions`: the shards of session types and other replication logs. */
 import type { ShardStatus } from "../../core/contracts/replication_log.ts";
-import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import type { ClusterLog, ClusterSessions } from "../../plugins/shared/failover_views.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
@@ -62,15 +62,9 @@ function showOne(out: Output, log: ClusterLog): void {
   );
 }
 
-async function list(client: AdminClient): Promise<ClusterSessions> {
-  try {
-    return await client.get<ClusterSessions>("/api/v1/cluster/sessions");
-  } catch (error) {
-    if (codeOf(error) !== "not_found") throw error;
-    throw new MycnetError("plugin_missing", "this node runs a release without sessions", {
-      remedy: "Connect to an upgraded node.",
-    });
-  }
+function list(client: AdminClient): Promise<ClusterSessions> {
+  const missing = "this node runs a release without sessions";
+  return client.getFromPlugin("/api/v1/cluster/sessions", missing, "Connect to an upgraded node.");
 }
 
 function find({ logs }: ClusterSessions, name: string): ClusterLog {

@@ -1,21 +1,15 @@
 /** `mycnet transactions`: lists unfinished transactions, and resolves those in doubt. */
 import type { PendingTransaction } from "../../core/contracts/transactions.ts";
-import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output } from "../output.ts";
 
 const path = "/api/v1/transactions";
 
-async function list(client: AdminClient): Promise<PendingTransaction[]> {
-  try {
-    return (await client.get<{ transactions: PendingTransaction[] }>(path)).transactions;
-  } catch (error) {
-    if (codeOf(error) !== "not_found") throw error;
-    throw new MycnetError("plugin_missing", "transactions are not enabled on this node", {
-      remedy: 'Add "transactions": {} to mycnet.plugins, or upgrade the node.',
-    });
-  }
+function list(client: AdminClient): Promise<{ transactions: PendingTransaction[] }> {
+  const remedy = 'Add "transactions": {} to mycnet.plugins, or upgrade the node.';
+  return client.getFromPlugin(path, "transactions are not enabled on this node", remedy);
 }
 
 function age(ms: number): string {
@@ -62,7 +56,7 @@ export const transactions: Command = defineCommand({
       });
     }
     const client = await AdminClient.open(context);
-    const pending = await list(client);
+    const { transactions: pending } = await list(client);
     if (outcome === undefined) show(out, pending);
     else {
       await client.post(`${path}/resolve`, { id, outcome });

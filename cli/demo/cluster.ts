@@ -195,6 +195,21 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     return new AdminClient({ address: this.#ready.get(id)!, token }, host, signal);
   }
 
+  /** Has these nodes drop their traffic with the nodes in `apart`, and with the given hosts. */
+  async partition(
+    ids: readonly string[],
+    blocked: { readonly apart: readonly string[]; readonly hosts?: readonly string[] },
+  ): Promise<void> {
+    await Promise.all(ids.map(async (id) => {
+      const answer = await (await this.admin(id)).ask("/api/v1/network/partition", {
+        method: "PUT",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify(blocked),
+      });
+      await answer.body?.cancel();
+    }));
+  }
+
   /**
    * Resolves when `condition` holds, which is checked after each report. Rejects if a child fails,
    * the step times out or the signal aborts.

@@ -69,13 +69,13 @@ const drill: Drill<State> = {
     const [first, second] = [pathIn("active")!.remoteAddress, pathIn("standby")!.remoteAddress];
     say(`calls and a stream use ${first}; ${second} is on standby`);
 
-    await cut(cluster, [hostOf(first)]);
+    await cluster.partition([server, client], { apart: [], hosts: [hostOf(first)] });
     say(`CUT       ${hostOf(first)} drops everything, without closing a connection`);
     await cluster.until("the links have moved", () => pathIn("active")?.remoteAddress === second);
     say(`failover  the links resume on ${second}`);
     await moreCalls("calls continue");
 
-    await cut(cluster, []);
+    await cluster.partition([server, client], { apart: [], hosts: [] });
     say("HEALED");
     await cluster.until("the path recovers", () => !pathIn("failed"));
     say(`${first} responds again`);
@@ -145,17 +145,6 @@ async function call(
   });
   const placing = Array.from({ length: callers }, (_, caller) => place(caller));
   await Promise.all([...placing, follow().catch(() => state.gaps++)]);
-}
-
-async function cut(cluster: DemoCluster<State>, hosts: readonly string[]): Promise<void> {
-  await Promise.all([server, client].map(async (id) => {
-    const answer = await (await cluster.admin(id)).ask("/api/v1/network/partition", {
-      method: "PUT",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ apart: [], hosts }),
-    });
-    await answer.body?.cancel();
-  }));
 }
 
 /** Summarizes a run. @throws if a call failed or ran twice, or the stream lost an item. */

@@ -64,7 +64,7 @@ const drill: Drill<State> = {
 
     const few = [...new Set([leader, holder, ...ids])].slice(0, 2);
     const most = ids.filter((id) => !few.includes(id));
-    await cut(cluster, few);
+    await cluster.partition(ids, { apart: few });
     say(`CUT       ${few.join(", ")}  |  ${most.join(", ")}`);
     await cluster.until("the majority has a leader", () => !!leaderOf(cluster, most));
     say(`majority  ${leaderOf(cluster, most)} is the new leader`);
@@ -84,7 +84,7 @@ const drill: Drill<State> = {
       throw new Error("the minority made progress without a quorum");
     }
 
-    await cut(cluster, []);
+    await cluster.partition(ids, { apart: [] });
     say("HEALED");
     await cluster.until(
       "all five agree again",
@@ -143,17 +143,6 @@ function leaderOf(cluster: Cluster, side: readonly string[]): string | undefined
   return side.find((id) =>
     groups.every((it) => it?.leader === id && it.voters.length === ids.length)
   );
-}
-
-async function cut(cluster: Cluster, apart: readonly string[]): Promise<void> {
-  await Promise.all(ids.map(async (id) => {
-    const answer = await (await cluster.admin(id)).ask("/api/v1/network/partition", {
-      method: "PUT",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ apart }),
-    });
-    await answer.body?.cancel();
-  }));
 }
 
 /** Summarizes a run. @throws if a guarantee was violated. */

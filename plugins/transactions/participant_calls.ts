@@ -9,7 +9,7 @@ import { orAborted } from "../../core/kit/timeout.ts";
 const timeoutMs = 2000;
 /** The pause after a timeout, so that calls do not pile up in a participant that hangs. */
 const pauses = { initial: 2000, cap: 30_000, least: 0.5 };
-/** The number of late responses that are kept. */
+/** The number of delayed responses that are kept. */
 const maxLate = 256;
 
 /** Calls a participant with a timeout. After one, calls fail at once for a growing pause. */

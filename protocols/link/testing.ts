@@ -2,13 +2,14 @@
  * Test helpers: two connected link machines on a manual clock, with all events recorded. Not
  * exported by the package.
  */
-import { headerBytes, writeHeader, writeU32 } from "../frame/format.ts";
+import { writeU32 } from "../frame/format.ts";
 import { type MessageFields, noFields, writeMessage } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { FrameWriter } from "../frame/writer.ts";
 import type { NodeDescription } from "../identity.ts";
 import type { LinkCapabilities } from "../negotiation/mod.ts";
 import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
+import { controlFrame } from "./control.ts";
 import { LinkMachine } from "./machine.ts";
 import type { LinkCloseReason, LinkHandler, LinkOptions } from "./types.ts";
 
@@ -243,8 +244,5 @@ export function control(
   name: keyof typeof messageTypes,
   payload: Uint8Array,
 ): Uint8Array<ArrayBuffer> {
-  const frame = new Uint8Array(headerBytes + payload.length);
-  writeHeader(frame, 0, 0x0100, messageTypes[name], payload.length);
-  frame.set(payload, headerBytes);
-  return frame;
+  return controlFrame(0x0100, messageTypes[name], payload);
 }

@@ -7,6 +7,7 @@
  * that is moved or copied, and stored items are never matched with new ones by position.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
+import { isPlain } from "../../../core/kernel/config.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -23,8 +24,8 @@ interface StrippedField {
 /** Returns false if parsing has stripped no field. It runs for every change, so it is kept cheap. */
 export function hasStrippedFields(value: unknown, parsed: unknown): boolean {
   if (typeof value !== "object" || value === parsed) return false;
-  if (isRecord(value)) {
-    if (!isRecord(parsed)) return true;
+  if (isPlain(value)) {
+    if (!isPlain(parsed)) return true;
     for (const name in value) {
       if (value[name] === undefined) continue;
       if (!Object.hasOwn(parsed, name) || hasStrippedFields(value[name], parsed[name])) return true;
@@ -82,8 +83,8 @@ function compare(value: unknown, parsed: unknown, path: unknown[], found: Stripp
     compare(inner, parsed === noMatch ? noMatch : parsedInner, path, found);
     path.pop();
   };
-  if (isRecord(value)) {
-    if (!isRecord(parsed)) return;
+  if (isPlain(value)) {
+    if (!isPlain(parsed)) return;
     for (const name in value) {
       if (value[name] !== undefined && !Object.hasOwn(parsed, name)) {
         const at = path.includes(item) ? undefined : encode([...path, name]).toBase64();
@@ -121,8 +122,8 @@ function agrees(value: unknown, parsed: unknown): boolean {
   if (Array.isArray(value)) {
     return Array.isArray(parsed) && value.every((it, at) => agrees(it, parsed[at]));
   }
-  if (!isRecord(value)) return true;
-  if (!isRecord(parsed)) return false;
+  if (!isPlain(value)) return true;
+  if (!isPlain(parsed)) return false;
   for (const name in parsed) if (!agrees(value[name], parsed[name])) return false;
   return true;
 }
@@ -133,10 +134,4 @@ function listOf(value: unknown): readonly unknown[] {
     : value instanceof Set || value instanceof Map
     ? [...value.values()]
     : [];
-}
-
-function isRecord(value: unknown): value is Fields {
-  if (typeof value !== "object" || value === null) return false;
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === Object.prototype || prototype === null;
 }
