@@ -4,12 +4,12 @@ import type { Timer } from "../core/kernel/host.ts";
 import type { SimProcess } from "./process.ts";
 
 /** The longest delay that the platform's timers take, in ms. */
-export const longestDelayMs: number = 2 ** 31 - 1;
+export const maxDelayMs: number = 2 ** 31 - 1;
 
 /** Converts a delay as the platform does: a missing or out-of-range one is 1 ms. */
 export function toDelayMs(delay: unknown): number {
   const ms = Number(delay);
-  return ms >= 1 && ms <= longestDelayMs ? Math.trunc(ms) : 1;
+  return ms >= 1 && ms <= maxDelayMs ? Math.trunc(ms) : 1;
 }
 
 /** The numeric ids of one run's timers. A timer gets one when it is converted to a number. */

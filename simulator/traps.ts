@@ -15,7 +15,7 @@ import { setImmediate, setTimeout as realSetTimeout } from "node:timers";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { currentProcess, runAs, type SimProcess } from "./process.ts";
 import type { Random } from "./random.ts";
-import { longestDelayMs, TimerIds, toDelayMs, VirtualTimer } from "./timers.ts";
+import { maxDelayMs, TimerIds, toDelayMs, VirtualTimer } from "./timers.ts";
 
 /** Marks a trap, so that a second simulation, even of another copy of the runtime, sees the first. */
 const mark = Symbol.for("mycnet.simulation.trap");
@@ -306,7 +306,7 @@ function virtualNodeTimers(ids: TimerIds, cleanup: DisposableStack): Replacement
       else this._onTimeout(...this._timerArgs ?? []);
     });
     this.refresh = () => (timer.refresh(), this);
-    this._idleTimeout = longestDelayMs;
+    this._idleTimeout = maxDelayMs;
     cleanup.defer(() => void this.close());
     return arm.call(this);
   })];

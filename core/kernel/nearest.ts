@@ -1,10 +1,10 @@
 /** "Did you mean" suggestions for mistyped names. */
 
 /** Longer names are truncated, which bounds the cost of a comparison. */
-const longestName = 64;
+const maxNameLength = 64;
 
 /** An abbreviation of at least this many letters counts as one edit. */
-const shortestPrefix = 3;
+const minPrefixLength = 3;
 
 /**
  * Returns the candidate closest to `name`, or undefined if none is close. Case and the separators
@@ -18,7 +18,7 @@ export function nearest(name: string, candidates: Iterable<string>): string | un
   let bestDistance = Math.max(1, Math.floor(wanted.length / 3)) + 1;
   for (const candidate of candidates) {
     const known = plain(candidate);
-    const short = wanted.length >= shortestPrefix && known.startsWith(wanted) && known !== wanted;
+    const short = wanted.length >= minPrefixLength && known.startsWith(wanted) && known !== wanted;
     const distance = short ? 1 : editDistance(wanted, known);
     if (distance < bestDistance) {
       best = candidate;
@@ -35,7 +35,7 @@ export function didYouMean(name: string, candidates: Iterable<string>): string {
 }
 
 function plain(name: string): string {
-  return name.slice(0, longestName).toLowerCase().replaceAll(/[_-]/g, "");
+  return name.slice(0, maxNameLength).toLowerCase().replaceAll(/[_-]/g, "");
 }
 
 /** Optimal string alignment distance (Damerau, 1964, each substring edited once). */

@@ -21,7 +21,7 @@ import {
 } from "./host.ts";
 
 /** The longest delay that the platform's timers take, in ms. */
-const longestDelayMs = 2 ** 31 - 1;
+const maxDelayMs = 2 ** 31 - 1;
 /** The limit of one `crypto.getRandomValues` call, in bytes. */
 const randomChunkBytes = 65_536;
 
@@ -97,9 +97,9 @@ class RealHost implements Host {
   }
 
   every(periodMs: number, run: () => void): Timer {
-    if (!(periodMs > 0 && periodMs <= longestDelayMs)) {
+    if (!(periodMs > 0 && periodMs <= maxDelayMs)) {
       throw new RangeError(
-        `The period must be above 0 and at most ${longestDelayMs} ms, not ${periodMs}`,
+        `The period must be above 0 and at most ${maxDelayMs} ms, not ${periodMs}`,
       );
     }
     const slackMs = slackFor(periodMs);
@@ -182,7 +182,7 @@ class RealTimers {
 
   #arm(timer: PendingTimer, leftMs: number): void {
     this.#exact.add(timer);
-    const delayMs = Math.min(Math.max(Math.ceil(leftMs), 0), longestDelayMs);
+    const delayMs = Math.min(Math.max(Math.ceil(leftMs), 0), maxDelayMs);
     timer.handle = setTimeout(() => this.#fire(timer), delayMs);
   }
 

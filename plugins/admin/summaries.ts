@@ -60,17 +60,17 @@ export function isKnownOnlyIndirectly({ state, links, lastSeen }: PeerInfo): boo
 }
 
 /** True if a peer is failing. A peer that left gracefully is not. */
-function isTrouble(peer: PeerInfo): boolean {
+function isFailing(peer: PeerInfo): boolean {
   return peer.state !== "left" && (peer.state !== "alive" || peer.health !== "healthy");
 }
 
-function troubleOf({ state, health, vitals }: PeerInfo): string {
+function problemOf({ state, health, vitals }: PeerInfo): string {
   if (state !== "alive") return state;
   return vitals?.reason === undefined ? health : `${health}, ${vitals.reason}`;
 }
 
 /** Lists the service problems that live nodes report about themselves. */
-function servicesInTrouble({ services }: NodeView, nodes: readonly PeerInfo[]): string[] {
+function serviceProblems({ services }: NodeView, nodes: readonly PeerInfo[]): string[] {
   const isThere = (id: string) => nodes.some((it) => it.id === id && it.state === "alive");
   return (services()?.records() ?? []).flatMap(({ node, troubles = {} }) =>
     Object.entries(troubles)
@@ -89,8 +89,8 @@ export function networkHealth(view: NodeView): NetworkHealth {
   members[own.status]++;
   for (const peer of list) members[peer.state === "dead" ? "unhealthy" : peer.health]++;
   const troubles = [
-    ...list.filter(isTrouble).map((peer) => `${peer.id}: ${troubleOf(peer)}`),
-    ...servicesInTrouble(view, list),
+    ...list.filter(isFailing).map((peer) => `${peer.id}: ${problemOf(peer)}`),
+    ...serviceProblems(view, list),
   ];
   return {
     status: own.status === "healthy" && troubles.length > 0 ? "degraded" : own.status,

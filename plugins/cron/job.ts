@@ -115,7 +115,7 @@ class Job implements CronJob, MonitoredJob {
   /** True while the handler runs; `#run` lasts until its end is recorded. */
   #isHandlerRunning = false;
   /** The revision at which the latest run here was claimed. */
-  #begun = 0;
+  #claimedAt = 0;
   /** True if this node may have claimed a run that it did not start. */
   #mayHaveClaimed = false;
   /** Why the record could not be written, until it changes again. */
@@ -279,7 +279,7 @@ class Job implements CronJob, MonitoredJob {
     if (run?.state === "running") {
       if (known.runner !== undefined) {
         // This node claimed the run, but the response was lost, so it has not started.
-        const isWaiting = known.runner === this.#id && known.revision !== this.#begun;
+        const isWaiting = known.runner === this.#id && known.revision !== this.#claimedAt;
         if (isWaiting) await this.#begin(known, run.at, run.attempt);
         return pollIntervalMs;
       }
@@ -356,7 +356,7 @@ class Job implements CronJob, MonitoredJob {
     // After a process pause the lease may have expired, and another node may be running the job.
     if (written === undefined || !written.lease.held || this.#ended.signal.aborted) return;
     this.#mayHaveClaimed = false;
-    this.#begun = written.known.revision;
+    this.#claimedAt = written.known.revision;
     if (runs[0]?.state === "running") this.#reportTakeover(runs[0]);
     this.#run = this.#perform(written.known, written.lease).finally(() => {
       this.#run = undefined;

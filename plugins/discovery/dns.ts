@@ -25,7 +25,7 @@ import { readText } from "../../core/kit/text_input.ts";
 
 const resolvConf = "/etc/resolv.conf";
 /** Maximum time between queries. Longer TTLs are capped. */
-const longestMs = 3_600_000;
+const maxMs = 3_600_000;
 /** Maximum SRV targets resolved, and how many are resolved concurrently. */
 const maxHosts = 1000;
 const atOnce = 16;
@@ -78,7 +78,7 @@ const plugin: Plugin<Discovery> = definePlugin({
             const { entries, ttlMs } = await lookUp(host, config, signal);
             found(entries);
             // Jitter, because the TTL expires on all nodes together.
-            const waitMs = Math.max(config.minInterval, Math.min(ttlMs, longestMs));
+            const waitMs = Math.max(config.minInterval, Math.min(ttlMs, maxMs));
             await host.sleep(waitMs * (1 + host.random() / 10), signal);
           }
         },

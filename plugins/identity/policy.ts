@@ -37,7 +37,7 @@ import { nodePathsIn } from "../shared/state_files.ts";
 import { AuditLog, auditLogs } from "./audit.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
 
-const most = 1000;
+const maxItems = 1000;
 const any = z.literal("*");
 
 const rule = z.strictObject({
@@ -45,13 +45,13 @@ const rule = z.strictObject({
     .describe("The node types that the rule applies to. Default: all."),
   nodes: z.array(z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -")).min(
     1,
-  ).max(most)
+  ).max(maxItems)
     .optional().describe("The node ids that the rule applies to. Default: all."),
   send: z.array(z.union([any, z.enum(sendClasses as [typeof sendClasses[number]])])).optional()
     .describe("Message classes that matching nodes may send to this node; * for all."),
-  serve: z.array(z.union([any, z.string().regex(serviceName)])).max(most).optional()
+  serve: z.array(z.union([any, z.string().regex(serviceName)])).max(maxItems).optional()
     .describe("Services that matching nodes may serve to this node; * for all."),
-  hold: z.array(z.string().min(1).max(200)).max(most).optional()
+  hold: z.array(z.string().min(1).max(200)).max(maxItems).optional()
     .describe(
       "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
         "for all.",
@@ -77,12 +77,12 @@ const caller = z.strictObject({
 
 /** The schema of `plugins.policy`. */
 export const policyConfig = z.strictObject({
-  allow: z.array(rule).max(most).default([])
+  allow: z.array(rule).max(maxItems).default([])
     .describe(
       "Permissions granted to other nodes in addition to the defaults. By default, hyphae may " +
         "not serve services.",
     ),
-  callers: z.record(z.string().regex(serviceName), z.array(caller).max(most)).default({})
+  callers: z.record(z.string().regex(serviceName), z.array(caller).max(maxItems)).default({})
     .describe(
       "The allowed callers of this node's services, by service name. Default: as set by the " +
         "application.",
@@ -156,7 +156,7 @@ export class NodePolicy implements Policy {
   readonly #audit: Pick<AuditLog, "note"> | undefined;
   #rules: readonly AllowRule[];
   #callers: Callers;
-  readonly #told = new Set<string>();
+  readonly #logged = new Set<string>();
   #minute = -1;
 
   /**
@@ -202,11 +202,11 @@ export class NodePolicy implements Policy {
     const minute = Math.floor(this.#host.now() / 60_000);
     if (minute !== this.#minute) {
       this.#minute = minute;
-      this.#told.clear();
+      this.#logged.clear();
     }
     const matter = `${who.id} ${act} ${what}`;
-    if (this.#told.size >= linesPerMinute || this.#told.has(matter)) return;
-    this.#told.add(matter);
+    if (this.#logged.size >= linesPerMinute || this.#logged.has(matter)) return;
+    this.#logged.add(matter);
     this.#host.log.warn("Policy denied an action.", {
       node: who.id,
       type: who.type,

@@ -197,7 +197,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     this.#epoch = this.#storedEpoch = kept.keyEpoch;
     this.#isRotationDue = kept.owesKey === true;
     const [self] = ownNames(dependencies.identity);
-    if (self !== undefined && dependencies.identity.removals.isRemoved(self)) this.#tellRemoved();
+    if (self !== undefined && dependencies.identity.removals.isRemoved(self)) this.#notifyRemoved();
     this.#stop.use(messenger.handle(name, (bytes, { from }) => this.#answer(bytes, from)));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       if (this.#hasAny) void this.#compare(peer.id);
@@ -280,7 +280,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
       this.#removed(news);
       await this.#writing;
     }
-    const heard = await this.#tellAll();
+    const heard = await this.#sendToAll();
     const problem = this.#problem;
     return { ...plan, isRemoved: true, ...heard, ...problem === undefined ? {} : { problem } };
   }
@@ -364,7 +364,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     });
   }
 
-  #tellRemoved(): void {
+  #notifyRemoved(): void {
     const { host, identity: { self } } = this.#dependencies;
     const fields = { node: self.id, remedy: comeBack };
     host.log.error("This node was removed from the cluster.", fields);
@@ -377,7 +377,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
       host.log.warn("Multiple nodes were removed from the cluster.", { count: ids.length });
     }
     for (const node of ids.length > maxLogged ? ids.filter((it) => it === self.id) : ids) {
-      if (node === self.id) this.#tellRemoved();
+      if (node === self.id) this.#notifyRemoved();
       else host.log.warn("A node was removed from the cluster.", { node });
     }
     host.emit(nodesRemoved, ids);
@@ -386,7 +386,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   /** Sends the set to every known node, linked or not. */
-  async #tellAll(): Promise<Pick<RemovalResult, "told" | "silent">> {
+  async #sendToAll(): Promise<Pick<RemovalResult, "told" | "silent">> {
     const { messenger, peers } = this.#dependencies;
     const nodes = peers.ids().filter((id) => !this.#isRemoved(id));
     const told: string[] = [];

@@ -86,7 +86,7 @@ export class AddressAdvertiser implements Disposable {
   readonly #ends = new Map<ObservedLink, End>();
   #interfaces: readonly LocalAddress[] = [];
   #timer: Timer | undefined;
-  #told = "";
+  #emitted = "";
   #ended = false;
 
   constructor(setup: AddressAdvertiserSetup) {
@@ -134,11 +134,11 @@ export class AddressAdvertiser implements Disposable {
       reached: link.direction === "accepted",
       client: link.peer.type === "hyphae",
     });
-    this.#look();
+    this.#check();
   }
 
   unlinked(link: ObservedLink): void {
-    if (this.#ends.delete(link)) this.#look();
+    if (this.#ends.delete(link)) this.#check();
   }
 
   /** Stops polling. */
@@ -156,8 +156,8 @@ export class AddressAdvertiser implements Disposable {
     if (listed.length > 0) return listed;
     if (this.#timer === undefined && !this.#ended) {
       this.#interfaces = this.#setup.interfaces();
-      this.#timer = this.#setup.host.every(pollIntervalMs, () => this.#look());
-      this.#told = this.#ranked().join(" ");
+      this.#timer = this.#setup.host.every(pollIntervalMs, () => this.#check());
+      this.#emitted = this.#ranked().join(" ");
     }
     return this.#ranked();
   }
@@ -172,12 +172,12 @@ export class AddressAdvertiser implements Disposable {
   }
 
   /** Emits `addressesChanged` if the ranked addresses have changed. */
-  #look(): void {
+  #check(): void {
     if (this.#timer === undefined || this.#ended) return;
     this.#interfaces = this.#setup.interfaces();
     const hosts = this.#ranked().join(" ");
-    if (hosts === this.#told) return;
-    this.#told = hosts;
+    if (hosts === this.#emitted) return;
+    this.#emitted = hosts;
     this.#setup.host.emit(addressesChanged, undefined);
   }
 

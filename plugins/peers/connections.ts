@@ -563,14 +563,14 @@ export class TrustWatch implements Disposable {
   constructor(host: Pick<Host, "log" | "every">, links: () => Iterable<Link>) {
     this.#host = host;
     this.#links = links;
-    this.#beat = host.every(checkIntervalMs, () => this.#look());
+    this.#beat = host.every(checkIntervalMs, () => this.#checkLinks());
   }
 
   [Symbol.dispose](): void {
     this.#beat[Symbol.dispose]();
   }
 
-  #look(): void {
+  #checkLinks(): void {
     if (this.#left.length === 0) {
       this.#left = [...this.#links()];
       this.#share = Math.ceil(this.#left.length * checkIntervalMs / roundMs);

@@ -325,7 +325,7 @@ interface LinkPoolSetup {
 export class LinkPool {
   readonly #setup: LinkPoolSetup;
   readonly #growing = new Map<string, Promise<Link | undefined>>();
-  readonly #restUntilMs = new WeakMap<Peer, number>();
+  readonly #retryAtMs = new WeakMap<Peer, number>();
   readonly #endMs = new WeakMap<Link, number>();
 
   constructor(setup: LinkPoolSetup) {
@@ -343,7 +343,7 @@ export class LinkPool {
     const slot = freeSlot(peer);
     if (
       slot === undefined || peer.up.length >= linksPerPeer || !room() ||
-      host.now() < (this.#restUntilMs.get(peer) ?? -Infinity)
+      host.now() < (this.#retryAtMs.get(peer) ?? -Infinity)
     ) return Promise.resolve(undefined);
     const attempt = this.#dial(peer, slot);
     this.#growing.set(peer.id, attempt);
@@ -395,7 +395,7 @@ export class LinkPool {
       queueMicrotask(() => this.#warm(peer));
       return link;
     } catch (error) {
-      this.#restUntilMs.set(peer, host.now() + retryDelayMs);
+      this.#retryAtMs.set(peer, host.now() + retryDelayMs);
       host.log.debug("Failed to open an additional link to a node.", {
         node: peer.id,
         slot,

@@ -261,7 +261,7 @@ const stalledCheckMs = 500;
 export class SeedReconnector {
   readonly #setup: SeedReconnectorSetup;
   readonly #kept = new Set<Seed>();
-  #toldFull = false;
+  #loggedFull = false;
 
   constructor(setup: SeedReconnectorSetup) {
     this.#setup = setup;
@@ -271,13 +271,13 @@ export class SeedReconnector {
   keep(hint: BookEntry): Disposable {
     const { maxKept, host, signal } = this.#setup;
     if (this.#kept.size >= maxKept) {
-      if (!this.#toldFull) {
+      if (!this.#loggedFull) {
         host.log.warn("Too many seeds; the rest are dialled only on demand.", {
           maxKept,
           source: hint.source,
         });
       }
-      this.#toldFull = true;
+      this.#loggedFull = true;
       return { [Symbol.dispose]: () => {} };
     }
     const kept: Seed = {

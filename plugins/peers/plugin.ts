@@ -345,7 +345,7 @@ class Announcement {
   done: Promise<void> = Promise.resolve();
   readonly #host: Host;
   readonly #source: Discovery;
-  #said = "";
+  #lastText = "";
   #registration: AsyncDisposable | undefined;
 
   constructor(host: Host, source: Discovery) {
@@ -356,8 +356,8 @@ class Announcement {
   say(self: DiscoveredNode | undefined): void {
     const known = self !== undefined && self.addresses.length > 0 ? self : undefined;
     const text = known === undefined ? "" : known.addresses.join(" ");
-    if (text === this.#said) return;
-    this.#said = text;
+    if (text === this.#lastText) return;
+    this.#lastText = text;
     this.done = this.done.then(() => this.#update(known));
   }
 

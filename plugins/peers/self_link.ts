@@ -272,12 +272,12 @@ class End implements IncomingExchange, IntrusiveSetMember {
     const own = given ? body : copyOf(body);
     this.#credit -= costOf(own.length);
     this.#wanting = this.#credit <= 0;
-    this.link.later(() => this.other.#tell((it) => it.item(own)));
+    this.link.later(() => this.other.#notify((it) => it.item(own)));
     return !this.#wanting;
   }
 
   end(): void {
-    if (!this.over) this.link.later(() => this.other.#tell((it) => it.end()));
+    if (!this.over) this.link.later(() => this.other.#notify((it) => it.end()));
   }
 
   grant(bytes: number): void {
@@ -290,7 +290,7 @@ class End implements IncomingExchange, IntrusiveSetMember {
 
   accept(): void {
     if (this.over) return;
-    this.link.later(() => this.other.#tell((it) => (it as ExchangeHandlers).accepted?.()));
+    this.link.later(() => this.other.#notify((it) => (it as ExchangeHandlers).accepted?.()));
   }
 
   respond(body: Uint8Array, fields: MessageFields = noFields): boolean {
@@ -338,7 +338,7 @@ class End implements IncomingExchange, IntrusiveSetMember {
     this.link.later(() => this.other.finish(last));
   }
 
-  #tell(what: (handlers: Handlers) => void): void {
+  #notify(what: (handlers: Handlers) => void): void {
     if (this.over || this.handlers === undefined) return;
     try {
       what(this.handlers);
@@ -351,7 +351,7 @@ class End implements IncomingExchange, IntrusiveSetMember {
     this.#credit += bytes;
     if (!this.#wanting || this.#credit <= 0) return;
     this.#wanting = false;
-    this.#tell((it) => it.writable());
+    this.#notify((it) => it.writable());
   }
 }
 

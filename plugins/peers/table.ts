@@ -225,7 +225,7 @@ export class PeerTable implements Disposable {
       peer.state = "suspect";
     }
     this.#refresh(peer, `link ${link.id} is ${link.health}`);
-    this.#tellHealth(peer);
+    this.#emitHealth(peer);
     this.#settle(peer);
   }
 
@@ -238,7 +238,7 @@ export class PeerTable implements Disposable {
     if (quickest === undefined || quickest === peer || peer.latencyMs < quickest.latencyMs) {
       this.#quickest = this.#findQuickest();
     }
-    this.#tellHealth(peer);
+    this.#emitHealth(peer);
   }
 
   /** Returns undefined if fewer than two peers are linked, because there is nothing to compare. */
@@ -345,7 +345,7 @@ export class PeerTable implements Disposable {
   }
 
   /** Emits `peerHealth` if the peer's health has changed. */
-  #tellHealth(peer: Peer): void {
+  #emitHealth(peer: Peer): void {
     const { host } = this.#setup;
     const vitals = this.#setup.vitals(peer);
     const { health, reason } = vitals;

@@ -27,10 +27,10 @@ const sliceMs = 4;
  */
 const busyMs = 20;
 /**
- * The clock is read at least every `longestStride` handlers. The stride grows only while it takes
+ * The clock is read at least every `maxStride` handlers. The stride grows only while it takes
  * less than `shortMs`.
  */
-const longestStride = 16;
+const maxStride = 16;
 const shortMs = 0.25;
 /** Event loop lag below this is ignored. */
 const minLagMs = 10;
@@ -93,14 +93,14 @@ export class Backlog implements Disposable {
     if (this.#turnMs === undefined) this.#turn();
     if (this.#lateMs > 0) {
       call.arrivedBefore(this.#lateMs);
-      if (this.#patienceMs(call) <= 0) return false;
+      if (this.#waitLimitMs(call) <= 0) return false;
     }
     if (this.#queue.size > 0 || this.#spentMs >= busyMs) return false;
     if (--this.#unseen > 0) return true;
     const nowMs = this.#deps.host.now();
     const short = nowMs - this.#lookedMs < shortMs;
     this.#lookedMs = nowMs;
-    this.#unseen = this.#stride = short ? Math.min(longestStride, 2 * this.#stride) : 1;
+    this.#unseen = this.#stride = short ? Math.min(maxStride, 2 * this.#stride) : 1;
     return nowMs - this.#turnMs! < sliceMs;
   }
 
@@ -125,18 +125,18 @@ export class Backlog implements Disposable {
   /** Queues a call. @param body Valid only until this method returns. */
   add(call: ServedCall, body: Uint8Array): void {
     const { clock, deadlines } = this.#deps;
-    const patienceMs = this.#patienceMs(call);
+    const limitMs = this.#waitLimitMs(call);
     const waiting: WaitingCall = {
       call,
       body: ownedBytes(body),
-      untilMs: clock.now() + patienceMs,
+      untilMs: clock.now() + limitMs,
       [Symbol.dispose]: () => {
         late.cancel();
         this.#queue.remove(place);
       },
     };
     const place = this.#queue.add(waiting, call.caller.id, call.priority);
-    const late = deadlines.add(patienceMs, () => this.#refuse(place));
+    const late = deadlines.add(limitMs, () => this.#refuse(place));
     call.waiting = waiting;
     if (!this.#working) void withoutCallContext(() => this.#work());
   }
@@ -156,7 +156,7 @@ export class Backlog implements Disposable {
   }
 
   /** Returns how much longer a call may wait. */
-  #patienceMs(call: ServedCall): number {
+  #waitLimitMs(call: ServedCall): number {
     const leftMs = call.deadline();
     const timeMs = leftMs === Infinity ? assumedDeadlineMs : leftMs;
     return call.priority === "critical" ? timeMs : timeMs / 2 - this.#lateMs;
@@ -204,7 +204,7 @@ class Lag implements Disposable {
   #dueMs = Infinity;
   #lateMs = 0;
   #asked = false;
-  readonly #look = (): void => {
+  readonly #measureLag = (): void => {
     this.#beat = undefined;
     const nowMs = this.#host.now();
     this.#lateMs = this.#asked ? nowMs - this.#dueMs : 0;
@@ -230,6 +230,6 @@ class Lag implements Disposable {
 
   #start(nowMs: number): void {
     this.#dueMs = nowMs + lagProbeMs;
-    this.#beat = this.#host.after(lagProbeMs, this.#look);
+    this.#beat = this.#host.after(lagProbeMs, this.#measureLag);
   }
 }

@@ -110,7 +110,7 @@ export class ServiceCheck implements Disposable {
 
   #passed(tookMs: number): void {
     this.#tracker.passed(tookMs);
-    if (this.ready) return this.#tell(undefined);
+    if (this.ready) return this.#report(undefined);
     this.ready = true;
     this.trouble = undefined;
     this.#deps.changed();
@@ -120,14 +120,14 @@ export class ServiceCheck implements Disposable {
     if (this.#disposed) return;
     if (this.ready) {
       this.#tracker.failed();
-      return this.#tell(reason);
+      return this.#report(reason);
     }
     const isFirst = this.trouble === undefined;
     this.trouble = { status: "unhealthy", reason: reason.slice(0, maxReason) };
     if (isFirst) this.#deps.changed();
   }
 
-  #tell(reason = this.#tracker.reason): void {
+  #report(reason = this.#tracker.reason): void {
     const { status } = this.#tracker;
     if (status === (this.trouble?.status ?? "healthy")) return;
     this.trouble = status === "healthy"

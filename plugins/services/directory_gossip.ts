@@ -40,7 +40,7 @@ const dialMs = 5000;
 const maxAttempts = 4;
 /** The initial and the maximum pause between fetches of one node's record. */
 const firstPauseMs = 2000;
-const longestPauseMs = 300_000;
+const maxPauseMs = 300_000;
 
 interface DirectoryGossipDependencies {
   readonly host: Host;
@@ -69,7 +69,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
   /** The number of fetches since the node started. */
   fetches = 0;
   readonly #deps: DirectoryGossipDependencies;
-  readonly #told = new Map<string, MemberTag>();
+  readonly #tags = new Map<string, MemberTag>();
   /** The timers of the scheduled fetches, one per node. */
   readonly #due = new Map<string, Timer>();
   /** Nodes whose fetch is due, and waits for a free slot. */
@@ -103,9 +103,9 @@ export class DirectoryGossip implements GossipTag, Disposable {
       return this.forget(id);
     }
     const tag = tags[servicesTag] ?? "";
-    let told = this.#told.get(id);
+    let told = this.#tags.get(id);
     if (told === undefined) {
-      if (tag === "" || this.#told.size >= maxMembers) return;
+      if (tag === "" || this.#tags.size >= maxMembers) return;
       told = {
         tag,
         settled: false,
@@ -114,29 +114,29 @@ export class DirectoryGossip implements GossipTag, Disposable {
         pauseMs: firstPauseMs,
         notBeforeMs: 0,
       };
-      this.#told.set(id, told);
+      this.#tags.set(id, told);
     } else if (told.tag !== tag) {
       told.tag = tag;
       told.settled = false;
       told.attempts = 0;
     }
-    this.#look();
+    this.#notifyWatchers();
     this.#plan(id, told);
   }
 
   /** Stops tracking a member. */
   forget(id: string): void {
-    this.#told.delete(id);
+    this.#tags.delete(id);
     this.#due.get(id)?.[Symbol.dispose]();
     this.#due.delete(id);
     const at = this.#waiting.indexOf(id);
     if (at >= 0) this.#waiting.splice(at, 1);
-    this.#look();
+    this.#notifyWatchers();
   }
 
   /** Handles a change of a node's record in the directory. */
   recordChanged(node: string): void {
-    if (node !== this.#deps.directory.own.node) return this.#look();
+    if (node !== this.#deps.directory.own.node) return this.#notifyWatchers();
     const value = this.value();
     if (value === this.#lastValue) return;
     this.#lastValue = value;
@@ -145,7 +145,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
 
   [Symbol.dispose](): void {
     this.#ended.abort();
-    this.#look();
+    this.#notifyWatchers();
     for (const timer of this.#due.values()) timer[Symbol.dispose]();
     this.#due.clear();
     this.#waiting.length = 0;
@@ -154,7 +154,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
 
   /** Returns a node's tag if it differs from the stored record and is still worth fetching. */
   #wanted(id: string): MemberTag | undefined {
-    const told = this.#told.get(id);
+    const told = this.#tags.get(id);
     if (told === undefined || told.settled) return undefined;
     return this.#deps.directory.hash(id) === told.tag ? undefined : told;
   }
@@ -163,7 +163,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     if (told.planned || this.#wanted(id) === undefined) return;
     told.planned = true;
     const { host } = this.#deps;
-    const spreadMs = Math.min(maxSpreadMs, spreadPerMemberMs * this.#told.size);
+    const spreadMs = Math.min(maxSpreadMs, spreadPerMemberMs * this.#tags.size);
     const delayMs = leastDelayMs + host.random() * spreadMs;
     const waitMs = Math.max(delayMs, told.notBeforeMs - host.now());
     this.#due.set(
@@ -179,13 +179,13 @@ export class DirectoryGossip implements GossipTag, Disposable {
   #next(): void {
     while (this.#running < maxFetches && this.#waiting.length > 0) {
       const id = this.#waiting.shift()!;
-      const told = this.#told.get(id);
+      const told = this.#tags.get(id);
       if (told === undefined) continue;
       this.#running++;
       void this.#fetch(id, told).finally(() => {
         this.#running--;
         told.planned = false;
-        if (this.#told.get(id) === told && !this.#ended.signal.aborted) this.#plan(id, told);
+        if (this.#tags.get(id) === told && !this.#ended.signal.aborted) this.#plan(id, told);
         this.#next();
       });
     }
@@ -200,11 +200,11 @@ export class DirectoryGossip implements GossipTag, Disposable {
     told.attempts++;
     // In a large cluster a linked node's silence mostly means overload, and a dial from every
     // member to every newcomer would add to it.
-    const mayDial = told.attempts === maxAttempts || this.#told.size < smallClusterNodes ||
+    const mayDial = told.attempts === maxAttempts || this.#tags.size < smallClusterNodes ||
       peers.links().length === 0;
     const spoke = await this.#askLinked(id) || mayDial && await this.#dialOwner(id);
     const came = directory.hash(id) === told.tag;
-    told.pauseMs = came ? firstPauseMs : Math.min(2 * told.pauseMs, longestPauseMs);
+    told.pauseMs = came ? firstPauseMs : Math.min(2 * told.pauseMs, maxPauseMs);
     told.notBeforeMs = host.now() + told.pauseMs;
     // If the owner answered with a different record, the tag is stale or forged.
     if (told.tag === tag && !came) told.settled = spoke || told.attempts >= maxAttempts;
@@ -266,7 +266,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
     });
   }
 
-  #look(): void {
+  #notifyWatchers(): void {
     for (const look of [...this.#watchers]) look();
   }
 }

@@ -48,7 +48,7 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   #sizes: number[] = [];
   #head = 0;
   #unreturned = 0;
-  #begun = false;
+  #started = false;
   #over = false;
   #failure: { readonly error: unknown } | undefined;
   /** Pending `next` calls. At most one, unless the reader calls `next` without awaiting. */
@@ -89,8 +89,8 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   }
 
   next(): Promise<IteratorResult<T, undefined>> {
-    if (!this.#begun) {
-      this.#begun = true;
+    if (!this.#started) {
+      this.#started = true;
       this.#owner.begin?.();
     }
     if (this.#head < this.#items.length) {
@@ -121,7 +121,7 @@ export class ItemQueue<T> implements AsyncIterableIterator<T> {
   return(): Promise<IteratorResult<T, undefined>> {
     const early = !this.#over;
     this.end();
-    this.#begun = true;
+    this.#started = true;
     this.#items = [];
     this.#sizes = [];
     this.#head = 0;

@@ -39,7 +39,7 @@ export function enterKeyed<M extends ServedMethod>(
       `${subject} is a streaming method, so its response is not cached; omit idempotencyKey`;
     return { code: "invalid_argument", message, mayHaveRun: false };
   }
-  const request = requests.enter(caller, subject, key, said(body));
+  const request = requests.enter(caller, subject, key, canonicalInput(body));
   return request.refusal ?? new KeyedExchange(method, exchange, request);
 }
 
@@ -47,7 +47,7 @@ export function enterKeyed<M extends ServedMethod>(
  * Returns the input's canonical bytes. An undecodable input is refused later, so its raw bytes will
  * do.
  */
-function said(body: Uint8Array): Uint8Array {
+function canonicalInput(body: Uint8Array): Uint8Array {
   try {
     return inputBytes(decodeBody(body));
   } catch {

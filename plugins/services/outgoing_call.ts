@@ -105,7 +105,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** True once the call has waited for anything, so that time has passed since its start. */
   #waited = false;
   /** Set while the call waits for a server. Runs at each change of the directory. */
-  #look: (() => void) | undefined;
+  #onDirectoryChange: (() => void) | undefined;
   #deadline: Deadline | undefined;
   #pause: Deadline | undefined;
   /** With `failover: { wait }`: the failed node that is being retried, and the end of that wait. */
@@ -513,7 +513,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#stay = undefined;
       (this.#excluded ??= new Set()).add(node);
       // An attempt on that node may be in progress. If it fails, the next node is tried.
-      if (this.#pause === undefined && this.#look === undefined) return;
+      if (this.#pause === undefined && this.#onDirectoryChange === undefined) return;
       if (this.exchange !== undefined) return;
       this.#pause?.cancel();
       this.#stopLooking();
@@ -543,18 +543,18 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #waitForServer(): void {
-    if (this.#look !== undefined) return;
+    if (this.#onDirectoryChange !== undefined) return;
     const { routing, host } = this.deps;
     const { balancer, target } = this.plan;
-    this.#look = () => {
+    this.#onDirectoryChange = () => {
       const choice = { balancer, only: this.#only };
       if (this.#choose(host.now(), choice) === undefined) return;
       this.#stopLooking();
       this.#tryNext(host.now());
     };
     this.#park();
-    if (routing.wait(target.service, this.#look)) return;
-    this.#look = undefined;
+    if (routing.wait(target.service, this.#onDirectoryChange)) return;
+    this.#onDirectoryChange = undefined;
     routing.foundNoServer(target.service);
     this.#giveUp(
       this.#error("overloaded", "too many calls are already waiting for a server of this service"),
@@ -562,9 +562,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #stopLooking(): void {
-    if (this.#look === undefined) return;
-    this.deps.routing.stopWaiting(this.#look);
-    this.#look = undefined;
+    if (this.#onDirectoryChange === undefined) return;
+    this.deps.routing.stopWaiting(this.#onDirectoryChange);
+    this.#onDirectoryChange = undefined;
   }
 
   #park(): void {
@@ -602,7 +602,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #expired(): void {
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
-    if (this.#look !== undefined || (this.#attempts === 0 && this.plan.timeoutMs > 0)) {
+    if (
+      this.#onDirectoryChange !== undefined || (this.#attempts === 0 && this.plan.timeoutMs > 0)
+    ) {
       this.deps.routing.foundNoServer(target.service);
       const message = this.deps.router.whyStranded(target.service, this.route) ??
         noServerMessage(this.deps.routing, target.routing, node);

@@ -267,12 +267,12 @@ export class ServerNode implements Candidate {
   }
 
   /**
-   * Records a failure after `tookMs` of a timeout of `patienceMs`. Failures caused by the call
+   * Records a failure after `tookMs` of a timeout of `timeoutMs`. Failures caused by the call
    * itself are ignored.
    */
-  failed(code: string, tookMs: number, patienceMs: number, nowMs: number): void {
+  failed(code: string, tookMs: number, timeoutMs: number, nowMs: number): void {
     if (!serverFailures.has(code)) return;
-    this.latencyMs = this.#latency.failed(tookMs, patienceMs, nowMs);
+    this.latencyMs = this.#latency.failed(tookMs, timeoutMs, nowMs);
     if (code === "overloaded") return this.#refused(nowMs);
     if (!this.breaker.failed(nowMs)) {
       // Otherwise it would keep all calls of its datacenter or canary, while other servers work.
@@ -296,10 +296,10 @@ export class ServerNode implements Candidate {
    * Records the expiry of a timeout shorter than the method's own. It counts against the server
    * only if the method usually responds sooner.
    */
-  timedOutEarly(tookMs: number, patienceMs: number, nowMs: number): void {
+  timedOutEarly(tookMs: number, timeoutMs: number, nowMs: number): void {
     const { usualMs = Infinity } = this.#group;
     if (tookMs >= Math.max(2 * usualMs, leastTimeoutMs)) {
-      this.failed("deadline_exceeded", tookMs, patienceMs, nowMs);
+      this.failed("deadline_exceeded", tookMs, timeoutMs, nowMs);
     } else if (tookMs > usualMs && tookMs > this.#latency.at(nowMs)) {
       this.latencyMs = this.#latency.failed(tookMs, tookMs, nowMs);
     }

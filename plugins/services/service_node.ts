@@ -67,7 +67,7 @@ import type { LayerSettings } from "./config.ts";
  * The longest wait for linked nodes to confirm that services are withdrawn. Healthy ones need one
  * round trip.
  */
-const longestHearingMs = 1000;
+const maxConfirmMs = 1000;
 /** A Raft member serves until its node stops: it may be the only voter. */
 const servedWhileDrained = "mycnet.coordination";
 
@@ -370,7 +370,7 @@ export class ServiceNode implements Services, AsyncDisposable {
         return { status: "degraded", reason: `"${name}" is not ready: ${why}` };
       }
     }
-    const sick = Object.entries(this.#troubles ?? {})[0];
+    const sick = Object.entries(this.#problems ?? {})[0];
     if (sick !== undefined) {
       return { status: "degraded", reason: `"${sick[0]}" is not healthy: ${sick[1].reason}` };
     }
@@ -481,7 +481,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     this.#publish();
     const longestMs = Math.max(...limits);
-    const heard = this.#deps.latent.heard(Math.min(longestMs, longestHearingMs));
+    const heard = this.#deps.latent.heard(Math.min(longestMs, maxConfirmMs));
     await raceTimeout<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
@@ -524,7 +524,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     const services = [...this.#descriptions.values()]
       .filter(({ name }) => this.#checks.get(name)?.ready !== false)
       .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
-    this.#directory.publish({ services, troubles: this.#troubles }, this.#ruleFields(services));
+    this.#directory.publish({ services, troubles: this.#problems }, this.#ruleFields(services));
   }
 
   /** Returns the fields of this node's record that its callers' routing rules use. */
@@ -551,7 +551,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   /** The health reports of this node's services that are not healthy. */
-  get #troubles(): Readonly<Record<string, HealthReport>> | undefined {
+  get #problems(): Readonly<Record<string, HealthReport>> | undefined {
     const found = [...this.#checks].flatMap(([name, { ready, trouble }]) =>
       !ready || trouble === undefined ? [] : [[name, trouble] as const]
     );

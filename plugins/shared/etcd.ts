@@ -316,7 +316,7 @@ export class EtcdClient {
   ): Promise<void> {
     const { host, endpoints } = this.#setup;
     // Leaves time to try another member.
-    const patienceMs = endpoints.length > 1 ? Math.min(timeoutMs, ttlMs / 4) : timeoutMs;
+    const renewalTimeoutMs = endpoints.length > 1 ? Math.min(timeoutMs, ttlMs / 4) : timeoutMs;
     let renewedMs = host.now();
     const { ID: lease } = await this.call("lease/grant", { TTL: Math.ceil(ttlMs / 1000) }, signal);
     try {
@@ -325,7 +325,12 @@ export class EtcdClient {
         await host.sleep(ttlMs / 3 * (1 - host.random() / 4), signal);
         const askedMs = host.now();
         try {
-          const { result } = await this.call("lease/keepalive", { ID: lease }, signal, patienceMs);
+          const { result } = await this.call(
+            "lease/keepalive",
+            { ID: lease },
+            signal,
+            renewalTimeoutMs,
+          );
           if (!(Number(result?.TTL) > 0)) throw lost(this.endpoint);
           renewed(renewedMs = askedMs);
         } catch (error) {

@@ -37,7 +37,7 @@ const maxYieldMs = 20;
  * The most messages between two clock reads, which cost 100 ns or more. The stride grows only while
  * it takes less than `shortMs`.
  */
-const longestStride = 32;
+const maxStride = 32;
 const shortMs = 0.25;
 
 /** A reader that has buffered input beyond a round's budget. */
@@ -189,7 +189,7 @@ export class PeerInput {
     const nowMs = this.#host.now();
     const short = nowMs - this.#clockReadMs < shortMs;
     this.#clockReadMs = nowMs;
-    this.#untilClockRead = this.#stride = short ? Math.min(longestStride, 2 * this.#stride) : 1;
+    this.#untilClockRead = this.#stride = short ? Math.min(maxStride, 2 * this.#stride) : 1;
     return this.#spentMs + nowMs - this.#beganMs >= peerMs;
   }
 

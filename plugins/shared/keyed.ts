@@ -209,15 +209,15 @@ export class KeyedRequest {
   }
 }
 
-const longestKeyBytes = 64;
+const maxKeyBytes = 64;
 
 /** @throws {MycnetError} `invalid_argument` unless the key is a string of 1 to 64 UTF-8 bytes. */
 export function checkIdempotencyKey(key: unknown): void {
-  if (typeof key === "string" && key !== "" && utf8Length(key) <= longestKeyBytes) return;
+  if (typeof key === "string" && key !== "" && utf8Length(key) <= maxKeyBytes) return;
   const shown = typeof key === "string" ? `has ${utf8Length(key)} bytes` : `is ${typeof key}`;
   throw new MycnetError(
     "invalid_argument",
-    `idempotencyKey ${shown}; it must be a string of 1 to ${longestKeyBytes} UTF-8 bytes`,
+    `idempotencyKey ${shown}; it must be a string of 1 to ${maxKeyBytes} UTF-8 bytes`,
   );
 }
 

@@ -103,10 +103,10 @@ export class RecentDurations {
 const subBits = 3;
 const sub = 1 << subBits;
 /** The longest distinguishable duration, in microseconds. Longer durations are clamped to it. */
-const longestUs = 2 ** 27;
+const maxUs = 2 ** 27;
 
 /** How many buckets there are. */
-export const bucketCount: number = bucketOf(longestUs) + 1;
+export const bucketCount: number = bucketOf(maxUs) + 1;
 
 /** The bucket of a duration in whole microseconds, at least 1. */
 function bucketOf(us: number): number {
@@ -145,8 +145,7 @@ export class Histogram {
   record(ms: number, times = 1): void {
     if (!(ms >= 0 && ms < Infinity)) return;
     const us = ms * 1000;
-    this.#counts[us >= longestUs ? bucketCount - 1 : bucketOf(us <= 1 ? 1 : Math.ceil(us))]! +=
-      times;
+    this.#counts[us >= maxUs ? bucketCount - 1 : bucketOf(us <= 1 ? 1 : Math.ceil(us))]! += times;
     this.#count += times;
     this.#sumMs += ms * times;
   }

@@ -13,7 +13,7 @@ export interface StallSummary {
 export const loopStalls: Slot<LoopStalls> = slot("node.loop_stalls");
 
 /** A shorter delay is ordinary work rather than a stall, in ms. */
-const shortestMs = 100;
+const minStallMs = 100;
 const windowMs = 60_000;
 
 /** The stalls that ended within the last minute. They do not overlap, which bounds their number. */
@@ -23,7 +23,7 @@ export class LoopStalls {
   /** Records that something ran `lateMs` late. Several timers may report the same stall. */
   note(lateMs: number, nowMs: number): void {
     const ms = Math.min(lateMs, nowMs - (this.#stalls.at(-1)?.endMs ?? -Infinity));
-    if (ms < shortestMs) return;
+    if (ms < minStallMs) return;
     this.#stalls.push({ endMs: nowMs, ms });
     while (nowMs - this.#stalls[0].endMs > windowMs) this.#stalls.shift();
   }

@@ -64,7 +64,7 @@ export interface Registry {
 }
 
 /** A failure's reason and start, as wall-clock time in ms. */
-interface Trouble {
+interface SourceFailure {
   readonly sinceMs: number;
   readonly reason: string;
 }
@@ -88,8 +88,8 @@ export class NodeSource implements Discovery, AsyncDisposable {
   #latest: readonly Entry[] | undefined;
   #pause: Timer | undefined;
   #lastResponseMs: number;
-  #watchFailure: Trouble | undefined;
-  readonly #registrations = new Set<{ trouble: Trouble | undefined }>();
+  #watchFailure: SourceFailure | undefined;
+  readonly #registrations = new Set<{ trouble: SourceFailure | undefined }>();
 
   /** Starts watching the server. @param id the instance id of the plugin. */
   constructor(id: string, host: Host, registry: Registry) {
@@ -134,7 +134,7 @@ export class NodeSource implements Discovery, AsyncDisposable {
   async register(self: DiscoveredNode): Promise<AsyncDisposable> {
     const { announce, name } = this.#registry;
     if (announce === undefined) return { [Symbol.asyncDispose]: () => Promise.resolve() };
-    const state: { trouble: Trouble | undefined } = { trouble: undefined };
+    const state: { trouble: SourceFailure | undefined } = { trouble: undefined };
     const stop = new AbortController();
     const tried = Promise.withResolvers<void>();
     const signal = AbortSignal.any([stop.signal, this.#stop.signal]);

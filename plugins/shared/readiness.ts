@@ -3,7 +3,7 @@ import type { NodeControl } from "../../core/contracts/node.ts";
 import type { Host } from "../../core/kernel/host.ts";
 
 /** The longest wait for the boot, in ms. A plugin's setup may itself be waiting for the cluster. */
-export const longestBootMs = 3000;
+export const maxBootMs = 3000;
 
 /** True if both the node and its application are ready for work. */
 export function isReady(control: Pick<NodeControl, "ready" | "starting">): boolean {
@@ -21,7 +21,7 @@ export class BootGate implements Disposable {
   /** @param opened runs when the gate opens, unless it is open from the start. */
   constructor(host: Host, booting: NodeControl["booting"], opened: () => void) {
     this.#opened = opened;
-    this.#timer = booting && host.after(longestBootMs, () => this.#open());
+    this.#timer = booting && host.after(maxBootMs, () => this.#open());
     void booting?.then(() => this.#open());
   }
 

@@ -4,7 +4,7 @@
  */
 import { MycnetError } from "../../core/kernel/errors.ts";
 
-const longestAffinityBytes = 64;
+const maxAffinityBytes = 64;
 
 /**
  * @throws {MycnetError} `invalid_argument` for an affinity or an epoch that does not fit in a
@@ -15,8 +15,8 @@ export function checkRelation(
 ): void {
   if (affinity !== undefined) {
     const bytes = typeof affinity === "string" ? new TextEncoder().encode(affinity).length : 0;
-    if (bytes < 1 || bytes > longestAffinityBytes) {
-      const message = `affinity: must be a string of 1 to ${longestAffinityBytes} UTF-8 bytes`;
+    if (bytes < 1 || bytes > maxAffinityBytes) {
+      const message = `affinity: must be a string of 1 to ${maxAffinityBytes} UTF-8 bytes`;
       throw new MycnetError("invalid_argument", message);
     }
   }

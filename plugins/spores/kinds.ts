@@ -22,7 +22,7 @@ import { deletionMs } from "../shared/coordination/latent_tables.ts";
  * The longest tombstone lifetime, plus a day for clock skew. Tombstones are not listed, so a
  * permanent one would take space unnoticed.
  */
-const longestDeletionMs = deletionMs.lasting + 86_400_000;
+const maxDeletionMs = deletionMs.lasting + 86_400_000;
 
 const count = z.int().min(0);
 const label = z.string().max(255).optional();
@@ -103,7 +103,7 @@ export function sporeKinds(
       owned: false,
       read: () => undefined, // The reader of a value supplies its schema.
       refusal: ({ cluster, type, origin: id, body, expiresAt }) =>
-        body.length === 0 && (expiresAt || Infinity) > host.wallTime() + longestDeletionMs
+        body.length === 0 && (expiresAt || Infinity) > host.wallTime() + maxDeletionMs
           ? "it is a tombstone that would last longer than a week"
           : policy.refusal({ cluster, type, id }, "send", "spore"),
     },

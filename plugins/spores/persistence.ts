@@ -29,7 +29,7 @@ const retryMs = 30_000;
 /** A spore, and when its origin was last heard of, in ms since 1970. */
 type Entry = readonly [spore: Spore, seenAt: number];
 
-function packed(entries: readonly Entry[]): Uint8Array {
+function encodeEntries(entries: readonly Entry[]): Uint8Array {
   const parts = entries.map(([{ signed, hash }, seenAt]) => encode([signed, hash, seenAt]));
   const bytes = new Uint8Array(parts.reduce((sum, it) => sum + 4 + it.length, 0));
   const view = new DataView(bytes.buffer);
@@ -46,7 +46,7 @@ function packed(entries: readonly Entry[]): Uint8Array {
  * Decodes the entries, skipping spores whose hash does not match. @throws if the framing is
  * damaged.
  */
-function* unpacked(bytes: Uint8Array): Generator<Entry> {
+function* decodeEntries(bytes: Uint8Array): Generator<Entry> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   for (let at = 0; at < bytes.length;) {
     const part = bytes.subarray(at + 4, at + 4 + view.getUint32(at));
@@ -74,7 +74,7 @@ export class SporePersistence implements AsyncDisposable {
    * Entries dated in the future, because the clock was set back. They stay in the file and are
    * retried.
    */
-  #early: Entry[] = [];
+  #futureEntries: Entry[] = [];
   #retry: Timer | undefined;
   #isStopped = false;
   /** A newer release wrote the file, or its key is not set, so it is never overwritten. */
@@ -122,22 +122,22 @@ export class SporePersistence implements AsyncDisposable {
     const bytes = this.#cipher.decode(file, stored, this.#store.locate(file));
     checkFormat(file, this.#store.locate(file), versionInMagic("MYS", bytes));
     if (!this.#cipher.isCurrent(stored)) await this.#write(bytes);
-    await this.#restore(unpacked(bytes));
+    await this.#restore(decodeEntries(bytes));
   }
 
   async #restore(entries: Iterable<Entry>): Promise<void> {
     const spores = this.#spores;
-    this.#early = [];
+    this.#futureEntries = [];
     let count = 0;
     for (const [spore, seenAt] of entries) {
       if (++count % sporesPerTurn === 0) await this.#host.barrier();
       const ageMs = Math.max(0, spores.now.wallMs - seenAt) || 0;
       const isSettled = spores.restore(spore, ageMs) || spores.table.tier("latent").has(spore.key);
-      if (!isSettled) this.#early.push([spore, seenAt]);
+      if (!isSettled) this.#futureEntries.push([spore, seenAt]);
     }
-    if (this.#early.length === 0 || this.#isStopped) return;
+    if (this.#futureEntries.length === 0 || this.#isStopped) return;
     this.#retry = this.#host.after(retryMs, () => {
-      this.#work = this.#work.then(() => this.#restore(this.#early));
+      this.#work = this.#work.then(() => this.#restore(this.#futureEntries));
     });
   }
 
@@ -154,7 +154,7 @@ export class SporePersistence implements AsyncDisposable {
       const { table, now } = this.#spores;
       const kept = table.tier("latent").values().filter(({ spore }) => !spore.bound)
         .map(({ spore }): Entry => [spore, now.wallMs - table.ageMs(spore.origin, now)]);
-      await this.#write(packed([...kept, ...this.#early]));
+      await this.#write(encodeEntries([...kept, ...this.#futureEntries]));
     });
   }
 

@@ -276,7 +276,7 @@ export class MemoryEnd implements Connection {
 
   open(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
-    if (this.#gone) this.#tellClosed();
+    if (this.#gone) this.#notifyClosed();
     else this.#read();
   }
 
@@ -354,10 +354,10 @@ export class MemoryEnd implements Connection {
     this.#outgoing = undefined;
     this.#closing?.[Symbol.dispose]();
     this.#onGone();
-    if (this.#handlers !== undefined) this.#tellClosed();
+    if (this.#handlers !== undefined) this.#notifyClosed();
   }
 
-  #tellClosed(): void {
+  #notifyClosed(): void {
     const handlers = this.#handlers!;
     void this.#host.barrier().then(() => handlers.closed(this.#error));
   }

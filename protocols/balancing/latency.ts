@@ -60,7 +60,7 @@ export class PeakEwma {
   }
 
   /**
-   * Records a request that failed after `ms`, with a timeout of `patienceMs`. Returns the new
+   * Records a request that failed after `ms`, with a timeout of `timeoutMs`. Returns the new
    * average.
    */
   failed(ms: number, timeoutMs: number, nowMs: number): number {

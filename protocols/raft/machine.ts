@@ -142,7 +142,7 @@ export class RaftMachine {
   #arriving = { index: 0, offset: 0 };
   /** The highest index that matches this term's leader, and the highest acknowledged to it. */
   #sharedIndex = 0;
-  #toldIndex = 0;
+  #reportedIndex = 0;
   /** The last read ticket that this member issued as leader. */
   #lastTicket = 0;
 
@@ -378,9 +378,10 @@ export class RaftMachine {
   takeOutput(): RaftOutput | undefined {
     this.#leadership?.send(this.#nowMs);
     if (
-      this.#leadership === undefined && this.#leader !== 0 && this.#sharedOnDisk > this.#toldIndex
+      this.#leadership === undefined && this.#leader !== 0 &&
+      this.#sharedOnDisk > this.#reportedIndex
     ) {
-      this.#tellShared(0, 0);
+      this.#reportShared(0, 0);
     }
     const write = this.#takeWrite();
     const snapshot = this.#log.takeSnapshot();
@@ -475,7 +476,7 @@ export class RaftMachine {
     this.#ballot(term, vote);
     this.#leaderlessTerms++;
     this.#arriving = { index: 0, offset: 0 };
-    this.#sharedIndex = this.#toldIndex = 0;
+    this.#sharedIndex = this.#reportedIndex = 0;
     this.#follow(0);
   }
 
@@ -632,7 +633,7 @@ export class RaftMachine {
     log.commit(Math.min(commitIndex, end));
     this.#share(end, previous.index);
     // A heartbeat is answered at once, with the index that is already durable.
-    if (entries.length === 0) this.#tellShared(previous.index, round);
+    if (entries.length === 0) this.#reportShared(previous.index, round);
   }
 
   #askForTerms(): void {
@@ -678,7 +679,7 @@ export class RaftMachine {
    */
   #share(index: number, from: number): void {
     this.#sharedIndex = Math.max(this.#sharedIndex, index);
-    this.#toldIndex = Math.min(this.#toldIndex, from);
+    this.#reportedIndex = Math.min(this.#reportedIndex, from);
   }
 
   /** The highest index that may be acknowledged. */
@@ -686,8 +687,8 @@ export class RaftMachine {
     return Math.min(this.#sharedIndex, this.#log.durableIndex);
   }
 
-  #tellShared(previousIndex: number, round: number): void {
-    const index = this.#toldIndex = this.#sharedOnDisk;
+  #reportShared(previousIndex: number, round: number): void {
+    const index = this.#reportedIndex = this.#sharedOnDisk;
     const position = { index, term: this.#log.termAt(index) ?? 0 };
     this.#answerLeader(true, previousIndex, position, round);
   }

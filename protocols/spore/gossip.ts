@@ -83,7 +83,7 @@ const maxForwardsPerRound = 100;
 /**
  * A peer's work budget per round, in scans of the table. Sending a spore costs `sendCost` lookups.
  */
-const looksPerBeat = 64;
+const scansPerRound = 64;
 const sendCost = 16;
 /** The maximum round trips of a session: twice what the deepest range needs. */
 const maxRoundTrips = 20;
@@ -320,7 +320,7 @@ export class SporeGossip<L extends SporeLink> {
     for (const key of itemsOf(message.want)) this.#give(link, key as string);
     for (const node of itemsOf(message.unheard) as string[]) {
       const isKnown = this.#table.ageMs(node, now) < Infinity;
-      if (isKnown && this.#mayLook(link, 1)) this.#queue(link, "ages", node);
+      if (isKnown && this.#mayExamine(link, 1)) this.#queue(link, "ages", node);
     }
     for (const [node, ageS] of itemsOf(message.ages) as [string, unknown][]) {
       this.#table.heard(node, ageIn(ageS), now);
@@ -421,22 +421,22 @@ export class SporeGossip<L extends SporeLink> {
 
   /** Returns the spores in a range, or undefined if the peer has exhausted its budget. */
   #search(link: L, range: number): readonly HeldSpore[] | undefined {
-    if (!this.#mayLook(link, 1)) return undefined;
+    if (!this.#mayExamine(link, 1)) return undefined;
     const held = this.#table.range(range);
-    return this.#mayLook(link, held.length) ? held : undefined;
+    return this.#mayExamine(link, held.length) ? held : undefined;
   }
 
   #give(link: L, key: string): void {
-    if (this.#held.has(key) && this.#mayLook(link, sendCost)) this.#queue(link, "spores", key);
+    if (this.#held.has(key) && this.#mayExamine(link, sendCost)) this.#queue(link, "spores", key);
   }
 
   #askAges(link: L): void {
-    if (!this.#mayLook(link, this.#unheard.length)) return;
+    if (!this.#mayExamine(link, this.#unheard.length)) return;
     for (const node of this.#unheard) this.#queue(link, "unheard", node);
   }
 
-  #mayLook(link: L, looks: number): boolean {
-    const most = looksPerBeat * Math.max(1000, this.#held.size);
+  #mayExamine(link: L, looks: number): boolean {
+    const most = scansPerRound * Math.max(1000, this.#held.size);
     return this.#budget.looked(link.peer.id, looks) <= most;
   }
 

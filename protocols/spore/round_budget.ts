@@ -18,14 +18,14 @@ const rewriteBytes = 4 * 1024 * 1024;
 
 /** Limits the work that each peer and signer can cause during one gossip round. */
 export class RoundBudget {
-  readonly #looks = new Map<string, number>();
+  readonly #examined = new Map<string, number>();
   readonly #failed = new Map<string, number>();
   readonly #rewritten = new Map<string, number>();
   readonly #written = new Set<string>();
 
   /** Counts spores examined for a peer. Returns the total in this round. */
   looked(peer: string, looks: number): number {
-    return tally(this.#looks, peer, looks);
+    return tally(this.#examined, peer, looks);
   }
 
   /** Records that a spore from a peer failed validation. */

@@ -51,7 +51,7 @@ export type MessageHandlerOf<D extends MessageDefinition> = (
 ) => ReplyValue<D> | Promise<ReplyValue<D>>;
 
 /** The maximum length of a route in a frame, in bytes of UTF-8. */
-const longestRoute = 255;
+const maxRouteLength = 255;
 
 /**
  * Defines a custom message type.
@@ -77,7 +77,7 @@ export function defineMessage<S extends AnySchema, R extends AnySchema | undefin
   reply?: R,
 ): MessageDefinition<S, R> {
   const route = typeof name === "string" ? resolveMessageType(name)?.route : undefined;
-  if (route === undefined || new TextEncoder().encode(route).length > longestRoute) {
+  if (route === undefined || new TextEncoder().encode(route).length > maxRouteLength) {
     throw invalid(
       `the message name ${JSON.stringify(name)} must be "custom." followed by at most 255 bytes`,
     );

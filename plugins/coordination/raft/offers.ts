@@ -8,10 +8,10 @@ import { coordinationService } from "./service.ts";
 export function followOffers(
   host: Host,
   services: Services,
-  heard: (node: string, offers: boolean) => void,
+  onOffer: (node: string, offers: boolean) => void,
 ): Disposable {
   const tell = (record: ServiceRecord) =>
-    heard(record.node, record.services.some(({ name }) => name === coordinationService.name));
+    onOffer(record.node, record.services.some(({ name }) => name === coordinationService.name));
   services.records().forEach(tell);
   return host.on(sporeChanged, ({ held, gone }) => {
     if (held.spore.kind === "services" && !gone) tell(held.value as ServiceRecord);

@@ -28,7 +28,7 @@ export interface CostLimits {
 
 const listFactor = 10;
 /** Limited because the response repeats an alias for each item of a list. */
-const longestAlias = 64;
+const maxAliasLength = 64;
 /** Five times the size of the standard introspection query. */
 const maxTokens = 1000;
 
@@ -64,8 +64,8 @@ export function parseWithin(
         refuse(`the query cost exceeds ${maxCost}; simplify the query, or raise maxCost`);
       }
       if (it.kind === Kind.FIELD) {
-        if ((it.alias?.value.length ?? 0) > longestAlias) {
-          refuse(`an alias is longer than ${longestAlias} characters`);
+        if ((it.alias?.value.length ?? 0) > maxAliasLength) {
+          refuse(`an alias is longer than ${maxAliasLength} characters`);
         }
         const factor = isListType(getNullableType(field?.type)) ? listFactor : 1;
         walk(it.selectionSet, getNamedType(field?.type), depth + 1, times * factor);

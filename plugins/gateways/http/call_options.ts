@@ -15,7 +15,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 /** The prefix of headers that carry one metadata key each. */
 const metadataPrefix = "mycnet-meta-";
 const maxMetadataKeys = 64;
-const longestKey = 255;
+const maxKeyLength = 255;
 const priorities: readonly string[] = ["critical", "high", "normal", "low"] satisfies Priority[];
 
 function decoded(text: string, field: string): string {
@@ -55,8 +55,8 @@ function idempotencyKeyOf(headers: Headers): string | undefined {
   if (given === null) return undefined;
   const quoted = /^"(.*)"$/.exec(given);
   const key = quoted === null ? given : quoted[1].replace(/\\(["\\])/g, "$1");
-  if (key !== "" && key.length <= longestKey) return key;
-  throw invalidFields([{ field, message: `must have 1 to ${longestKey} characters` }]);
+  if (key !== "" && key.length <= maxKeyLength) return key;
+  throw invalidFields([{ field, message: `must have 1 to ${maxKeyLength} characters` }]);
 }
 
 /** True if a header may be an option. One pass costs less than a lookup of each name. */

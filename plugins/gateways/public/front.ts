@@ -37,7 +37,7 @@ async function copy(from: Deno.Conn, to: Deno.Conn): Promise<void> {
 }
 
 /** A TCP proxy in front of the gateway's HTTP server that limits open connections. */
-export class Front implements AsyncDisposable {
+export class ConnectionLimiter implements AsyncDisposable {
   readonly port: number;
   readonly acceptBackoff: AcceptBackoff;
   readonly #owned = new DisposableStack();
@@ -46,10 +46,10 @@ export class Front implements AsyncDisposable {
   readonly #slots = new Set<ConnectionSlot>();
   /** By the port that the server sees. */
   readonly #byPort = new Map<number, ConnectionSlot>();
-  readonly #held = new FairShareQuota(Infinity);
+  readonly #quota = new FairShareQuota(Infinity);
 
   /** Listens. @throws `address_in_use` or `address_invalid`. */
-  constructor(host: Host, bind: HostPort, most: number, serverPort: () => number) {
+  constructor(host: Host, bind: HostPort, maxOpen: number, serverPort: () => number) {
     let listener: Deno.TcpListener;
     try {
       listener = this.#owned.use(Deno.listen({ hostname: bind.host, port: bind.port }));
@@ -62,7 +62,7 @@ export class Front implements AsyncDisposable {
     this.acceptBackoff = new AcceptBackoff(host, () => formatHostPort(bind.host, this.port));
     this.#accepting = this.acceptBackoff.accept(listener, signal, (socket) => {
       this.#forward(socket, serverPort()).catch(() => {}); // The client sees its connection close.
-      this.#evictExcess(most);
+      this.#evictExcess(maxOpen);
     });
   }
 
@@ -101,10 +101,10 @@ export class Front implements AsyncDisposable {
       inFlight: 0,
     };
     this.#slots.add(place);
-    this.#held.hold(place.from);
+    this.#quota.hold(place.from);
     sockets.defer(() => {
       this.#slots.delete(place);
-      this.#held.give(place.from);
+      this.#quota.give(place.from);
     });
     using inner = await Deno.connect({ hostname: backendAddress.host, port });
     // Throws if the connection was evicted meanwhile.
@@ -120,9 +120,9 @@ export class Front implements AsyncDisposable {
     for (const { sockets } of this.#slots) sockets.dispose();
   }
 
-  #evictExcess(most: number): void {
-    const rank = (it: ConnectionSlot) => 2 * this.#held.of(it.from) + Number(it.inFlight === 0);
-    while (this.#slots.size > most) {
+  #evictExcess(maxOpen: number): void {
+    const rank = (it: ConnectionSlot) => 2 * this.#quota.of(it.from) + Number(it.inFlight === 0);
+    while (this.#slots.size > maxOpen) {
       this.#slots.keys().reduce((first, it) => rank(it) > rank(first) ? it : first).sockets
         .dispose();
     }

@@ -21,7 +21,7 @@ import { formatHostPort, type HostPort, parseHostPort } from "../../../core/kit/
 import { asListenError } from "../../shared/listening.ts";
 import type { Peer } from "./access.ts";
 import type { Config } from "./config.ts";
-import { backendAddress, Front } from "./front.ts";
+import { backendAddress, ConnectionLimiter } from "./front.ts";
 import { keyPairIn } from "../../shared/certificates/pem.ts";
 import { readTextSync } from "../../../core/kit/text_input.ts";
 
@@ -37,7 +37,7 @@ const busyMs = 1000;
 /** The shortest pause between requests in which a busy gateway closes its port, in ms. */
 const pauseMs = 100;
 /** How long it waits for that pause, in ms. */
-const longestHoldMs = 1000;
+const maxHoldMs = 1000;
 /** Turns of the event loop in which a waiting request would be accepted and read. */
 const quietTurns = 3;
 
@@ -89,9 +89,9 @@ export class Listener implements AsyncDisposable {
   readonly #timers = new DisposableStack();
   readonly #stopped = this.#timers.adopt(new AbortController(), (it) => it.abort());
   #tls: KeyPair | undefined;
-  #front: Front | undefined;
+  #front: ConnectionLimiter | undefined;
   #server: AdminServer | undefined;
-  #trouble: HealthReport | undefined;
+  #problem: HealthReport | undefined;
   #lastActiveMs = -Infinity;
   /** Set while responses are held back. */
   #hold: Promise<void> | undefined;
@@ -121,7 +121,7 @@ export class Listener implements AsyncDisposable {
 
   /** Returns the first problem with the port, the certificate or the server. */
   health(): HealthReport {
-    const reports = [this.#trouble, this.#front?.acceptBackoff.health(), this.#server?.health()];
+    const reports = [this.#problem, this.#front?.acceptBackoff.health(), this.#server?.health()];
     return reports.find((it) => it && it.status !== "healthy") ?? { status: "healthy" };
   }
 
@@ -137,7 +137,7 @@ export class Listener implements AsyncDisposable {
       // Random steps, or the port would close just when a client with a 100 ms timer returns.
       do await host.sleep(pauseMs * (0.25 + host.random() / 2)); while (
         host.now() - Math.max(sinceMs, this.#lastActiveMs) < pauseMs &&
-        host.now() - sinceMs < longestHoldMs
+        host.now() - sinceMs < maxHoldMs
       );
       await this.#caughtUp();
     }
@@ -163,7 +163,7 @@ export class Listener implements AsyncDisposable {
   /** Waits until the event loop has run briskly without a request, so that none waits to be read. */
   async #caughtUp(): Promise<void> {
     const { host } = this.#deps;
-    const untilMs = host.now() + longestHoldMs;
+    const untilMs = host.now() + maxHoldMs;
     for (let quiet = 0; quiet < quietTurns && host.now() < untilMs;) {
       const sinceMs = host.now();
       await host.sleep(1);
@@ -184,7 +184,9 @@ export class Listener implements AsyncDisposable {
       options,
     );
     try {
-      if (most) this.#front = new Front(host, this.#bind, most, () => server.bound.port);
+      if (most) {
+        this.#front = new ConnectionLimiter(host, this.#bind, most, () => server.bound.port);
+      }
     } catch (error) {
       this.#server = undefined;
       void server[Symbol.asyncDispose]();
@@ -197,12 +199,12 @@ export class Listener implements AsyncDisposable {
     if (this.#timers.disposed) return;
     try {
       this.#open();
-      this.#trouble = undefined;
+      this.#problem = undefined;
     } catch (error) {
       const { host } = this.#deps;
       const reason = textOf(error);
-      if (this.#trouble?.reason !== reason) host.log.error("The gateway cannot listen", { reason });
-      this.#trouble = { status: "unhealthy", reason };
+      if (this.#problem?.reason !== reason) host.log.error("The gateway cannot listen", { reason });
+      this.#problem = { status: "unhealthy", reason };
       host.sleep(pollIntervalMs, this.#stopped.signal).then(() => this.#openLate(), () => {});
     }
   }
@@ -212,9 +214,9 @@ export class Listener implements AsyncDisposable {
     if (this.#server === undefined) return;
     try {
       this.#server.renew(this.#tls = readKeyPair(baseDir, config.tls!));
-      this.#trouble = undefined;
+      this.#problem = undefined;
     } catch (error) {
-      this.#trouble = { status: "degraded", reason: textOf(error) };
+      this.#problem = { status: "degraded", reason: textOf(error) };
     }
   }
 

@@ -56,7 +56,7 @@ const purpose = "mycnet certificate 1";
 const renewalShare = 0.5;
 const renewalSpread = 0.1;
 /** Maximum time between checks. */
-const longestWaitMs = 60_000;
+const maxWaitMs = 60_000;
 /** Maximum full nodes asked in one attempt. */
 const maxAsked = 5;
 const askTimeoutMs = 10_000;
@@ -127,7 +127,7 @@ export class Renewal {
       const span = this.span = await this.#subject.span();
       if (span === undefined) {
         this.problem = undefined;
-        return longestWaitMs;
+        return maxWaitMs;
       }
       const now = host.wallTime();
       const dueAt = span.from + (span.until - span.from) * this.#share;
@@ -143,7 +143,7 @@ export class Renewal {
       this.problem = undefined;
       this.#share = this.#randomShare();
       // Gives the identity plugin time to load the new file.
-      return longestWaitMs / 6;
+      return maxWaitMs / 6;
     } catch (error) {
       return this.#failed(error);
     }
@@ -163,8 +163,8 @@ export class Renewal {
     this.problem = problem;
     this.#triedAt = host.now();
     // Cap the backoff so that a short-lived certificate does not expire between attempts.
-    const cap = Math.min(3_600_000, Math.max(longestWaitMs, leftMs / 20));
-    const backoff = { initial: longestWaitMs / 6, cap, least: 0.5 };
+    const cap = Math.min(3_600_000, Math.max(maxWaitMs, leftMs / 20));
+    const backoff = { initial: maxWaitMs / 6, cap, least: 0.5 };
     this.#waitMs = backoffMs(backoff, this.#failures++, host.random());
     return this.#waitMs;
   }
@@ -229,7 +229,7 @@ export class Renewer implements AsyncDisposable {
       this.#schedule(1000 * host.random());
     }));
     // Jitter, because a whole cluster starts at once after a power cut.
-    this.#schedule(longestWaitMs / 6 * host.random());
+    this.#schedule(maxWaitMs / 6 * host.random());
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -250,7 +250,7 @@ export class Renewer implements AsyncDisposable {
     const first = await this.authority.look();
     const second = this.#ended ? first : await this.certificate.look();
     this.#isChecking = false;
-    this.#schedule(Math.max(1000, Math.min(longestWaitMs, first, second)));
+    this.#schedule(Math.max(1000, Math.min(maxWaitMs, first, second)));
   }
 
   /**

@@ -30,7 +30,7 @@ import { Qemu } from "./qemu.ts";
  */
 const firstIntervalMs = 4;
 /** The interval between handover attempts, and between checkpoints of a halted guest. */
-const restMs = 250;
+const intervalMs = 250;
 /** How long a guest may catch up after a takeover before the next backup is filled. */
 const headStartMs = 200;
 /** The timeout of a graceful shutdown. */
@@ -218,7 +218,7 @@ export class Machine implements Replica {
       await orAborted(primary.checkpoint(pages, encode({ ...this.#last, ...nothing })), signal);
       pages = [];
       if (this.#leaving !== undefined) await this.#handOver(primary, signal);
-      await host.sleep(restMs, signal);
+      await host.sleep(intervalMs, signal);
     }
   }
 
@@ -298,7 +298,7 @@ export class Machine implements Replica {
     });
     while (primary.backup !== undefined) {
       await this.#handOver(primary, signal);
-      await this.#environment.host.sleep(restMs, signal);
+      await this.#environment.host.sleep(intervalMs, signal);
     }
     await explained;
     this.#last = { ...this.#last, state: "failed" };

@@ -19,7 +19,7 @@ export class Pipe {
 
   /** Reads exactly `count` bytes, valid until the next read. @throws at the end of the stream. */
   async read(count: number): Promise<Buffer> {
-    while (this.#end - this.#start < count) await this.#more();
+    while (this.#end - this.#start < count) await this.#fill();
     return this.#buffer.subarray(this.#start, this.#start += count);
   }
 
@@ -28,7 +28,7 @@ export class Pipe {
     while (this.#end - this.#start < maxLineBytes) {
       const length = this.#buffer.subarray(this.#start, this.#end).indexOf(0x0a) + 1;
       if (length > 0) return this.#buffer.toString("utf8", this.#start, this.#start += length);
-      await this.#more();
+      await this.#fill();
     }
     throw new Error(`QEMU sent a line longer than ${maxLineBytes} bytes`);
   }
@@ -48,7 +48,7 @@ export class Pipe {
     return this.#writing = writing;
   }
 
-  async #more(): Promise<void> {
+  async #fill(): Promise<void> {
     if (this.#end === this.#buffer.length) {
       const unread = this.#buffer.subarray(this.#start);
       if (this.#start === 0) this.#buffer = Buffer.alloc(2 * unread.length);

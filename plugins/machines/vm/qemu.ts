@@ -24,7 +24,7 @@ import { Pipe } from "./pipe.ts";
 import { bringUp, joinBridge } from "./tap.ts";
 
 /** How long QEMU may take to respond before it is killed. */
-const patienceSeconds = 20;
+const timeoutSeconds = 20;
 const pollIntervalMs = 10;
 /** Maximum frame bytes buffered per checkpoint. Further frames are dropped, as by a full switch. */
 const maxHeldBytes = 4 * 2 ** 20;
@@ -335,7 +335,7 @@ export class Qemu implements AsyncDisposable {
     // QEMU.
     let seconds = 0;
     using _beat = this.#environment.host.every(1000, () => {
-      if (++seconds >= patienceSeconds) {
+      if (++seconds >= timeoutSeconds) {
         this.kill(new Error(`QEMU did not respond for ${seconds} s`));
       }
     });

@@ -204,13 +204,16 @@ export interface StreamDependencies {
 export class StreamDriver implements Disposable {
   readonly #dependencies: StreamDependencies;
   readonly #running = new Set<RunningStream>();
-  readonly #newcomers: PendingHandshakes;
+  readonly #pendingHandshakes: PendingHandshakes;
   readonly #shortage: Disposable;
   #ended = false;
 
   constructor(dependencies: StreamDependencies) {
     this.#dependencies = dependencies;
-    const newcomers = this.#newcomers = new PendingHandshakes(dependencies.host, () => maxAccepted);
+    const newcomers = this.#pendingHandshakes = new PendingHandshakes(
+      dependencies.host,
+      () => maxAccepted,
+    );
     this.#shortage = dependencies.host.on(
       resourcesExhausted,
       () => newcomers.evictTo(newcomers.size >> 1),
@@ -231,8 +234,8 @@ export class StreamDriver implements Disposable {
       progress: () => running.receivedBytes,
       leave: () => running.fail("too many concurrent streams; dropped the slowest"),
     };
-    const running = this.#start(stream, () => this.#newcomers.delete(newcomer));
-    this.#newcomers.enter(newcomer);
+    const running = this.#start(stream, () => this.#pendingHandshakes.delete(newcomer));
+    this.#pendingHandshakes.enter(newcomer);
     running.attach(connection, false);
   }
 
@@ -241,7 +244,7 @@ export class StreamDriver implements Disposable {
     this.#ended = true;
     this.#shortage[Symbol.dispose]();
     for (const running of [...this.#running]) running.end();
-    this.#newcomers[Symbol.dispose]();
+    this.#pendingHandshakes[Symbol.dispose]();
   }
 
   #start(stream: SwimStream, gone: () => void): RunningStream {

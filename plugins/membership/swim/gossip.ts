@@ -92,8 +92,8 @@ export class Gossip implements Membership, MemberStates {
   #nameLost = false;
   #partitions = 0;
   readonly #failedTogether = new Map<string, number>();
-  #toldPartition = false;
-  #toldTags: string;
+  #partitionReported = false;
+  #sentTags: string;
   #left: Promise<void> | undefined;
   /** When this node last stopped being the only member. */
   #companyMs = 0;
@@ -107,7 +107,7 @@ export class Gossip implements Membership, MemberStates {
       dependencies.host,
       (run) => void dependencies.driver.enter(run),
     );
-    this.#toldTags = JSON.stringify(dependencies.tags(dependencies.tagChanges));
+    this.#sentTags = JSON.stringify(dependencies.tags(dependencies.tagChanges));
     this.reclaimer = new Reclaimer({
       host: dependencies.host,
       ask: () => this.#askAnyMember(),
@@ -205,18 +205,18 @@ export class Gossip implements Membership, MemberStates {
     const all = this.#dependencies.tags(changes);
     const told = JSON.stringify(all);
     // Unchanged tags would cost every member a needless broadcast.
-    if (told !== this.#toldTags) {
+    if (told !== this.#sentTags) {
       this.#dependencies.driver.command((layer, nowMs) => layer.setTags(all, nowMs));
     }
-    this.#toldTags = told;
+    this.#sentTags = told;
     Object.assign(this.#dependencies.tagChanges, tags);
   }
 
   /** Gossips the runtime's own tags if they have changed. Returns true if so. */
   refreshTags(): boolean {
-    const before = this.#toldTags;
+    const before = this.#sentTags;
     this.setTags({});
-    return this.#toldTags !== before;
+    return this.#sentTags !== before;
   }
 
   /** Advertises a new gossip address. */
@@ -433,10 +433,10 @@ export class Gossip implements Membership, MemberStates {
       if (now - atMs < partitionWithinMs) break;
       this.#failedTogether.delete(earlier);
     }
-    if (this.#failedTogether.size === 0) this.#toldPartition = false;
+    if (this.#failedTogether.size === 0) this.#partitionReported = false;
     const lost = this.#failedTogether.set(name, now).size;
-    if (this.#toldPartition || lost < 2 || lost * 3 < liveCount + lost) return;
-    this.#toldPartition = true;
+    if (this.#partitionReported || lost < 2 || lost * 3 < liveCount + lost) return;
+    this.#partitionReported = true;
     this.#partitions++;
     host.log.warn("Many members failed at once; possible network partition.", {
       lost,

@@ -75,7 +75,7 @@ export class Joiner implements Disposable {
   #tried: readonly string[] = [];
   /** The candidate addresses that are only guesses. */
   #guesses: ReadonlySet<string> = new Set();
-  #guessTold = false;
+  #guessLogged = false;
   #problem: string | undefined;
   #keyProblem: string | undefined;
 
@@ -150,8 +150,8 @@ export class Joiner implements Disposable {
   #diagnose(errors: readonly (readonly [address: string, reason: string])[]): string | undefined {
     const first = errors.find(([address]) => !this.#guesses.has(address));
     if (first !== undefined) return `failed to join any member; ${first[0]}: ${first[1]}`;
-    if (errors.length > 0 && this.#alone && !this.#guessTold) {
-      this.#guessTold = true;
+    if (errors.length > 0 && this.#alone && !this.#guessLogged) {
+      this.#guessLogged = true;
       this.#dependencies.host.log.info(
         "No member responded at the guessed gossip address; retrying.",
         {

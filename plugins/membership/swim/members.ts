@@ -111,7 +111,7 @@ export function repliesOf(
 // clock.
 
 /** The longest that changes may be held back, in ms. */
-const longestMs = 600_000;
+const maxMs = 600_000;
 
 /**
  * Calls the handler with batches of member changes until disposed of. Its exceptions are logged.
@@ -123,8 +123,8 @@ export function followCoalesced(
   times: CoalesceTimes,
 ): Disposable {
   for (const [name, ms] of Object.entries(times)) {
-    if (ms === undefined || (ms >= 0 && ms <= longestMs)) continue;
-    throw new MycnetError("invalid_argument", `${name}: must be 0 to ${longestMs} ms, got ${ms}`);
+    if (ms === undefined || (ms >= 0 && ms <= maxMs)) continue;
+    throw new MycnetError("invalid_argument", `${name}: must be 0 to ${maxMs} ms, got ${ms}`);
   }
   const coalescer = new MemberCoalescer<Member>(times);
   const timer = new LazyTimer(host, () => {

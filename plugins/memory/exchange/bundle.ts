@@ -23,7 +23,7 @@ import type { ExchangeConfig } from "./config.ts";
 /** Maximum direct addresses used. */
 const maxAddresses = 4;
 /** How long dialling pauses after `maxRetryAttempts` failures. */
-const restMs = 600_000;
+const dialPauseMs = 600_000;
 
 export interface BundleSetup {
   readonly host: Host;
@@ -219,8 +219,8 @@ export class Bundle {
         failures = 0;
       }
       const { retryInterval, backoffMultiplier: factor, maxRetryAttempts } = config.recovery;
-      const initial = failures < maxRetryAttempts ? retryInterval : restMs;
-      await backOff(host, { initial, factor, cap: restMs, least: 0.8 }, failures, signal);
+      const initial = failures < maxRetryAttempts ? retryInterval : dialPauseMs;
+      await backOff(host, { initial, factor, cap: dialPauseMs, least: 0.8 }, failures, signal);
     }
   }
 

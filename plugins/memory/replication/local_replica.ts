@@ -57,7 +57,7 @@ export class LocalReplica {
   readonly #over = new AbortController();
   #leadership: Leadership | undefined;
   #record: MemoryRecord;
-  #isBegun = false;
+  #isStarted = false;
   #following: { readonly node: string; readonly channel: Disposable } | undefined;
   #checkpoint = 0;
   #deciding: Promise<void> | undefined;
@@ -76,7 +76,7 @@ export class LocalReplica {
 
   /** The leadership, while this replica is the primary. */
   get leadership(): Leadership | undefined {
-    return this.#isBegun && !this.#leadership?.signal.aborted ? this.#leadership : undefined;
+    return this.#isStarted && !this.#leadership?.signal.aborted ? this.#leadership : undefined;
   }
 
   /** True while this replica has neither a primary nor a backup. */
@@ -153,14 +153,14 @@ export class LocalReplica {
         else void this.end(leadership.signal.reason);
       },
     });
-    this.#isBegun = false;
+    this.#isStarted = false;
     try {
       await leadership.begin();
     } catch (error) {
       await this.#fail(error);
       throw error;
     }
-    this.#isBegun = true;
+    this.#isStarted = true;
     this.#setup.leads();
     return leadership;
   }

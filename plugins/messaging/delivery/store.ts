@@ -41,7 +41,7 @@ const clockAgeMs = 60_000;
  * The most that the clock advances while the database is closed. The wall clock may have been
  * changed.
  */
-const longestClosedMs = 86_400_000;
+const maxClosedMs = 86_400_000;
 /** The inbox table is trimmed after this many new senders. */
 const trimAfter = 1000;
 
@@ -378,7 +378,7 @@ export class DeliveryStore implements Disposable {
     const wall = this.#host.wallTime();
     const noted = this.#statements.clock.get() as { clock: number; wall: number } | undefined;
     if (noted === undefined) return wall;
-    return noted.clock + Math.min(Math.max(0, wall - noted.wall), longestClosedMs);
+    return noted.clock + Math.min(Math.max(0, wall - noted.wall), maxClosedMs);
   }
 
   #gone(node: string, messages: number, bytes: number): void {

@@ -155,7 +155,7 @@ export class UnknownNodeWaiters {
     let wait = this.#waits.get(node);
     if (wait === undefined) {
       if (this.#heardOf(node, store)) return undefined;
-      wait = this.#look(node, store).finally(() => this.#waits.delete(node));
+      wait = this.#poll(node, store).finally(() => this.#waits.delete(node));
       this.#waits.set(node, wait);
     }
     if (this.#waiting >= maxWaiting) {
@@ -172,7 +172,7 @@ export class UnknownNodeWaiters {
       store.read("SELECT 1 FROM outgoing WHERE node = ? LIMIT 1", node).length > 0;
   }
 
-  async #look(node: string, store: DeliveryStore): Promise<void> {
+  async #poll(node: string, store: DeliveryStore): Promise<void> {
     const endMs = this.#host.now() + unknownNodeTimeoutMs;
     while (this.#host.now() < endMs) {
       await this.#host.sleep(pollIntervalMs, this.#stop);

@@ -270,14 +270,14 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     const isLost = this.#exchange === undefined &&
       (this.reliability !== "guaranteed" || this.#noted);
     if (isLost) this.#setup.lost();
-    if (isLost || this.#exchange !== undefined && !known) this.#tell(error);
+    if (isLost || this.#exchange !== undefined && !known) this.#logFailure(error);
     const failure = failureOf(error, `the handler of "${this.name}" failed`);
     this.#exchange?.fail(encodeFailure(failure));
     this.failure = error ?? "nothing";
     this.#finish({ code: code ?? "internal", message: textOf(error) });
   }
 
-  #tell(error: unknown): void {
+  #logFailure(error: unknown): void {
     const { name, from } = this;
     const what = errorFields(error);
     this.#setup.rareLog.say("error", "Message handler failed.", {

@@ -132,7 +132,7 @@ export class Link implements ExchangeLink {
   #isGone = false;
   /** Whether the machine was dormant when the timer was last set. */
   #isDormant = false;
-  #toldHeardMs = -Infinity;
+  #heardReportedMs = -Infinity;
   #upAt = 0;
   #idleCount = 0;
   #idleSinceMs: number;
@@ -426,8 +426,8 @@ export class Link implements ExchangeLink {
       this.#caughtUp.resolve();
       this.#caughtUp = undefined;
     }
-    if (this.#machine.dormant && nowMs - this.#toldHeardMs >= heardEveryMs) {
-      this.#toldHeardMs = nowMs;
+    if (this.#machine.dormant && nowMs - this.#heardReportedMs >= heardEveryMs) {
+      this.#heardReportedMs = nowMs;
       this.#events.heard?.(this);
     }
     this.#acted();

@@ -215,8 +215,12 @@ export class QuicDialer implements AsyncDisposable {
     return endpoint;
   }
 
-  /** Opens and authenticates a stream. @param patienceMs how long the first answer may take. */
-  async #addStream(outbound: Outbound, patienceMs: number, isFirst = false): Promise<Connection> {
+  /** Opens and authenticates a stream. @param firstAnswerMs how long the first answer may take. */
+  async #addStream(
+    outbound: Outbound,
+    firstAnswerMs: number,
+    isFirst = false,
+  ): Promise<Connection> {
     const context = this.#context;
     const { host, handshakeTimeoutMs } = context;
     const { session, pin, target } = outbound;
@@ -224,7 +228,7 @@ export class QuicDialer implements AsyncDisposable {
     const stream = await session.open();
     try {
       const request = requestChallenge(stream, host, pin, target);
-      const challenge = await this.#answered(request, patienceMs);
+      const challenge = await this.#answered(request, firstAnswerMs);
       const answer = answerChallenge(stream, context, challenge);
       const { trust, isMutual } = await this.#answered(answer, handshakeTimeoutMs);
       outbound.handshakeMs = host.now() - startedMs;

@@ -47,7 +47,7 @@ export class QuicListener implements AsyncDisposable {
   readonly #socket: ListeningSocket;
   readonly #queue: AcceptQueue;
   readonly #pin: Uint8Array;
-  readonly #newcomers: PendingHandshakes;
+  readonly #unauthenticated: PendingHandshakes;
   readonly #inbound = new Map<Inbound, Promise<void>>();
   readonly #accepting: Promise<void>;
   #isStopping = false;
@@ -57,7 +57,7 @@ export class QuicListener implements AsyncDisposable {
     this.#socket = socket;
     this.#queue = queue;
     this.bound = { host, port: socket.endpoint.addr.port };
-    this.#newcomers = new PendingHandshakes(context.host, () => maxHandshakes);
+    this.#unauthenticated = new PendingHandshakes(context.host, () => maxHandshakes);
     const { cert, key, pin } = createListenerCertificate();
     this.#pin = pin;
     // QUIC returns the credit of closed streams in batches, hence the margin.
@@ -70,7 +70,7 @@ export class QuicListener implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopping = true;
     for (const { session } of this.#inbound.keys()) session.close("the node is stopping");
-    this.#newcomers[Symbol.dispose]();
+    this.#unauthenticated[Symbol.dispose]();
     await Promise.all([this.#stopAccepting(), ...this.#inbound.values()]);
   }
 
@@ -130,11 +130,11 @@ export class QuicListener implements AsyncDisposable {
     };
     const served = this.#serve(inbound).catch(() => {}).then(() => session.closed).then(() => {
       inbound.deadline[Symbol.dispose]();
-      this.#newcomers.delete(inbound);
+      this.#unauthenticated.delete(inbound);
       this.#inbound.delete(inbound);
     });
     this.#inbound.set(inbound, served);
-    this.#newcomers.enter(inbound);
+    this.#unauthenticated.enter(inbound);
   }
 
   async #serve(inbound: Inbound): Promise<void> {
@@ -186,7 +186,7 @@ export class QuicListener implements AsyncDisposable {
   #promote(inbound: Inbound, peer: string): void {
     inbound.peer = peer;
     inbound.deadline[Symbol.dispose]();
-    this.#newcomers.delete(inbound);
+    this.#unauthenticated.delete(inbound);
     const others = [...this.#inbound.keys()]
       .filter((it) => it !== inbound && it.peer === peer && it.session.failure === undefined);
     if (others.length < maxSessionsPerPeer) return;

@@ -116,7 +116,7 @@ export class TcpConnection implements Connection {
 
   open(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
-    if (this.#gone) this.#tellClosed();
+    if (this.#gone) this.#notifyClosed();
     else this.#startReading();
   }
 
@@ -220,10 +220,10 @@ export class TcpConnection implements Connection {
     }
     this.#wake?.();
     this.#onGone(this);
-    if (this.#handlers !== undefined) this.#tellClosed();
+    if (this.#handlers !== undefined) this.#notifyClosed();
   }
 
-  #tellClosed(): void {
+  #notifyClosed(): void {
     const handlers = this.#handlers!;
     queueMicrotask(() => handlers.closed(this.#error));
   }

@@ -96,7 +96,7 @@ export class TlsConnection implements Connection {
       this.#gone = this.#over = true;
       this.#closing?.[Symbol.dispose]();
       gone(this);
-      if (this.#handlers !== undefined) this.#tellClosed();
+      if (this.#handlers !== undefined) this.#notifyClosed();
     });
   }
 
@@ -106,7 +106,7 @@ export class TlsConnection implements Connection {
 
   open(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
-    if (this.#gone) return this.#tellClosed();
+    if (this.#gone) return this.#notifyClosed();
     this.#underlay.receive(this.#socket, (bytes) => {
       if (!this.#over) handlers.data(bytes);
     });
@@ -146,7 +146,7 @@ export class TlsConnection implements Connection {
     this.#socket.destroy();
   }
 
-  #tellClosed(): void {
+  #notifyClosed(): void {
     const handlers = this.#handlers!;
     queueMicrotask(() => handlers.closed(this.#failure()));
   }

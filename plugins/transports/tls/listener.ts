@@ -49,7 +49,7 @@ export class TlsListener implements AsyncDisposable {
   readonly #tls: TlsServer;
   /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
-  readonly #newcomers: PendingHandshakes;
+  readonly #unauthenticated: PendingHandshakes;
   readonly #shortage: Disposable;
 
   constructor(options: TlsListenerOptions) {
@@ -73,10 +73,10 @@ export class TlsListener implements AsyncDisposable {
       reception,
       connected: (socket) => this.#connected(socket),
     });
-    this.#newcomers = new PendingHandshakes(host, () => maxHandshakes);
+    this.#unauthenticated = new PendingHandshakes(host, () => maxHandshakes);
     this.#shortage = host.on(
       resourcesExhausted,
-      () => this.#newcomers.evictTo(this.#newcomers.size >> 1),
+      () => this.#unauthenticated.evictTo(this.#unauthenticated.size >> 1),
     );
   }
 
@@ -93,7 +93,7 @@ export class TlsListener implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#shortage[Symbol.dispose]();
     const closed = this.#acceptor[Symbol.asyncDispose]();
-    this.#newcomers[Symbol.dispose]();
+    this.#unauthenticated[Symbol.dispose]();
     await closed;
   }
 
@@ -109,7 +109,7 @@ export class TlsListener implements AsyncDisposable {
       leave: end,
     };
     this.#handshakes.set(key, handshake);
-    this.#newcomers.enter(handshake);
+    this.#unauthenticated.enter(handshake);
     socket.once("close", () => this.#done(key, handshake));
     this.#tls.emit("connection", socket);
   }
@@ -127,7 +127,7 @@ export class TlsListener implements AsyncDisposable {
   #done(key: string, handshake: Handshake): void {
     if (this.#handshakes.get(key) !== handshake) return;
     this.#handshakes.delete(key);
-    this.#newcomers.delete(handshake);
+    this.#unauthenticated.delete(handshake);
     handshake.timer[Symbol.dispose]();
   }
 }

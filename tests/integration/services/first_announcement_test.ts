@@ -9,7 +9,7 @@ import { capability } from "../../../core/kernel/plugin.ts";
 import { membership } from "../../../core/contracts/membership.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { initCluster } from "../../../plugins/identity/authority.ts";
-import { longestBootMs } from "../../../plugins/shared/readiness.ts";
+import { maxBootMs } from "../../../plugins/shared/readiness.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
 import { patienceMs } from "../../harness/wait.ts";
@@ -45,8 +45,7 @@ function hostWithoutBootLimit(): Host {
   return Object.assign(
     host,
     {
-      after: (ms, ...rest) =>
-        after.call(host, ms === longestBootMs ? 10 * patienceMs : ms, ...rest),
+      after: (ms, ...rest) => after.call(host, ms === maxBootMs ? 10 * patienceMs : ms, ...rest),
     } satisfies Partial<Host>,
   );
 }
