@@ -65,7 +65,7 @@ const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("leave"), force: z.boolean() }),
   z.object({ do: z.literal("hold"), turn, ms }),
 ]);
-type UpkeepRequest = z.infer<typeof requestSchema>;
+type MaintenanceRequest = z.infer<typeof requestSchema>;
 
 const texts = z.array(z.string().max(4096)).max(1024);
 const reportSchema = z.object({
@@ -99,7 +99,7 @@ const plugin: Plugin<Upkeep> = definePlugin({
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ needs, host, own, contribute, signal }): Upkeep {
-    const node = new NodeUpkeep({ ...needs, self: needs.identity.self, host });
+    const node = new NodeMaintenance({ ...needs, self: needs.identity.self, host });
     own(host.on(drained, () => void (node.isDrained = true)));
     own(needs.peers.handle(messageTypes[name], {
       request: (exchange, _fields, body) => {
@@ -145,7 +145,7 @@ interface MaintenanceDependencies {
 }
 
 /** Drains, restarts and stops this node, and asks other nodes to do the same. */
-class NodeUpkeep implements Upkeep {
+class NodeMaintenance implements Upkeep {
   isDrained = false;
   /** The number of rolling restarts that were run through this node. */
   rollingRestarts = 0;
@@ -162,7 +162,7 @@ class NodeUpkeep implements Upkeep {
     const { messenger, peers } = this.#deps;
     const nodes = [this.#report()];
     const silent: string[] = [];
-    const question = encode({ do: "report" } satisfies UpkeepRequest);
+    const question = encode({ do: "report" } satisfies MaintenanceRequest);
     for await (const reply of messenger.scatter(name, question, { timeout: answerMs })) {
       if (reply.ok) nodes.push(readReport(reply.bytes));
       else if (reply.error.code === "permission_denied") throw reply.error;
@@ -207,7 +207,7 @@ class NodeUpkeep implements Upkeep {
     const { messenger, peers } = this.#deps;
     const linked = peers.links().map(({ peer }) => peer).filter(({ type }) => type !== "hyphae");
     const nodes = [...new Set(linked.map(({ id }) => id))];
-    const word = encode({ do: "hold", turn, ms } satisfies UpkeepRequest);
+    const word = encode({ do: "hold", turn, ms } satisfies MaintenanceRequest);
     for await (const reply of messenger.scatter(name, word, { nodes, timeout: answerMs })) {
       if (!reply.ok && reply.error.code === "restart_running") throw reply.error;
     }
@@ -239,12 +239,12 @@ class NodeUpkeep implements Upkeep {
     throw new MycnetError("permission_denied", reason, { remedy });
   }
 
-  async #dispatch(id: string, asked: UpkeepRequest): Promise<void> {
+  async #dispatch(id: string, asked: MaintenanceRequest): Promise<void> {
     if (id === this.#deps.self.id) this.#execute(asked, id);
     else await this.#ask(id, asked);
   }
 
-  async #ask(id: string, asked: UpkeepRequest, timeout = answerMs): Promise<Uint8Array> {
+  async #ask(id: string, asked: MaintenanceRequest, timeout = answerMs): Promise<Uint8Array> {
     return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout });
   }
 
@@ -269,7 +269,7 @@ class NodeUpkeep implements Upkeep {
   }
 
   /** Carries out a request on this node. */
-  #execute(asked: UpkeepRequest, by: string): NodeReport {
+  #execute(asked: MaintenanceRequest, by: string): NodeReport {
     const { control, host } = this.#deps;
     const begin = (what: string, run: () => Promise<void>) => {
       host.log.info(`Received a request to ${what}`, { by });
@@ -340,7 +340,7 @@ function firstBlocker(blockers: Iterable<() => string | undefined>): string | un
   return [...blockers].map((blocker) => blocker()).find((it) => it !== undefined);
 }
 
-function readRequest(bytes: Uint8Array): UpkeepRequest {
+function readRequest(bytes: Uint8Array): MaintenanceRequest {
   try {
     return requestSchema.parse(decode(bytes));
   } catch (cause) {
@@ -362,7 +362,7 @@ const restartBody = z.strictObject({ id: node, turn: turn.optional() });
 const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
 const holdBody = z.strictObject({ turn, ms });
 
-function routesOf(upkeep: NodeUpkeep, self: string): AdminRoutes {
+function routesOf(upkeep: NodeMaintenance, self: string): AdminRoutes {
   const path = "/api/v1/network/upkeep";
   const accepted = () => json({}, 202);
   return routeGroup(path, [
