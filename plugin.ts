@@ -22,10 +22,10 @@
 export {
   type BuiltIns,
   composeSchema,
-  type Declaration,
-  type DeclarationOptions,
   type DeclaredPlugin,
   mergeDeclarations,
+  type PluginsConfig,
+  type PluginsConfigOptions,
   resolveDeclaration,
   type SchemaParts,
   type UsedPlugin,

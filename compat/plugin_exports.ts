@@ -1,10 +1,11 @@
 /** Deprecated exports of `@mycnet/runtime/plugin`. */
 import type { TableChanges } from "../core/contracts/coordination.ts";
 import type { PathStatus } from "../core/contracts/memory.ts";
-import { restartBlockers } from "../core/contracts/node.ts";
+import { type Maintenance, maintenance, restartBlockers } from "../core/contracts/node.ts";
 import type { HealthStatistics } from "../core/contracts/peers.ts";
 import type { MethodStatistics } from "../core/contracts/services.ts";
-import type { Needs, Providers, Slot } from "../core/kernel/plugin.ts";
+import type { Capability, Needs, Providers, Slot } from "../core/kernel/plugin.ts";
+import type { PluginsConfig, PluginsConfigOptions } from "../core/kernel/plugins_config.ts";
 
 /**
  * The type of `scope.needs`.
@@ -32,3 +33,15 @@ export type TableNews = TableChanges;
 
 /** @deprecated Use {@linkcode restartBlockers}. */
 export const duties: Slot<() => string | undefined> = restartBlockers;
+
+/** @deprecated Use {@linkcode Maintenance}. */
+export type Upkeep = Maintenance;
+
+/** @deprecated Use {@linkcode maintenance}. */
+export const upkeep: Capability<Maintenance> = maintenance;
+
+/** @deprecated Use {@linkcode PluginsConfig}. */
+export type Declaration = PluginsConfig;
+
+/** @deprecated Use {@linkcode PluginsConfigOptions}. */
+export type DeclarationOptions = PluginsConfigOptions;

@@ -1,12 +1,12 @@
 /** Which built-in plugins run when the configuration does not name them. */
 import { resolve } from "node:path";
-import { type Declaration, isRecord } from "../core/kernel/plugins_config.ts";
+import { isRecord, type PluginsConfig } from "../core/kernel/plugins_config.ts";
 import type { Entry } from "../core/kernel/plan.ts";
 import type { MycnetConfig } from "../core/node/config/options.ts";
 import { hasKeys } from "./settings/plugin.ts";
 
 /** The plugins that run unless switched off. {@linkcode defaultsFor} adds more. */
-const defaultPlugins: Declaration = {
+const defaultPlugins: PluginsConfig = {
   "tls": {},
   "static": {},
   "adaptive": {},
@@ -20,11 +20,11 @@ const defaultPlugins: Declaration = {
 };
 
 /** Membership by gossip. */
-const membershipPlugins: Declaration = { "sockets": {}, "swim": {} };
+const membershipPlugins: PluginsConfig = { "sockets": {}, "swim": {} };
 /** Consensus, and the file store in which Raft and gossip persist their state. */
-const consensusPlugins: Declaration = { "file": {}, "raft": {} };
+const consensusPlugins: PluginsConfig = { "file": {}, "raft": {} };
 /** The plugins built on coordination, which run wherever a built-in coordination plugin does. */
-const statePlugins: Declaration = {
+const statePlugins: PluginsConfig = {
   "failovers": {},
   "replication-log": {},
   "transactions": {},
@@ -43,7 +43,7 @@ const statePlugins: Declaration = {
  *   `sockets`. A hyphae runs the plugin but does not gossip.
  * - `replication` brings `memory-exchange`, and `vm` brings both.
  */
-export function defaultsFor({ node, plugins = {} }: MycnetConfig): Declaration {
+export function defaultsFor({ node, plugins = {} }: MycnetConfig): PluginsConfig {
   const { swim, tls, identity } = plugins;
   const keyless = isRecord(identity) && identity.insecure === true;
   const isSecure = tls !== false && !keyless;

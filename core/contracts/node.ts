@@ -204,7 +204,7 @@ export const drainHooks: Slot<
 );
 
 /** Maintenance operations on any node. Other nodes accept them only from full nodes. */
-export interface Upkeep {
+export interface Maintenance {
   /**
    * Returns reports of the nodes that respond, including this one, and the ids of those that do
    * not. Unresponsive hyphae (client nodes) are left out.
@@ -264,8 +264,8 @@ export interface RollingRestartResult {
   readonly restartsSelf: boolean;
 }
 
-/** The capability token of {@linkcode Upkeep}. Every node has a provider. */
-export const upkeep: Capability<Upkeep> = capability("upkeep");
+/** The capability token of {@linkcode Maintenance}. Every node has a provider. */
+export const maintenance: Capability<Maintenance> = capability("upkeep");
 
 /** Implements `node.cluster.rollingRestart`. */
 export interface RollingRestarts {

@@ -25,7 +25,7 @@ import { type JsonSchema, unknownKey } from "./schema.ts";
 export type DeclaredPlugin = boolean | Readonly<Record<string, unknown>> | Plugin<unknown>;
 
 /** The `mycnet.plugins` configuration: plugin instances by id. */
-export type Declaration = Readonly<Record<string, DeclaredPlugin>>;
+export type PluginsConfig = Readonly<Record<string, DeclaredPlugin>>;
 
 /** Loaders of the built-in plugins by name, each a literal `import()`. */
 export type BuiltIns = Readonly<
@@ -33,7 +33,7 @@ export type BuiltIns = Readonly<
 >;
 
 /** Options of {@linkcode resolveDeclaration}. */
-export interface DeclarationOptions {
+export interface PluginsConfigOptions {
   /** The built-in plugins, by name. */
   readonly builtIns: BuiltIns;
   /** Plugins supplied by the program, by name. They override built-ins of the same name. */
@@ -52,7 +52,9 @@ const idPattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 const maxInstances = 256;
 
 /** Merges plugin configurations by instance id. A later layer replaces the whole instance. */
-export function mergeDeclarations(...layers: readonly (Declaration | undefined)[]): Declaration {
+export function mergeDeclarations(
+  ...layers: readonly (PluginsConfig | undefined)[]
+): PluginsConfig {
   return Object.fromEntries(layers.flatMap((layer) => Object.entries(layer ?? {})));
 }
 
@@ -63,7 +65,7 @@ export function mergeDeclarations(...layers: readonly (Declaration | undefined)[
  */
 export async function resolveDeclaration(
   declaration: unknown,
-  options: DeclarationOptions,
+  options: PluginsConfigOptions,
 ): Promise<Entry[]> {
   const path = options.path ?? ["mycnet", "plugins"];
   if (!isRecord(declaration)) {
@@ -88,7 +90,7 @@ async function resolveOne(
   id: string,
   value: unknown,
   path: readonly string[],
-  options: DeclarationOptions,
+  options: PluginsConfigOptions,
 ): Promise<Entry | undefined> {
   const at = path.join(".");
   if (!idPattern.test(id)) {
@@ -122,7 +124,7 @@ async function resolveOne(
 function bySpecifier(
   use: unknown,
   at: string,
-  options: DeclarationOptions,
+  options: PluginsConfigOptions,
 ): Promise<Plugin<unknown>> {
   if (typeof use !== "string") {
     throw new MycnetError("config_invalid", `${at}: must be a string that names a plugin`);
@@ -137,7 +139,7 @@ function bySpecifier(
 async function byName(
   name: string,
   at: string,
-  { values = {}, builtIns }: DeclarationOptions,
+  { values = {}, builtIns }: PluginsConfigOptions,
 ): Promise<Plugin<unknown>> {
   if (Object.hasOwn(values, name)) return values[name]!;
   if (Object.hasOwn(builtIns, name)) return (await builtIns[name]!()).default;
@@ -149,7 +151,7 @@ async function loadPlugin(
   use: string,
   specifier: string,
   at: string,
-  { load }: DeclarationOptions,
+  { load }: PluginsConfigOptions,
 ): Promise<Plugin<unknown>> {
   const module = await load(specifier).catch((error) => {
     const why = textOf(error);

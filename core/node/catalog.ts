@@ -5,7 +5,7 @@ import type {
   ServiceDefinition,
   Serving,
 } from "../contracts/services.ts";
-import type { BuiltIns, Declaration } from "../kernel/plugins_config.ts";
+import type { BuiltIns, PluginsConfig } from "../kernel/plugins_config.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
@@ -31,7 +31,7 @@ export interface PluginCatalog {
   /** The plugin that is configured by `mycnet.node` and `mycnet.profiles`. */
   readonly settings: Plugin<unknown>;
   /** The plugins that run unless the configuration switches them off. */
-  defaults(config: MycnetConfig): Declaration;
+  defaults(config: MycnetConfig): PluginsConfig;
   /** Runs once before any plugin starts, e.g. to obtain keys. Returns defaults for `mycnet.node`. */
   prepare?(
     config: MycnetConfig,

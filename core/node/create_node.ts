@@ -9,8 +9,8 @@ import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { runtimeVersion } from "../contracts/node.ts";
 import {
-  type Declaration,
   mergeDeclarations,
+  type PluginsConfig,
   resolveDeclaration,
 } from "../kernel/plugins_config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
@@ -43,7 +43,7 @@ export async function resolveEntries(
   baseDir: string,
   load: (specifier: string) => Promise<unknown> = importModule,
 ): Promise<Entry[]> {
-  const fixed: Declaration = Object.fromEntries(catalog.required.map((id) => [id, {}]));
+  const fixed: PluginsConfig = Object.fromEntries(catalog.required.map((id) => [id, {}]));
   for (const id of catalog.required) {
     if (config.plugins?.[id] === false) {
       throw new MycnetError("config_invalid", `mycnet.plugins.${id}: cannot be disabled`);

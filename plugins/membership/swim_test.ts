@@ -1,6 +1,6 @@
 /** Whole nodes with membership, in the simulator: each scenario runs twice and must be the same. */
 import assert from "node:assert/strict";
-import { upkeep } from "../../core/contracts/node.ts";
+import { maintenance } from "../../core/contracts/node.ts";
 import { codeOf } from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { agree, clock, form, gossiping, key, names, states } from "./fakes.ts";
@@ -127,7 +127,7 @@ Deno.test("who has drained has left for everybody, and still calls and answers",
     await b!.drain();
     await sim.until(() => nodes.every((it) => it === nodes[1] || states(it).b === "left"));
     assert.equal(await b!.client(clock).zone({}), "UTC");
-    assert.equal((await a!.get(upkeep).report("b")).state, "drained");
+    assert.equal((await a!.get(maintenance).report("b")).state, "drained");
     await sim.run(60_000);
     assert.ok(rest.every((it) => it.membership!.member("b")?.state === "left"));
   });

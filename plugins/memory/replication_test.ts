@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { type Primary, type Replica, replication } from "../../core/contracts/memory.ts";
-import { upkeep } from "../../core/contracts/node.ts";
+import { maintenance } from "../../core/contracts/node.ts";
 import { metricFamilies } from "../../core/contracts/telemetry.ts";
 import { capability, definePlugin, live } from "../../core/kernel/plugin.ts";
 import type { Node, NodeEvent } from "../../mod.ts";
@@ -132,7 +132,7 @@ Deno.test("without a backup commits say so, or wait for one if it is required", 
 Deno.test("who has the only copy says so to a rolling restart, until there is a second", async () => {
   await using cluster = await clusterOf(2);
   const [decider, a] = cluster.nodes;
-  const owed = async ({ id }: Node) => (await decider.get(upkeep).report(id)).owes;
+  const owed = async ({ id }: Node) => (await decider.get(maintenance).report(id)).owes;
   const region = await a.memory("orders", { bytes, requireBackup: true });
   assert.match(`${await owed(a)}`, /^to back up "orders"/);
   const b = await cluster.add({

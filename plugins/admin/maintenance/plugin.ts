@@ -25,13 +25,13 @@ import {
   type DrainOptions,
   type HandoverHook,
   handoverHooks,
+  type Maintenance,
+  maintenance,
   type NodeControl,
   nodeControl,
   type NodeReport,
   restartBlockers,
   stopBlockers,
-  type Upkeep,
-  upkeep,
 } from "../../../core/contracts/node.ts";
 import { isReady } from "../../shared/readiness.ts";
 import { type IncomingExchange, type Peers, peers } from "../../../core/contracts/peers.ts";
@@ -82,10 +82,10 @@ const reportSchema = z.object({
 });
 
 /** The plugin. It is always present. */
-const plugin: Plugin<Upkeep> = definePlugin({
+const plugin: Plugin<Maintenance> = definePlugin({
   name: "upkeep",
   summary: "Drains and restarts this node and other nodes.",
-  provides: upkeep,
+  provides: maintenance,
   needs: {
     control: nodeControl,
     identity,
@@ -98,7 +98,7 @@ const plugin: Plugin<Upkeep> = definePlugin({
     hooks: live(handoverHooks),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ needs, host, own, contribute, signal }): Upkeep {
+  setup({ needs, host, own, contribute, signal }): Maintenance {
     const node = new NodeMaintenance({ ...needs, self: needs.identity.self, host });
     own(host.on(drained, () => void (node.isDrained = true)));
     own(needs.peers.handle(messageTypes[name], {
@@ -112,7 +112,7 @@ const plugin: Plugin<Upkeep> = definePlugin({
       read: () => ({ rolling_restarts: node.rollingRestarts }),
     });
     contribute(adminRoutes, routesOf(node, needs.identity.self.id));
-    const current = () => ({ upkeep: node, services: needs.services.list() });
+    const current = () => ({ maintenance: node, services: needs.services.list() });
     const channel = ownChannel(needs.identity.self.id, current);
     contribute(adminRoutes, rollingRestartRoutes(channel, host, signal));
     contribute(
@@ -145,7 +145,7 @@ interface MaintenanceDependencies {
 }
 
 /** Drains, restarts and stops this node, and asks other nodes to do the same. */
-class NodeMaintenance implements Upkeep {
+class NodeMaintenance implements Maintenance {
   isDrained = false;
   /** The number of rolling restarts that were run through this node. */
   rollingRestarts = 0;
@@ -158,7 +158,7 @@ class NodeMaintenance implements Upkeep {
     this.#deps = deps;
   }
 
-  async nodes(): ReturnType<Upkeep["nodes"]> {
+  async nodes(): ReturnType<Maintenance["nodes"]> {
     const { messenger, peers } = this.#deps;
     const nodes = [this.#report()];
     const silent: string[] = [];
@@ -362,38 +362,38 @@ const restartBody = z.strictObject({ id: node, turn: turn.optional() });
 const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
 const holdBody = z.strictObject({ turn, ms });
 
-function routesOf(upkeep: NodeMaintenance, self: string): AdminRoutes {
+function routesOf(node: NodeMaintenance, self: string): AdminRoutes {
   const path = "/api/v1/network/upkeep";
   const accepted = () => json({}, 202);
   return routeGroup(path, [
     route("GET", path, {
       summary: "Lists the nodes as ready, draining or unresponsive.",
-      handler: async () => ({ self, ...await upkeep.nodes() }),
+      handler: async () => ({ self, ...await node.nodes() }),
     }),
     route("GET", `${path}/:id`, {
       summary: "Returns the maintenance status of one node.",
-      handler: ({ params }) => upkeep.report(params.id),
+      handler: ({ params }) => node.report(params.id),
     }),
     route("POST", `${path}/drain`, {
       summary: "Drains a node.",
       body: drainBody,
-      handler: ({ body: { id = self, timeout } }) => upkeep.drain(id, { timeout }).then(accepted),
+      handler: ({ body: { id = self, timeout } }) => node.drain(id, { timeout }).then(accepted),
     }),
     route("POST", `${path}/restart`, {
       summary: "Restarts a node.",
       body: restartBody,
-      handler: ({ body: { id = self, turn } }) => upkeep.restart(id, turn).then(accepted),
+      handler: ({ body: { id = self, turn } }) => node.restart(id, turn).then(accepted),
     }),
     route("POST", `${path}/leave`, {
       summary: "Makes a node leave the cluster.",
       body: leaveBody,
       handler: ({ body: { id = self, force = false } }) =>
-        upkeep.leave(id, force).then(() => json({ self }, 202)),
+        node.leave(id, force).then(() => json({ self }, 202)),
     }),
     route("POST", `${path}/hold`, {
       summary: "Acquires or renews the rolling restart lock.",
       body: holdBody,
-      handler: ({ body: { turn, ms } }) => upkeep.hold(turn, ms).then(accepted),
+      handler: ({ body: { turn, ms } }) => node.hold(turn, ms).then(accepted),
     }),
   ]);
 }

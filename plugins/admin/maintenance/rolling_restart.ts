@@ -7,10 +7,10 @@
  * services. If a node does not come back, the remaining nodes are not restarted.
  */
 import type {
+  Maintenance,
   NodeReport,
   RollingRestartOptions,
   RollingRestartResult,
-  Upkeep,
 } from "../../../core/contracts/node.ts";
 import type { ServiceListing } from "../../../core/contracts/services.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
@@ -20,9 +20,9 @@ import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 
 /** The full node through which the restart works. */
-export interface RestartChannel extends Pick<Upkeep, "report" | "restart" | "hold"> {
-  /** Like `Upkeep.nodes`, plus the id of the channel's node. */
-  nodes(): Promise<Awaited<ReturnType<Upkeep["nodes"]>> & { readonly self: string }>;
+export interface RestartChannel extends Pick<Maintenance, "report" | "restart" | "hold"> {
+  /** Like `Maintenance.nodes`, plus the id of the channel's node. */
+  nodes(): Promise<Awaited<ReturnType<Maintenance["nodes"]>> & { readonly self: string }>;
   services(): Promise<readonly ServiceListing[]>;
   /** Reconnects after the channel's node has restarted. Absent if this code runs in that node. */
   reconnect?(self: string): Promise<void>;
@@ -264,13 +264,16 @@ export class RollingRestart {
  */
 export function ownChannel(
   self: string,
-  current: () => { readonly upkeep: Upkeep; readonly services: readonly ServiceListing[] },
+  current: () => {
+    readonly maintenance: Maintenance;
+    readonly services: readonly ServiceListing[];
+  },
 ): RestartChannel {
   return {
-    nodes: async () => ({ self, ...await current().upkeep.nodes() }),
-    report: async (id) => await current().upkeep.report(id),
-    restart: async (id, turn) => await current().upkeep.restart(id, turn),
-    hold: async (turn, ms) => await current().upkeep.hold(turn, ms),
+    nodes: async () => ({ self, ...await current().maintenance.nodes() }),
+    report: async (id) => await current().maintenance.report(id),
+    restart: async (id, turn) => await current().maintenance.restart(id, turn),
+    hold: async (turn, ms) => await current().maintenance.hold(turn, ms),
     services: () => Promise.resolve(current().services),
   };
 }

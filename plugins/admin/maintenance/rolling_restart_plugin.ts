@@ -1,6 +1,10 @@
 /** The `mycnet.rolling-restart` plugin: runs a rolling restart for the node's own program. */
 import { z } from "zod";
-import { type RollingRestarts, rollingRestarts, upkeep } from "../../../core/contracts/node.ts";
+import {
+  maintenance,
+  type RollingRestarts,
+  rollingRestarts,
+} from "../../../core/contracts/node.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { ownChannel, RollingRestart } from "./rolling_restart.ts";
@@ -14,7 +18,10 @@ const plugin: Plugin<RollingRestarts> = definePlugin({
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup: ({ host }): RollingRestarts => ({
     async run(node, options) {
-      const current = () => ({ upkeep: node.get(upkeep), services: node.get(services).list() });
+      const current = () => ({
+        maintenance: node.get(maintenance),
+        services: node.get(services).list(),
+      });
       const restart = new RollingRestart(ownChannel(node.id, current), host, options);
       await restart.prepare();
       return await restart.run();

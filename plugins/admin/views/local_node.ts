@@ -8,7 +8,7 @@ import { coordination, type TableEntry } from "../../../core/contracts/coordinat
 import { discovery } from "../../../core/contracts/discovery.ts";
 import { identity, nodeRemoval, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
-import { nodeControl, settings, upkeep } from "../../../core/contracts/node.ts";
+import { maintenance, nodeControl, settings } from "../../../core/contracts/node.ts";
 import { type LinkInfo, type PeerInfo, peers } from "../../../core/contracts/peers.ts";
 import { balancer, services } from "../../../core/contracts/services.ts";
 import type { NodeAction } from "../../../core/contracts/views.ts";
@@ -31,7 +31,7 @@ export const needs = {
   peers,
   messenger,
   services,
-  upkeep,
+  maintenance,
   removal: nodeRemoval,
   recorders: live(recorders),
   routes: live(adminRoutes),
@@ -298,13 +298,13 @@ export async function act(
   action: NodeAction,
   by: string,
 ): Promise<void> {
-  const { upkeep, services, recorder, removal } = deps;
+  const { maintenance, services, recorder, removal } = deps;
   if (action.do === "config") return void await recorder.set({ ...action, by });
   if (action.do === "logLevel") recorder.level = action.level;
   else if (action.do === "strategy") {
     const { service, balancer } = action;
     services.setRoute(service, balancer === undefined ? {} : { balancer });
   } else if (action.do === "remove") await removal.remove(node);
-  else await upkeep[action.do](node);
+  else await maintenance[action.do](node);
   recorder.note("operator_action", { ...action, node, by });
 }

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
-import { upkeep } from "../../../core/contracts/node.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
 import { defineService } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 
@@ -82,7 +82,7 @@ Deno.test("the port is closed and the node is not ready until the application ha
   await using cluster = await start(1, { bindAddress }, { readyAfter: started.promise });
   const [node] = cluster.nodes;
   const seen = async () => [
-    (await node.get(upkeep).report(node.id)).state,
+    (await node.get(maintenance).report(node.id)).state,
     (await node.fetchAdmin(new Request("http://127.0.0.1/readyz"))).status,
     await isOpen(node.get(publicGateway).address),
   ];

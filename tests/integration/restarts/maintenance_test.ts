@@ -2,12 +2,12 @@
 import assert from "node:assert/strict";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Node } from "../../../mod.ts";
-import { upkeep } from "../../../core/contracts/node.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 
-const of = (node: Node) => node.get(upkeep);
+const of = (node: Node) => node.get(maintenance);
 const supervised = { node: { supervised: true } };
 
 clusterTest("a node restarts as another one asks, if somebody starts it again", async () => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { failovers } from "../../../core/contracts/failover.ts";
-import { upkeep } from "../../../core/contracts/node.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
 import { views } from "../../../core/contracts/views.ts";
 import { defineService, type Node, type NodeEvent } from "../../../mod.ts";
 import { clusterSessions } from "../../../plugins/admin/sessions.ts";
@@ -131,7 +131,7 @@ scenario("each crash has its own record, and the five metrics count", once, asyn
     { node: leader, isDown: false, held: {} },
     { node: leader, isDown: false, held: { leaderships: 1 } },
   ]);
-  for (const ms of [30_000, 30_000, 0]) await survivors[0].value.get(upkeep).hold("turn", ms);
+  for (const ms of [30_000, 30_000, 0]) await survivors[0].value.get(maintenance).hold("turn", ms);
   assert.equal(total(survivors, "leader_elections") - elections, 1);
   assert.equal(total(nodes, "failover_events"), 2);
   assert.equal(total(nodes, "rolling_restarts"), 1);

@@ -1,7 +1,7 @@
 /** What operators do to a cluster that hosts sessions. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { upkeep } from "../../../core/contracts/node.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
@@ -11,20 +11,20 @@ const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as con
 
 scenario("a node that shards depend on leaves only by force", once, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", { voters: "v" });
-  const maintenance = world.nodes.v.value.get(upkeep);
-  await maintenance.leave("z", false);
+  const operator = world.nodes.v.value.get(maintenance);
+  await operator.leave("z", false);
   await world.nodes.z.value.closed;
   await sim.stop("z");
   await world.assertIntact();
-  await assert.rejects(maintenance.leave("y", false), {
+  await assert.rejects(operator.leave("y", false), {
     code: "unavailable",
     message: /"y" cannot leave.*"numbers".*minCopies/,
   });
   await world.nodes.y.value.drain();
-  assert.match((await maintenance.report("y")).stopBlocker, /4 shards of "numbers"/);
+  assert.match((await operator.report("y")).stopBlocker, /4 shards of "numbers"/);
   await world.add("w");
   await sim.run(3000);
-  assert.equal((await maintenance.report("y")).stopBlocker, undefined);
+  assert.equal((await operator.report("y")).stopBlocker, undefined);
 });
 
 scenario("a node that leaves waits until its only copies have moved", once, async (sim) => {
