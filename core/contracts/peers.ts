@@ -366,7 +366,12 @@ export interface Peers {
   ids(): readonly string[];
   /** Returns the peer with this id, if known. */
   get(id: string): PeerInfo | undefined;
-  /** Returns any node's health statistics, more cheaply than `get`. Undefined if never linked. */
+  /**
+   * Returns any node's health statistics, more cheaply than `get`. Undefined if never linked. A
+   * node always supplies this method; it is optional so that older implementations type-check.
+   */
+  healthStatistics?(id: string): HealthStatistics | undefined;
+  /** @deprecated Call {@linkcode Peers.healthStatistics}. */
   vitals(id: string): HealthStatistics | undefined;
   /**
    * Returns the best usable link to a peer, or undefined. For this node's own id there is always an

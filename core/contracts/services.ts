@@ -577,7 +577,12 @@ export interface Services {
   setRoute(service: string | undefined, rule: RouteRule): void;
   /** Every service in the directory, with the nodes that serve it. */
   list(): readonly ServiceListing[];
-  /** Returns the calls, errors and durations of each method that this node serves. */
+  /**
+   * Returns the calls, errors and durations of each method that this node serves. A node always
+   * supplies this method; it is optional so that older implementations type-check.
+   */
+  statistics?(): readonly MethodStatistics[];
+  /** @deprecated Call {@linkcode Services.statistics}. */
   figures(): readonly MethodStatistics[];
   /** Returns all directory records, including this node's. */
   records(): readonly ServiceRecord[];

@@ -10,7 +10,7 @@ import type { Kernel } from "../../core/kernel/kernel.ts";
 import type { ContractAdapter } from "../../core/kernel/plugin.ts";
 import { withMembers } from "../../core/kernel/with_members.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
-import { addedMembers, type ExtendedContract } from "./added_members.ts";
+import { addedMembers, type ExtendedContract, renamedMethods } from "./added_members.ts";
 
 /** Creates the adapter for a node's kernel. */
 export function contractAdapter(kernel: () => Pick<Kernel, "live">): ContractAdapter {
@@ -23,9 +23,11 @@ export function contractAdapter(kernel: () => Pick<Kernel, "live">): ContractAda
       }
       if (!isObject(value) || !Object.hasOwn(addedMembers, id)) return value;
       const contract = id as ExtendedContract;
-      if (hasAll(value, addedMembers[contract])) return value;
+      // Before the defaults, which would otherwise hide a method that has only one of its names.
+      const provider = withBothNames(value, renamedMethods[contract]);
+      if (hasAll(provider, addedMembers[contract])) return provider;
       const { defaults } = await import("./defaults.ts");
-      return defaults[contract](value as never, scope, kernel());
+      return defaults[contract](provider as never, scope, kernel());
     },
     contributed(id, value) {
       if (!isObject(value)) return value;
@@ -41,6 +43,17 @@ function withDefaultVisitor(routes: AdminRoutes): AdminRoutes {
   return withMembers<AdminRoutes>(routes, {}, {
     fetch: (request, visitor) => routes.fetch(request, visitor ?? { administers: false }),
   });
+}
+
+/**
+ * Gives a renamed method both of its names. The old name wins, because a wrapper that overrides
+ * only that one may forward the new name to the provider that it wraps.
+ */
+function withBothNames(value: object, names: readonly string[] = []): object {
+  const [old, current] = names.map((name) => Reflect.get(value, name));
+  if (old === current) return value;
+  const methods = Object.fromEntries(names.map((name) => [name, (old ?? current).bind(value)]));
+  return withMembers(value, methods, methods);
 }
 
 function hasAll(value: object, members: readonly string[]): boolean {

@@ -1,4 +1,4 @@
-/** Lists the members that each contract gained after its first release. */
+/** Lists the members that each contract gained or renamed after its first release. */
 
 /** The members that a provider may lack, by capability id. */
 export const addedMembers = {
@@ -25,3 +25,9 @@ export const addedMembers = {
 
 /** The id of a capability that has defaults. */
 export type ExtendedContract = keyof typeof addedMembers;
+
+/** The old and the new name of a renamed method, by capability id. */
+export const renamedMethods: Partial<Record<ExtendedContract, readonly [string, string]>> = {
+  peers: ["vitals", "healthStatistics"],
+  services: ["figures", "statistics"],
+};

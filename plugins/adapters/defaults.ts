@@ -96,6 +96,7 @@ function completeServices(value: Provided<typeof services>, scope: PluginScope):
       nodes: [],
     }),
     drain: () => Promise.resolve(),
+    statistics: () => [],
     figures: () => [],
     chains: () => new Map(),
   }, { list });

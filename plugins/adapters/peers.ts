@@ -30,7 +30,8 @@ export function completePeers(
   );
   const identities = kernel.live(identity);
   const isSelf = (id: string): boolean => id === [...identities][0]?.self.id;
-  const vitals = (id: string): HealthStatistics => {
+  const healthStatistics = (id: string): HealthStatistics | undefined => {
+    if (!isSelf(id) && !basic.get(id) && !basic.link(id)) return undefined;
     const health = basic.get(id)?.health ?? "healthy";
     const quality = { healthy: 1, degraded: 0.5, unhealthy: 0 }[health];
     const latencyMs = isSelf(id) ? 0 : basic.link(id)?.info.roundTripMs;
@@ -43,7 +44,8 @@ export function completePeers(
     literalAddress: (bound, advertised) => whereabouts.literal(bound, advertised),
     ids: () =>
       basic.list().filter(({ state }) => state !== "dead" && state !== "left").map(({ id }) => id),
-    vitals: (id) => isSelf(id) || basic.get(id) || basic.link(id) ? vitals(id) : undefined,
+    healthStatistics,
+    vitals: healthStatistics,
     dialPrivate: () =>
       Promise.reject(
         new MycnetError("unreachable", `The plugin "${plugin}" does not implement dialPrivate()`),

@@ -74,7 +74,7 @@ const plugin: Plugin<Coordination> = definePlugin({
     const { identity, messenger, peers, services, settings, store } = needs;
     const hears = (node: string) =>
       node === identity.self.id ||
-      peers.link(node) !== undefined && peers.vitals(node)?.health !== "unhealthy";
+      peers.link(node) !== undefined && peers.healthStatistics!(node)?.health !== "unhealthy";
     const isLinked = (node: string) => peers.link(node) !== undefined;
     const connect: Peers["connect"] = (node, options) => peers.connect(node, options);
     const node = identity.self.id;

@@ -298,11 +298,14 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#table.forget(id);
   }
 
-  vitals(id: string): HealthStatistics | undefined {
+  healthStatistics(id: string): HealthStatistics | undefined {
     if (id === this.#setup.self.id) return ownHealthStatistics;
     const peer = this.#table.get(id);
     return peer && this.#view.vitals(peer);
   }
+
+  /** The same function under its deprecated name, so that the node needs no adapter. */
+  readonly vitals: Peers["vitals"] = this.healthStatistics;
 
   link(id: string, use: LinkUse = "ordered"): PeerLink | undefined {
     const peer = this.#table.get(id);

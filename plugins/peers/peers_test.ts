@@ -252,16 +252,16 @@ Deno.test("a node without a link is healthy until gossip finds its silence suspe
   const net = new FakeNet();
   let phi: number | undefined;
   const [a, b] = [new FakeNode(net, "a", { phi: () => phi }), new FakeNode(net, "b")];
-  assert.equal(a.peers.vitals("b"), undefined, "it was never linked");
-  assert.equal(a.peers.vitals("a")!.quality, 1, "itself");
+  assert.equal(a.peers.healthStatistics("b"), undefined, "it was never linked");
+  assert.equal(a.peers.healthStatistics("a")!.quality, 1, "itself");
   await settled(net, a.peers.connect("memory://b"));
   phi = 9;
-  assert.equal(a.peers.vitals("b")!.health, "healthy", "links know better");
+  assert.equal(a.peers.healthStatistics("b")!.health, "healthy", "links know better");
   await settled(net, a.link("b")!.goodbye("idle", "for the test"));
   assert.equal(a.peers.get("b")!.health, "unhealthy");
-  assert.equal(a.peers.vitals("b")!.reason, "it is not responding to gossip probes");
+  assert.equal(a.peers.healthStatistics("b")!.reason, "it is not responding to gossip probes");
   phi = 7;
-  const { health, quality, reason } = a.peers.vitals("b")!;
+  const { health, quality, reason } = a.peers.healthStatistics("b")!;
   assert.deepEqual([health, reason], ["healthy", undefined]);
   assert.ok(quality < 0.2, `${quality}`);
   await finish(net, a, b);
@@ -463,9 +463,9 @@ Deno.test("the phi threshold is a setting", async () => {
   const [a, b] = [new FakeNode(net, "a", { config, phi: () => phi }), new FakeNode(net, "b")];
   await settled(net, a.peers.connect("memory://b"));
   await settled(net, a.link("b")!.goodbye("idle", "for the test"));
-  assert.equal(a.peers.vitals("b")!.health, "healthy");
+  assert.equal(a.peers.healthStatistics("b")!.health, "healthy");
   phi = 5;
-  assert.equal(a.peers.vitals("b")!.health, "unhealthy");
+  assert.equal(a.peers.healthStatistics("b")!.health, "unhealthy");
   await finish(net, a, b);
 });
 

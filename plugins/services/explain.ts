@@ -1,5 +1,5 @@
 /** Describes a ranked server for `Services.explain`. */
-import type { Peers } from "../../core/contracts/peers.ts";
+import type { HealthStatistics } from "../../core/contracts/peers.ts";
 import type { RouteCandidate } from "../../core/contracts/services.ts";
 import { avoidedRank, lackingRank, type RankedNode, rankLabels } from "./ranking.ts";
 
@@ -9,7 +9,7 @@ interface RoutingFacts {
   readonly isOffered: boolean;
   readonly givenWeight: number | undefined;
   readonly cost: number | undefined;
-  readonly vitals: ReturnType<Peers["vitals"]>;
+  readonly vitals: HealthStatistics | undefined;
 }
 
 /** Returns a server's status, and the reasons against it. */

@@ -625,9 +625,11 @@ class FakePeers implements Peers {
     return this.#lost.get(id);
   }
 
-  vitals(id: string): HealthStatistics {
+  healthStatistics(id: string): HealthStatistics {
     return { health: "healthy", quality: 1, latencyMs: 1, loss: 0, bandwidth: 0, ...this.ill[id] };
   }
+
+  readonly vitals: Peers["vitals"] = this.healthStatistics;
 
   link(id: string): FakeLink | undefined {
     return id === this.self.id ? this.#own : this.#links.get(id);

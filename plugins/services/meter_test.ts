@@ -15,7 +15,7 @@ Deno.test("a server counts calls by method, and errors by code, those at the doo
   });
   const { twice } = node.client(sums, { attempts: 1 });
   for (const n of [1, 2, 0.5, 4]) await twice(n).catch(() => {});
-  const [used, idle] = node.get(services).figures().filter((it) => it.service === "sums");
+  const [used, idle] = node.get(services).statistics!().filter((it) => it.service === "sums");
   assert.deepEqual([used.method, used.calls, used.active, used.seconds.count], ["twice", 4, 0, 3]);
   assert.deepEqual(used.errors, { invalid_argument: 1, rate_limited: 1 });
   assert.deepEqual([idle.calls, idle.p99Ms], [0, undefined]);

@@ -112,7 +112,7 @@ const plugin: Plugin<Services> = definePlugin({
       ];
       scope.contribute(metricsSources, { category, gauges, read: () => node.metrics(category) });
     }
-    for (const family of methodFamilies(identity.self.id, () => node.figures())) {
+    for (const family of methodFamilies(identity.self.id, () => node.statistics())) {
       scope.contribute(metricFamilies, family);
     }
     return node;

@@ -242,7 +242,7 @@ export class Routing {
         isOffered: offered.includes(it.node),
         givenWeight: weights[it.node.id],
         cost: this.#costOf(balancer, it.node, selection),
-        vitals: this.#peers.vitals(it.node.id),
+        vitals: this.#peers.healthStatistics!(it.node.id),
       })
     );
   }
@@ -526,7 +526,7 @@ export class Routing {
     const link = this.#peers.link(node.id, "spread");
     if (link !== undefined && link.usable) {
       connectionState.link = link;
-      const { health, latencyMs, bandwidth } = this.#peers.vitals(node.id)!;
+      const { health, latencyMs, bandwidth } = this.#peers.healthStatistics!(node.id)!;
       node.health = health;
       node.roundTripMs = latencyMs;
       node.bandwidth = bandwidth;

@@ -200,7 +200,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   }
 
   /** Returns the statistics of each method. */
-  figures(): MethodStatistics[] {
+  statistics(): MethodStatistics[] {
     const nowMs = this.host.now();
     return Array.from(this.#routes.values(), ({ service, name, meter }) => ({
       service: service.name,

@@ -20,6 +20,7 @@ import type {
   ErrorSchemas,
   Handlers,
   Methods,
+  MethodStatistics,
   Middleware,
   ReadinessProbe,
   RouteExplanation,
@@ -299,9 +300,9 @@ export class ServiceNode implements Services, AsyncDisposable {
     return this.#directory.services((id) => this.#gone(id));
   }
 
-  figures(): ReturnType<Services["figures"]> {
-    return this.#server.figures();
-  }
+  readonly statistics = (): readonly MethodStatistics[] => this.#server.statistics();
+  /** The same function under its deprecated name, so that the node needs no adapter. */
+  readonly figures: Services["figures"] = this.statistics;
 
   records(): readonly ServiceRecord[] {
     return this.#directory.records();

@@ -1,6 +1,8 @@
 // Runs plugins that were written for the first release in current nodes.
 import assert from "node:assert/strict";
+import { types } from "node:util";
 import { z } from "zod";
+import { withMembers } from "../../core/kernel/with_members.ts";
 import {
   createNode,
   defineService,
@@ -24,9 +26,9 @@ const greeter = defineService("greeter", {
 const bytes = Uint8Array.of(1, 2, 3);
 
 /** Puts a wrapper in front of each built-in provider that has one. */
-const adapt: NodeOptions["adapt"] = (entries) =>
+const wrapWith = (wrappers: readonly plugin.Plugin<unknown>[]): NodeOptions["adapt"] => (entries) =>
   entries.flatMap((entry) => {
-    const wrapper = old.wrappers.find((it) => it.provides.id === entry.plugin.provides.id);
+    const wrapper = wrappers.find((it) => it.provides.id === entry.plugin.provides.id);
     if (wrapper === undefined) return [entry];
     const moved = { ...entry.plugin, provides: old.inner(entry.plugin.provides) };
     return [{ ...entry, plugin: moved }, { id: wrapper.name, plugin: wrapper }];
@@ -38,7 +40,7 @@ clusterTest("nodes call and send through providers that lack the newer members",
     createNode({
       config: false,
       host: old.ownHost((level, message) => void (level === "error" && errors.push(message))),
-      adapt,
+      adapt: wrapWith(old.wrappers),
       node: { id, bindAddress: "127.0.0.1:0" },
       plugins: {
         "identity": { insecure: true, folder: false },
@@ -61,6 +63,8 @@ clusterTest("nodes call and send through providers that lack the newer members",
   assert.deepEqual(await b.broadcast("custom.echo", bytes), { sent: 1, failed: [] });
   const listing = b.get(plugin.services).list().find((it) => it.service.name === "greeter");
   assert.deepEqual(listing?.older, []);
+  assert.deepEqual(b.get(plugin.services).statistics!(), []);
+  assert.equal(b.get(plugin.peers).healthStatistics!("a")?.health, "healthy");
   assert.equal(b.get(plugin.identity).removals.count("a"), 0);
   assert.equal(b.get(plugin.delivery).deadLetters(1).count, 0);
   assert.equal(b.get(plugin.nodeControl).ready, true);
@@ -68,6 +72,52 @@ clusterTest("nodes call and send through providers that lack the newer members",
   assert.equal(b.health().status, "healthy");
   await a.drain({ timeout: 100 });
   assert.deepEqual(errors, []);
+});
+
+for (
+  const [token, oldName, newName] of [
+    [plugin.services, "figures", "statistics"],
+    [plugin.peers, "vitals", "healthStatistics"],
+  ] as const
+) {
+  clusterTest(`a provider of ${oldName} or ${newName} answers under both names`, async () => {
+    const answer: never[] = [];
+    const method = () => answer;
+    const cases = [
+      { [oldName]: method, [newName]: undefined },
+      { [oldName]: undefined, [newName]: method },
+      { [oldName]: method }, // A wrapper that forwards the name that it does not know.
+      { [oldName]: method, [newName]: undefined, chains: undefined, ids: undefined },
+    ];
+    for (const overrides of cases) {
+      const wrapper = plugin.definePlugin({
+        name: "wrapper",
+        summary: "Delegates all but the overrides.",
+        provides: token as plugin.Capability<object>,
+        needs: { it: old.inner<object>(token) },
+        config: z.strictObject({}),
+        setup: ({ needs }) => withMembers<object>(needs.it, {}, overrides),
+      });
+      await using node = await createNode({ config: false, adapt: wrapWith([wrapper]) });
+      const provider = node.get<object>(token);
+      for (const name of [oldName, newName]) {
+        assert.equal(Reflect.get(provider, name)(node.id), answer, name);
+      }
+    }
+  });
+}
+
+// `deno check` fails here if an implementation with only the old names stops being one.
+({} as Omit<plugin.Services, "statistics">) satisfies plugin.Services;
+({} as Omit<plugin.Peers, "healthStatistics">) satisfies plugin.Peers;
+
+clusterTest("the built-in providers have the deprecated names without an adapter", async () => {
+  await using node = await createNode({ config: false });
+  const [services, peers] = [node.get(plugin.services), node.get(plugin.peers)];
+  assert.deepEqual([services, peers].map(types.isProxy), [false, false]);
+  assert.deepEqual(services.figures(), services.statistics!());
+  assert.equal(peers.vitals(node.id)?.quality, 1);
+  assert.equal(node.get(plugin.upkeep), node.get(plugin.maintenance));
 });
 
 clusterTest("Raft keeps its log over restarts in a store without reserve", async () => {

@@ -76,11 +76,13 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
     logLevel: recorder.level ?? "info",
     failing: reports.filter(([, it]) => it.status !== "healthy").slice(0, 100)
       .map(([check, { status, reason }]) => ({ check, status, reason: reason ?? status })),
-    methods: services.figures().filter(({ calls }) => calls > 0).slice(0, maxListed).map((it) => {
-      const { service, method, calls, p50Ms, p99Ms } = it;
-      const errors = Object.values(it.errors).reduce((a, b) => a + b, 0);
-      return { service, method, calls, errors, p50Ms, p99Ms };
-    }),
+    methods: services.statistics!().filter(({ calls }) => calls > 0).slice(0, maxListed).map(
+      (it) => {
+        const { service, method, calls, p50Ms, p99Ms } = it;
+        const errors = Object.values(it.errors).reduce((a, b) => a + b, 0);
+        return { service, method, calls, errors, p50Ms, p99Ms };
+      },
+    ),
     links: linked.map(linkTo),
     hyphae: linked.filter(({ type }) => type === "hyphae")
       .map(({ id, version, release, datacenter, rack }) => ({
@@ -107,7 +109,7 @@ function forTimeline(event: OwnEvent): OwnEvent {
 export function counters(
   { services, peers }: Pick<ViewsDependencies, "services" | "peers">,
 ): Counters {
-  const served = services.figures().filter((it) =>
+  const served = services.statistics!().filter((it) =>
     it.calls > 0 && !it.service.startsWith("mycnet.")
   );
   return {
@@ -177,7 +179,7 @@ export function viewsOf(
     stats: () => stats(view),
     peers: () => ({ peers: peers.list() }),
     plugins: () => ({ plugins: control.plugins() }),
-    services: () => ({ services: services.list(), figures: services.figures() }),
+    services: () => ({ services: services.list(), figures: services.statistics!() }),
     routing: () => ({
       balancers: [...deps.balancers].map(({ id }) => id),
       routes: services.list().map(({ service }) => services.explain(service.name)),

@@ -69,7 +69,7 @@ scenario("a call on a dormant link finds a silent node within 1.7 s", once, asyn
   server.crash({ connections: "silent" });
   client.once({ id: 2 }).catch(() => {});
   await sim.run(1700);
-  assert.equal(caller.value.get(peers).vitals("s1")?.health, "unhealthy");
+  assert.equal(caller.value.get(peers).healthStatistics!("s1")?.health, "unhealthy");
 });
 
 scenario(
