@@ -1,9 +1,10 @@
 /** The stored reports about failed nodes, and their assembly into records. No I/O happens here. */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import type { TableEntry } from "../../core/contracts/coordination.ts";
 import type { FailoverMove, FailoverRecord, HeldKind } from "../../core/contracts/failover.ts";
 import { formatVersions } from "../shared/formats.ts";
+import { tryDecodeAs } from "../shared/decoding.ts";
 
 /** The coordination table. Each key is `<failed node>/<reporter>/<detection time>`. */
 export const reportsTable = "mycnet.failovers";
@@ -69,11 +70,8 @@ export function encodeReport(report: Report): Uint8Array {
 
 /** Skips other data and newer versions: any node may write to the table. */
 function decodeReport({ key, value, created }: TableEntry): StoredReport[] {
-  try {
-    return [{ ...reportSchema.parse(decode(value)), key, created }];
-  } catch {
-    return [];
-  }
+  const report = tryDecodeAs(reportSchema, value);
+  return report === undefined ? [] : [{ ...report, key, created }];
 }
 
 /** Groups a table's entries, given oldest first, by failure. */

@@ -17,7 +17,7 @@
  * removed node can read gossip but has no links. It is sent to nodes with an older key epoch,
  * except hyphae, and is accepted only from full nodes.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { encode } from "@mycnet/protocols/codec";
 import { idProblem, isNodeId, isRecord, type Principal } from "@mycnet/protocols/identity";
 import {
   type CertifiedName,
@@ -66,6 +66,7 @@ import {
   writeRemoved,
 } from "../shared/removed_nodes.ts";
 import { route, routeGroup } from "../shared/http/router.ts";
+import { binary, decodeAs, tryDecode } from "../shared/decoding.ts";
 
 /** Domain separator in the signed set, so that the signature is valid for nothing else. */
 const purpose = "mycnet removals 1";
@@ -93,8 +94,6 @@ const comeBack =
 /** If more nodes are removed at once, only their number is logged. */
 const maxLogged = 20;
 
-const binary = (maxBytes: number) =>
-  z.custom<Uint8Array>((it) => it instanceof Uint8Array && it.length <= maxBytes);
 /** The message that two nodes exchange, as both request and response. */
 const messageSchema = z.object({
   digest: z.string().max(64),
@@ -483,12 +482,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     if (!verdict.ok) return verdict.reason;
     const signer = verdict.principal ?? from;
     if (signer.type !== "sclerotia") return `"${signer.id}" is not a full node`;
-    let said: unknown;
-    try {
-      said = decode(body);
-    } catch {
-      // Reported as malformed below.
-    }
+    const said = tryDecode(body);
     const isOurs = isRecord(said) && said.purpose === purpose &&
       said.cluster === identity.self.cluster;
     const removed = isOurs ? checkRemovals((said as { removed?: unknown }).removed) : undefined;
@@ -565,13 +559,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
 const nothing = { digest: "" };
 
 function readMessage(bytes: Uint8Array): RemovalMessage {
-  try {
-    return messageSchema.parse(decode(bytes));
-  } catch (cause) {
-    throw new MycnetError("invalid_argument", "malformed removal list message", {
-      cause,
-    });
-  }
+  return decodeAs(messageSchema, bytes, "invalid_argument", "malformed removal list message");
 }
 
 function namesOf(chain: readonly Uint8Array[] | undefined): readonly CertifiedName[] | undefined {

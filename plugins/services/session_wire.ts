@@ -6,9 +6,9 @@
  * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack never
  * uses 0xc1, so no input of an ordinary call can be mistaken for a session call.
  */
-import { decode } from "@mycnet/protocols/codec";
 import { keyProblem, type SessionCall } from "../../core/kit/session_call.ts";
 import { encodeBody, encodeInput } from "./wire.ts";
+import { tryDecode } from "../shared/decoding.ts";
 
 const marker = 0xc1;
 const maxIdLength = 256;
@@ -52,12 +52,7 @@ export function isSessionCall(body: Uint8Array): boolean {
 
 /** Decodes and validates a session call. Returns undefined if it is malformed. */
 export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefined {
-  let fields: unknown;
-  try {
-    fields = decode(body.subarray(1));
-  } catch {
-    return undefined;
-  }
+  const fields = tryDecode(body.subarray(1));
   if (!Array.isArray(fields)) return undefined;
   const [key, client, sequence, acknowledged, extras, input] = fields;
   if (keyProblem(key) !== undefined || !isId(client)) return undefined;

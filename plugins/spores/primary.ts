@@ -7,7 +7,7 @@
  * signed by a full node. One elected full node commits the nodes' entries, with conditional writes.
  * Without a quorum the tier stays as last seen.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { encode } from "@mycnet/protocols/codec";
 import { maySignSpores, readSpore, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {
@@ -31,6 +31,7 @@ import { SerialQueue } from "../../core/kernel/serial_queue.ts";
 import { hasher } from "./kinds.ts";
 import { contest, nodeDrafts, ownHistory, standAsWriter } from "./registry.ts";
 import { adoptionMs } from "./spores.ts";
+import { tryDecode } from "../shared/decoding.ts";
 
 const table = "spores";
 const tier = "primary";
@@ -117,7 +118,7 @@ class PrimaryMirror {
       const gone = new Set(kind === "view" ? held.keys() : entries.map((it) => it.key));
       const signed = entries.flatMap(({ key, value }) => {
         if (value === undefined) return [];
-        const spore = readSpore(decoded(value), hasher);
+        const spore = readSpore(tryDecode(value), hasher);
         if (spore?.key !== key) return [null]; // Rejected: not a spore for this key.
         const before = held.get(key)?.spore;
         // Compare the signature too. With an invalid one, the same content would be rejected by
@@ -165,13 +166,5 @@ class PrimaryMirror {
       if (held) sent += then.filter((it) => it.value !== undefined).length;
     }
     return sent;
-  }
-}
-
-function decoded(value: Uint8Array): unknown {
-  try {
-    return decode(value);
-  } catch {
-    return undefined;
   }
 }

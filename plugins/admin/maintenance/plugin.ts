@@ -12,7 +12,7 @@
  * Only full nodes may send these requests. Attempts by other nodes go to the audit log. Requests
  * bypass the messenger, which is paused on a draining node.
  */
-import { decode, defined, encode } from "@mycnet/protocols/codec";
+import { defined, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
@@ -46,6 +46,7 @@ import { handOver, leaveHandoverMs } from "../../../core/node/handover.ts";
 import { ownChannel } from "./rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
+import { decodeAs } from "../../shared/decoding.ts";
 
 /** The name of the message type. */
 const name = "node.upkeep";
@@ -341,19 +342,11 @@ function firstBlocker(blockers: Iterable<() => string | undefined>): string | un
 }
 
 function readRequest(bytes: Uint8Array): MaintenanceRequest {
-  try {
-    return requestSchema.parse(decode(bytes));
-  } catch (cause) {
-    throw new MycnetError("invalid_argument", "the maintenance request is malformed", { cause });
-  }
+  return decodeAs(requestSchema, bytes, "invalid_argument", "the maintenance request is malformed");
 }
 
 function readReport(bytes: Uint8Array): NodeReport {
-  try {
-    return reportSchema.parse(decode(bytes));
-  } catch (cause) {
-    throw new MycnetError("internal", "the node's status report is malformed", { cause });
-  }
+  return decodeAs(reportSchema, bytes, "internal", "the node's status report is malformed");
 }
 
 const node = z.string().max(100).optional();

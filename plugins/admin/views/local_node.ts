@@ -1,5 +1,4 @@
 /** The local node's digest, views and actions, for both local and remote requests. */
-import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { networkHealth, type NodeView, stats } from "../summaries.ts";
@@ -21,6 +20,7 @@ import { type OwnEvent, type Recorder, recorders } from "../../../core/node/reco
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";
 import { type Digest, latestThatFit, maxEvents, maxListed, maxTables } from "./wire.ts";
+import { tryDecodeAs } from "../../shared/decoding.ts";
 
 /** The plugin's required capabilities. */
 export const needs = {
@@ -258,13 +258,9 @@ export interface LockSummary {
 }
 
 function lockOf(entries: readonly TableEntry[]): Omit<LockSummary, "kind" | "name"> {
-  const [{ node: holder, since }, ...rest] = entries.slice(0, maxEntries).map(({ value }) => {
-    try {
-      return claim.parse(decode(value));
-    } catch {
-      return { node: "?", since: 0 }; // Any node can write there.
-    }
-  });
+  const [{ node: holder, since }, ...rest] = entries.slice(0, maxEntries).map(({ value }) =>
+    tryDecodeAs(claim, value) ?? { node: "?", since: 0 } // Any node can write there.
+  );
   return { holder, since, fence: entries[0].created, waiting: rest.map(({ node }) => node) };
 }
 

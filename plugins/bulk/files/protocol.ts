@@ -19,6 +19,7 @@ import { z } from "zod";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { isName } from "./folder.ts";
+import { decodeAs } from "../../shared/decoding.ts";
 
 /** The message name of file requests. */
 export const questionName = "custom.mycnet.files";
@@ -143,11 +144,8 @@ export type Answer<Op extends Question["op"]> = z.output<(typeof answers)[Op]>;
 
 /** Decodes a response. @throws `internal` if it is malformed. */
 export function readAnswer<Op extends Question["op"]>(op: Op, body: Uint8Array): Answer<Op> {
-  try {
-    return answers[op].parse(decode(body)) as Answer<Op>;
-  } catch (cause) {
-    throw new MycnetError("internal", "malformed response to a file request", { cause });
-  }
+  const message = "malformed response to a file request";
+  return decodeAs<unknown>(answers[op], body, "internal", message) as Answer<Op>;
 }
 
 /** Encodes a request or response. */

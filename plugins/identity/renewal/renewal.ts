@@ -49,6 +49,7 @@ import { certifySelf } from "../intermediate.ts";
 import { generatePrivateKey, publicKeyOf } from "../keys.ts";
 import type { NodeIssuer } from "./issuer.ts";
 import { haveSameCertificates } from "../../shared/certificates/pem.ts";
+import { binary, decodeAs } from "../../shared/decoding.ts";
 
 /** Domain separator in the signed request, so that the signature is valid for nothing else. */
 const purpose = "mycnet certificate 1";
@@ -62,8 +63,6 @@ const maxAsked = 5;
 const askTimeoutMs = 10_000;
 const noLonger = "the new certificate expires no later than the current one";
 
-const binary = (maxBytes: number) =>
-  z.custom<Uint8Array<ArrayBuffer>>((it) => it instanceof Uint8Array && it.length <= maxBytes);
 const requestSchema = z.tuple([binary(1024), binary(64), z.array(binary(16 * 1024)).max(8)]);
 const bodySchema = z.object({ purpose: z.literal(purpose), authority: binary(256).optional() });
 const answerSchema = z.object({ certificate: z.string().max(64 * 1024) });
@@ -428,9 +427,5 @@ export async function answerRenewal(
 }
 
 function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array): T {
-  try {
-    return schema.parse(decode(bytes));
-  } catch (cause) {
-    throw new MycnetError("invalid_argument", "malformed certificate request", { cause });
-  }
+  return decodeAs(schema, bytes, "invalid_argument", "malformed certificate request");
 }

@@ -11,7 +11,7 @@
  * gets a version above that recovery. Each write is conditional on the recovery mark, so none
  * relies on outdated state.
  */
-import { decode, defined, encode } from "@mycnet/protocols/codec";
+import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import { type MemoryRoles, pageBytes } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
@@ -26,6 +26,7 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import type { RestoreVerifier } from "./restore_verifier.ts";
+import { tryDecodeAs } from "../../shared/decoding.ts";
 
 const table = "memory";
 const retries = { initial: 50, cap: 1000, least: 0.5 };
@@ -49,11 +50,7 @@ const recordSchema = specSchema.extend({
  * Decodes a record. Other programs can write to the table, so a malformed value counts as missing.
  */
 function recordOf({ value }: { value: Uint8Array }): MemoryRecord | undefined {
-  try {
-    return recordSchema.parse(decode(value));
-  } catch {
-    return undefined;
-  }
+  return tryDecodeAs(recordSchema, value);
 }
 
 /** A memory's specification and roles, as committed to the store. */

@@ -1,5 +1,4 @@
 /** The stored form of jobs. Nodes of earlier releases read and write the same records. */
-import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import type {
   Coordination,
@@ -7,6 +6,7 @@ import type {
   TableEntry,
 } from "../../../core/contracts/coordination.ts";
 import type { CronRecord } from "../../../core/contracts/cron.ts";
+import { tryDecodeAs } from "../decoding.ts";
 
 /** The table of all jobs. */
 export const cronTable = "cron";
@@ -46,9 +46,5 @@ const recordSchema = z.object({
 
 /** Decodes a job's record. @returns undefined for other data: any node may write to the table. */
 export function readCronRecord({ value }: TableEntry): CronRecord | undefined {
-  try {
-    return recordSchema.parse(decode(value));
-  } catch {
-    return undefined;
-  }
+  return tryDecodeAs(recordSchema, value);
 }

@@ -26,6 +26,7 @@ import { backOff } from "../../../core/kit/time.ts";
 import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
 import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
+import { tryDecode } from "../decoding.ts";
 
 export interface LockSetup {
   readonly host: Host;
@@ -165,12 +166,7 @@ async function turn(
 
 /** A release and an expired lease both delete the previous holder's record, so the cause is unknown. */
 function reportTakeover(host: Host, { table, value }: TableEntry): void {
-  let holder: unknown;
-  try {
-    holder = decode(value);
-  } catch {
-    return; // Any node can write to the table.
-  }
+  const holder = tryDecode(value); // Any node can write to the table.
   if (!isRecord(holder) || typeof holder.node !== "string") return;
   host.emit(tookOver, {
     from: holder.node,
