@@ -58,6 +58,7 @@ import { SeedFallback, uplinkSource } from "./uplinks.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
 import { AddressAdvertiser } from "./address_advertiser.ts";
 import { TransportChoice } from "./transport_choice.ts";
+import { register } from "../shared/registration.ts";
 
 /**
  * The longest wait for an unknown node id to become known, whatever the caller's timeout. The id
@@ -377,12 +378,7 @@ export class NodePeers implements Peers, AsyncDisposable {
         `a handler for message type ${type} is already registered`,
       );
     }
-    this.#handlers.set(type, handler);
-    return {
-      [Symbol.dispose]: () => {
-        if (this.#handlers.get(type) === handler) this.#handlers.delete(type);
-      },
-    };
+    return register(this.#handlers, type, handler);
   }
 
   acks(handler: (link: PeerLink, payload: Uint8Array) => void): Disposable {

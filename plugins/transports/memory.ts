@@ -21,6 +21,7 @@ import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { attempt } from "../shared/dialling.ts";
 import { insecureTransports } from "../shared/insecure_transports.ts";
 import { AcceptQueue } from "../shared/listening.ts";
+import { register } from "../shared/registration.ts";
 
 const config = z.strictObject({
   address: z.string().regex(
@@ -184,12 +185,7 @@ export class MemoryNetwork {
           "id or address",
       );
     }
-    this.#listeners.set(name, listener);
-    return {
-      [Symbol.dispose]: () => {
-        if (this.#listeners.get(name) === listener) this.#listeners.delete(name);
-      },
-    };
+    return register(this.#listeners, name, listener);
   }
 
   /** Returns the listener with this name, if any. */

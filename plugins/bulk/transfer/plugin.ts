@@ -36,6 +36,7 @@ import { LinkFinder } from "../../shared/link_finder.ts";
 import { IncomingTransfer } from "./incoming_transfer.ts";
 import { OutgoingTransfer } from "./outgoing_transfer.ts";
 import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
+import { register } from "../../shared/registration.ts";
 
 const config = z.strictObject({
   idleTimeout: duration("30s", { minMs: 10, maxMs: 3_600_000 })
@@ -187,12 +188,7 @@ export class NodeBulk implements Bulk, Disposable {
         `a handler for "${name}" transfers is already registered`,
       );
     }
-    this.#handlers.set(name, handler);
-    return {
-      [Symbol.dispose]: () => {
-        if (this.#handlers.get(name) === handler) this.#handlers.delete(name);
-      },
-    };
+    return register(this.#handlers, name, handler);
   }
 
   async pause(limitMs: number = this.#config().drainTimeout): Promise<void> {

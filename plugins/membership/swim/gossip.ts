@@ -41,6 +41,7 @@ import {
 import type { GossipMemory } from "./memory.ts";
 import { Reclaimer } from "./reclaim.ts";
 import { generationOf, supersedes, type TagAnnouncement, type Tags } from "./tags.ts";
+import { register } from "../../shared/registration.ts";
 
 /** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
 const longPauseProbes = 4;
@@ -509,12 +510,7 @@ export class UserHandlers {
         `a handler for "${name}" queries is already registered`,
       );
     }
-    this.#queries.set(name, handler);
-    return {
-      [Symbol.dispose]: () => {
-        if (this.#queries.get(name) === handler) this.#queries.delete(name);
-      },
-    };
+    return register(this.#queries, name, handler);
   }
 
   /** Dispatches a user event. */
