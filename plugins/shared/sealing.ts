@@ -22,7 +22,7 @@ import type { Sealer } from "../../core/contracts/store.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "./formats.ts";
-import { readEnv, readTextSync } from "../../core/kit/text_input.ts";
+import { readEnvIfGranted, readTextSync } from "../../core/kit/text_input.ts";
 
 /** The variable that holds the key. */
 export const keyVariable = "MYCNET_STATE_KEY";
@@ -65,20 +65,11 @@ interface Source {
   readonly text: string;
 }
 
-/**
- * Reads an environment variable, without a permission prompt. Returns undefined if it is empty,
- * unset or not permitted.
- */
-function variable(name: string): string | undefined {
-  const { state } = Deno.permissions.querySync({ name: "env", variable: name });
-  return state === "granted" ? readEnv(name) : undefined;
-}
-
 /** Returns the path of the key file, if there is one. */
 export function keyFile(): string | undefined {
-  const named = variable(keyPathVariable);
+  const named = readEnvIfGranted(keyPathVariable);
   if (named !== undefined) return named;
-  const folder = variable(credentialsVariable);
+  const folder = readEnvIfGranted(credentialsVariable);
   if (folder === undefined) return undefined;
   const path = join(folder, credentialName);
   try {
@@ -91,7 +82,7 @@ export function keyFile(): string | undefined {
 }
 
 function findSource(): Source | undefined {
-  const text = variable(keyVariable);
+  const text = readEnvIfGranted(keyVariable);
   if (text !== undefined) return { place: keyVariable, text };
   const path = keyFile();
   if (path === undefined) return undefined;
@@ -165,7 +156,7 @@ export function hasStateKey(): boolean {
  * @throws `config_invalid`.
  */
 export function isSecretsOnly(): boolean {
-  const value = variable(secretsOnlyVariable)?.trim().toLowerCase() ?? "0";
+  const value = readEnvIfGranted(secretsOnlyVariable)?.trim().toLowerCase() ?? "0";
   if (value === "1" || value === "true") return true;
   if (value === "0" || value === "false") return false;
   throw new MycnetError("config_invalid", `${secretsOnlyVariable} is "${value}": set it to 1 or 0`);
@@ -208,8 +199,8 @@ export function keyPermissions(): {
   readonly read?: readonly string[];
 } {
   const names = [keyVariable, keyPathVariable, credentialsVariable, secretsOnlyVariable]
-    .filter(variable);
-  const path = variable(keyVariable) === undefined ? keyFile() : undefined;
+    .filter(readEnvIfGranted);
+  const path = readEnvIfGranted(keyVariable) === undefined ? keyFile() : undefined;
   return {
     ...(names.length === 0 ? {} : { env: names }),
     ...(path === undefined ? {} : { read: [path] }),

@@ -51,7 +51,9 @@ export async function writeNew(
 ): Promise<void> {
   using file = await Deno.open(path, { write: true, createNew: true, mode });
   try {
-    if (typeof content === "string") return await writeAll(file, new TextEncoder().encode(content));
+    if (typeof content === "string") {
+      return await writeAndSync(file, new TextEncoder().encode(content));
+    }
     await content.pipeTo(file.writable, { preventClose: true });
     await file.sync();
   } catch (error) {
@@ -70,17 +72,29 @@ export async function overwriteInPlace(path: string, text: string): Promise<bool
   try {
     using file = await Deno.open(path, { write: true });
     if ((await file.stat()).size !== bytes.length) return false;
-    await writeAll(file, bytes);
+    await writeAndSync(file, bytes);
     return true;
   } catch {
     return false;
   }
 }
 
-async function writeAll(file: Deno.FsFile, bytes: Uint8Array): Promise<void> {
+async function writeAndSync(file: Deno.FsFile, bytes: Uint8Array): Promise<void> {
+  await writeAll(file, bytes);
+  await file.sync();
+}
+
+/** Writes all bytes. A single `write` may take only some of them. */
+export async function writeAll(file: Deno.FsFile, bytes: Uint8Array): Promise<void> {
   let rest = bytes;
   while (rest.length > 0) rest = rest.subarray(await file.write(rest));
-  await file.sync();
+}
+
+/** Makes changes to a folder's entries durable. Windows does not support this. */
+export async function syncFolder(dir: string): Promise<void> {
+  if (Deno.build.os === "windows") return;
+  using folder = await Deno.open(dir);
+  await folder.sync();
 }
 
 /** The prefix of an encrypted file. */

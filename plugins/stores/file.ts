@@ -28,6 +28,7 @@ import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { SerialQueue } from "../../core/kernel/serial_queue.ts";
 import { MemoryStore } from "../shared/memory_store.ts";
 import { textOf } from "@mycnet/protocols/text";
+import { ignoreNotFound, syncFolder, writeAll } from "../shared/state_files.ts";
 
 const fileMode = 0o600;
 const folderMode = 0o700;
@@ -197,7 +198,7 @@ class FileStore implements Store, AsyncDisposable {
       try {
         return part === undefined ? await Deno.readFile(path) : await readPart(path, part);
       } catch (error) {
-        return ifMissing(error, undefined);
+        return ignoreNotFound(error);
       }
     });
   }
@@ -218,7 +219,7 @@ class FileStore implements Store, AsyncDisposable {
         await file.sync();
       }
       await Deno.rename(temporaryPath, path);
-      await this.#syncFolder();
+      await syncFolder(this.#dir);
     }, copy.length);
   }
 
@@ -237,9 +238,9 @@ class FileStore implements Store, AsyncDisposable {
         using file = await Deno.open(path, { write: true });
         await file.sync();
       } catch (error) {
-        return ifMissing(error, undefined);
+        return ignoreNotFound(error);
       }
-      await this.#syncFolder(); // The file itself may be new.
+      await syncFolder(this.#dir); // The file itself may be new.
     });
   }
 
@@ -250,7 +251,7 @@ class FileStore implements Store, AsyncDisposable {
         throw new MycnetError("already_exists", `${path} is in use by another part of this node`);
       }
       const length = await preallocate(path, size);
-      await this.#syncFolder();
+      await syncFolder(this.#dir);
       const file = new OpenFile(
         path,
         await Deno.open(path, { write: true }),
@@ -268,9 +269,9 @@ class FileStore implements Store, AsyncDisposable {
       try {
         await Deno.remove(path);
       } catch (error) {
-        return ifMissing(error, undefined);
+        return ignoreNotFound(error);
       }
-      await this.#syncFolder();
+      await syncFolder(this.#dir);
     });
   }
 
@@ -282,7 +283,7 @@ class FileStore implements Store, AsyncDisposable {
           if (isFile && storeLimits.name.test(name)) names.push(name);
         }
       } catch (error) {
-        return ifMissing(error, []);
+        return ignoreNotFound(error) ?? [];
       }
       return names.sort();
     });
@@ -338,18 +339,6 @@ class FileStore implements Store, AsyncDisposable {
     }
     return this.#turns.take(action);
   }
-
-  /** Makes the creation or removal of a file durable. Windows cannot sync a folder. */
-  async #syncFolder(): Promise<void> {
-    if (Deno.build.os === "windows") return;
-    using folder = await Deno.open(this.#dir);
-    await folder.sync();
-  }
-}
-
-async function writeAll(file: Deno.FsFile, bytes: Uint8Array): Promise<void> {
-  let rest = bytes;
-  while (rest.length > 0) rest = rest.subarray(await file.write(rest));
 }
 
 async function readPart(path: string, { offset, length }: FilePart): Promise<Uint8Array> {
@@ -393,9 +382,4 @@ function checkSize(name: string, size: number): void {
     "too_large",
     `${name} would grow to ${size} bytes; the file size limit is ${storeLimits.maxFileBytes}`,
   );
-}
-
-function ifMissing<T>(error: unknown, value: T): T {
-  if (error instanceof Deno.errors.NotFound) return value;
-  throw error;
 }

@@ -240,13 +240,6 @@ export function ignoreCode(code: string): (error: unknown) => void {
   };
 }
 
-/** Makes changes to a folder's entries durable. Windows does not support this. */
-export async function syncFolder(dir: string): Promise<void> {
-  if (Deno.build.os === "windows") return;
-  using folder = await Deno.open(dir);
-  await folder.sync();
-}
-
 /** Converts a file system error to one that may be sent to the other node. */
 export function diskError(error: unknown, path: string): unknown {
   switch (codeOf(error)) {

@@ -16,7 +16,7 @@ import { join } from "node:path";
 import type { IncomingBulk } from "../../../core/contracts/bulk.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { lstatIfExists } from "../../shared/state_files.ts";
+import { lstatIfExists, syncFolder } from "../../shared/state_files.ts";
 import {
   diskError,
   type Folder,
@@ -25,7 +25,6 @@ import {
   partSuffix,
   pieceBytes,
   same,
-  syncFolder,
 } from "./folder.ts";
 import { LruCache } from "../../shared/lru_cache.ts";
 import { type Answer, type Question, readPut } from "./protocol.ts";
