@@ -18,8 +18,9 @@ import { crc32 } from "node:zlib";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { checkFormat } from "../../shared/formats.ts";
 import { cipherOverhead, isEncrypted, type RecordCipher } from "../../shared/record_cipher.ts";
+import { frameBytes, framePart } from "./snapshot_files.ts";
+import { joinBytes } from "@mycnet/protocols/bytes";
 
-const headBytes = 8;
 /** An upper bound on the size of a valid part. */
 const maxPartBytes = 16 * 1024 * 1024;
 
@@ -39,14 +40,9 @@ export function* packParts(
   cipher?: RecordCipher,
 ): Generator<Uint8Array<ArrayBuffer>, void, undefined> {
   for (const part of cipher?.encrypts ? encrypted(parts, cipher) : parts) {
-    const bytes = new Uint8Array(headBytes + part.length);
-    const view = new DataView(bytes.buffer);
-    view.setUint32(0, part.length);
-    view.setUint32(4, crc32(part));
-    bytes.set(part, headBytes);
-    yield bytes;
+    yield framePart(part);
   }
-  yield new Uint8Array(headBytes);
+  yield new Uint8Array(frameBytes);
 }
 
 /**
@@ -65,17 +61,14 @@ export async function unpackParts(
   /** An encrypted file has started, and its empty part has not come yet. */
   let expectsMore = false;
   for await (const chunk of file) {
-    const joined = new Uint8Array(rest.length + chunk.length);
-    joined.set(rest);
-    joined.set(chunk, rest.length);
-    rest = joined;
-    while (rest.length >= headBytes && !isWhole) {
+    rest = joinBytes([rest, chunk]);
+    while (rest.length >= frameBytes && !isWhole) {
       const view = new DataView(rest.buffer, rest.byteOffset);
       const [length, sum] = [view.getUint32(0), view.getUint32(4)];
       if (length > maxPartBytes) throw damaged("a block is too long");
-      if (rest.length < headBytes + length) break;
-      const part = rest.subarray(headBytes, headBytes + length);
-      rest = rest.subarray(headBytes + length);
+      if (rest.length < frameBytes + length) break;
+      const part = rest.subarray(frameBytes, frameBytes + length);
+      rest = rest.subarray(frameBytes + length);
       isWhole = length === 0;
       if (isWhole) break;
       if (crc32(part) !== sum) throw damaged("a block has a checksum mismatch");

@@ -34,9 +34,8 @@ import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { Journal } from "../../shared/journal/journal.ts";
 import { RecordCipher } from "../../shared/record_cipher.ts";
 import { joinedMark, noQuorumRemedy as remedy } from "./repair.ts";
-import { SnapshotFiles, type SnapshotWriter } from "./snapshot_files.ts";
+import { frameBytes, framePart, SnapshotFiles, type SnapshotWriter } from "./snapshot_files.ts";
 
-const frameBytes = 8;
 const snapshotName = /^raft-(\d{8})\.snapshot$/;
 
 interface SnapshotFile {
@@ -210,11 +209,7 @@ export class RaftDisk implements AsyncDisposable {
     let bytes = 0;
     try {
       for (const part of parts) {
-        const framed = new Uint8Array(frameBytes + part.length);
-        const view = new DataView(framed.buffer);
-        view.setUint32(0, part.length);
-        view.setUint32(4, crc32(part));
-        framed.set(part, frameBytes);
+        const framed = framePart(part);
         await writer.append(framed);
         bytes += framed.length;
       }

@@ -7,10 +7,8 @@ import { checkFormat, isFormatTooNew } from "../../shared/formats.ts";
 import { checkGroupFormat, decodeGroup } from "../../shared/journal/group.ts";
 import { recordLabel } from "../../shared/journal/reencode.ts";
 import { isEncrypted, isKeyMissing, type RecordCipher } from "../../shared/record_cipher.ts";
-import { SnapshotFiles } from "./snapshot_files.ts";
+import { frameBytes, SnapshotFiles } from "./snapshot_files.ts";
 
-/** The length and the checksum in front of each part of a snapshot. */
-const frameBytes = 8;
 /** Where the first record of a journal segment starts. */
 const firstRecordAt = 36;
 /** Enough for the start of that record. */

@@ -12,20 +12,25 @@ import {
   markBytes,
   type RecordCipher,
 } from "../../shared/record_cipher.ts";
+import { joinBytes } from "@mycnet/protocols/bytes";
+import { crc32 } from "node:zlib";
 
 const blockBytes = 64 * 1024;
 const storedBlockBytes = blockBytes + cipherOverhead;
 
 const labelOf = (name: string, block: number): string => `${name} block ${block}`;
 
-function concat(parts: readonly Uint8Array[]): Uint8Array {
-  const bytes = new Uint8Array(parts.reduce((sum, it) => sum + it.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    bytes.set(part, at);
-    at += part.length;
-  }
-  return bytes;
+/** The size of the header before each part of a snapshot or backup: its length and its CRC-32. */
+export const frameBytes = 8;
+
+/** Returns a part with its header. */
+export function framePart(part: Uint8Array): Uint8Array<ArrayBuffer> {
+  const framed = new Uint8Array(frameBytes + part.length);
+  const view = new DataView(framed.buffer);
+  view.setUint32(0, part.length);
+  view.setUint32(4, crc32(part));
+  framed.set(part, frameBytes);
+  return framed;
 }
 
 /** Writes a new snapshot file. Calls must not overlap. */
@@ -64,7 +69,7 @@ export class SnapshotFiles {
     };
     return {
       append(bytes) {
-        pending = concat([pending, bytes]);
+        pending = joinBytes([pending, bytes]);
         return flush(pending.length - pending.length % blockBytes);
       },
       async finish() {
@@ -110,7 +115,7 @@ export class SnapshotFiles {
     for (let at = 0; at < plain.length; at += blockBytes) {
       blocks.push(this.#cipher.encode(labelOf(name, block++), plain.subarray(at, at + blockBytes)));
     }
-    return concat(blocks);
+    return joinBytes(blocks);
   }
 
   /** Stops at a block without the mark, which the caller sees as a truncated file. */
@@ -121,6 +126,6 @@ export class SnapshotFiles {
       const record = stored.subarray(at, at + storedBlockBytes);
       blocks.push(this.#cipher.decode(labelOf(name, block++), record, place));
     }
-    return concat(blocks);
+    return joinBytes(blocks);
   }
 }
