@@ -2,7 +2,13 @@
  * Building blocks for the plugins in `plugins/balancers/`, which differ only in a few exponents or
  * in their per-service state.
  */
-import { cheaperOfTwo, costOf, type Exponents, RateLimiter } from "@mycnet/protocols/balancing";
+import {
+  cheaperOfTwo,
+  costOf,
+  type Exponents,
+  RateLimiter,
+  RoundRobin,
+} from "@mycnet/protocols/balancing";
 import { z } from "zod";
 import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
 import type { MetricsSource } from "../../core/contracts/telemetry.ts";
@@ -87,6 +93,28 @@ export function costPlugin(
         return true;
       });
       return byCost(id, () => current, () => host.random());
+    },
+  });
+}
+
+/** Defines a round-robin balancer plugin without options, which gives turns by `weightOf`. */
+export function roundRobinPlugin(
+  name: string,
+  summary: string,
+  weightOf: (candidate: Candidate) => number,
+): Plugin<Balancer> {
+  return definePlugin({
+    name,
+    summary,
+    provides: balancer,
+    needs: {},
+    config: z.strictObject({}).meta({ "x-remote": [] }),
+    setup({ id }): Balancer {
+      const turns = perSubjectState(1024, () => new RoundRobin<Candidate>(weightOf));
+      return {
+        id,
+        select: (candidates, { subject, group }) => turns(group ?? subject).next(candidates),
+      };
     },
   });
 }
