@@ -44,7 +44,11 @@ import {
   secretPaths,
 } from "../shared/state_files.ts";
 import { cachingChainCheck, dateProblem } from "../shared/certificates/chain.ts";
-import { type LoadedCredentials, parsePem } from "../shared/certificates/credentials.ts";
+import {
+  credentialPaths,
+  type LoadedCredentials,
+  parsePem,
+} from "../shared/certificates/credentials.ts";
 import { checkFolderFormats } from "./folder_formats.ts";
 import { type Generation, nextGeneration } from "./generation.ts";
 import { certifySelf } from "./intermediate.ts";
@@ -127,17 +131,11 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
     }
     await checkFolderFormats(settings.stateDir, [settings.id]);
     removals.add((await readRemoved(files.removed, host)).removed, () => true);
-    const at = (path: string | undefined, otherwise: string) =>
-      path === undefined ? otherwise : resolve(settings.baseDir, path);
     for (const path of [config.certPath, config.keyPath, config.caCertPath]) {
       if (path !== undefined) contribute(privatePaths, resolve(settings.baseDir, path));
     }
     const refuse = (loaded: LoadedCredentials) => nameProblem(settings, loaded);
-    const paths = {
-      certPath: at(config.certPath, files.certificate),
-      keyPath: at(config.keyPath, files.privateKey),
-      caCertPath: at(config.caCertPath, clusterPaths(settings.stateDir).authority),
-    };
+    const paths = credentialPaths(config, settings);
     const watch = () => watchCredentials({ paths, host, refuse });
     const watcher = own(
       await watch().catch(async (error) => {

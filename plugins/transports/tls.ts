@@ -45,13 +45,13 @@ import {
 } from "../../core/kit/address.ts";
 import { resolveHostPort } from "../shared/dialling.ts";
 import { AcceptBackoff, AcceptQueue, asListenError } from "../shared/listening.ts";
-import { clusterPaths, nodePaths } from "../shared/state_files.ts";
 import { watchCredentials } from "../shared/certificates/watcher.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
 import { overTcp, TlsConnection, type Underlay } from "./tls/connection.ts";
 import { makeContext, protocolName, type TlsContext, type TlsPolicy } from "./tls/context.ts";
 import { dialTls } from "./tls/dial.ts";
 import { TlsListener } from "./tls/listener.ts";
+import { credentialPaths } from "../shared/certificates/credentials.ts";
 
 const file = (what: string) =>
   z.string().min(1).optional().describe(`${what} Default: the identity plugin's file.`);
@@ -152,17 +152,7 @@ async function credentialsOf(
     }
     return { credentials, onChange: (changed) => identity.onCredentials(changed) };
   }
-  const files = nodePaths(settings.stateDir, settings.id);
-  const at = (path: string | undefined, otherwise: string) =>
-    path === undefined ? otherwise : resolve(settings.baseDir, path);
-  const watcher = await watchCredentials({
-    paths: {
-      certPath: at(certPath, files.certificate),
-      keyPath: at(keyPath, files.privateKey),
-      caCertPath: at(caCertPath, clusterPaths(settings.stateDir).authority),
-    },
-    host,
-  });
+  const watcher = await watchCredentials({ paths: credentialPaths(config, settings), host });
   return {
     credentials: watcher.current.credentials,
     onChange: (changed) => watcher.onChange(({ credentials }) => changed(credentials)),

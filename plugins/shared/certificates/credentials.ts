@@ -6,17 +6,34 @@ import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "n
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { opened } from "../state_files.ts";
+import { clusterPaths, nodePaths, opened } from "../state_files.ts";
 import type { Principal } from "@mycnet/protocols/identity";
 import { checkChain, validFrom } from "./chain.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 import { certificatesIn, keyPairIn } from "./pem.ts";
+import { resolve } from "node:path";
+import type { Settings } from "../../../core/contracts/node.ts";
 
 /** The absolute paths of the three credential files. */
 export interface CredentialPaths {
   readonly certPath: string;
   readonly keyPath: string;
   readonly caCertPath: string;
+}
+
+/** Resolves the configured paths. The others default to the node's files in the state folder. */
+export function credentialPaths(
+  config: Partial<CredentialPaths>,
+  { baseDir, stateDir, id }: Pick<Settings, "baseDir" | "stateDir" | "id">,
+): CredentialPaths {
+  const files = nodePaths(stateDir, id);
+  const at = (path: string | undefined, otherwise: string) =>
+    path === undefined ? otherwise : resolve(baseDir, path);
+  return {
+    certPath: at(config.certPath, files.certificate),
+    keyPath: at(config.keyPath, files.privateKey),
+    caCertPath: at(config.caCertPath, clusterPaths(stateDir).authority),
+  };
 }
 
 /** Credentials, read and checked. */
