@@ -43,29 +43,17 @@ const dropBody: z.ZodType<{ readonly node: string }> = z.strictObject({
   node: z.string().min(1).max(63),
 });
 
-function requirePeers(view: EndpointView): Peers {
-  const peers = view.peers();
-  if (peers === undefined) {
-    throw new MycnetError("unavailable", "this node's network layer is not running");
-  }
-  return peers;
+/** @throws `unavailable` if the component is not running. */
+function running<T>(component: T | undefined, name: string): T {
+  if (component !== undefined) return component;
+  throw new MycnetError("unavailable", `this node's ${name} is not running`);
 }
 
-function requireServices(view: EndpointView): Services {
-  const services = view.services();
-  if (services === undefined) {
-    throw new MycnetError("unavailable", "this node's service directory is not running");
-  }
-  return services;
-}
-
-function requireDelivery(view: EndpointView): Delivery {
-  const delivery = view.delivery();
-  if (delivery === undefined) {
-    throw new MycnetError("unavailable", "this node's message delivery is not running");
-  }
-  return delivery;
-}
+const requirePeers = (view: EndpointView): Peers => running(view.peers(), "network layer");
+const requireServices = (view: EndpointView): Services =>
+  running(view.services(), "service directory");
+const requireDelivery = (view: EndpointView): Delivery =>
+  running(view.delivery(), "message delivery");
 
 /** The routes for pending guaranteed messages and dead letters. */
 function outboxRoutes(view: EndpointView): readonly AdminRoute[] {

@@ -19,6 +19,7 @@ import { checkChain } from "../shared/certificates/chain.ts";
 import { parsePem } from "../shared/certificates/credentials.ts";
 import { Conversation } from "../shared/conversation.ts";
 import { publicKeyOf } from "./keys.ts";
+import { onAbort } from "../../core/kit/timeout.ts";
 
 /** The server to join through, and the limits of the attempt. */
 export interface JoinTarget {
@@ -56,9 +57,7 @@ export class JoinConversation extends Conversation {
     this.#connection = connection;
     const { host, address, signal, timeoutMs } = this.#target = target;
     const late = new MycnetError("timeout", `${address} did not answer within ${timeoutMs} ms`);
-    const abort = () => this.end(signal.reason);
-    signal.addEventListener("abort", abort, { once: true });
-    this.#undo.defer(() => signal.removeEventListener("abort", abort));
+    this.#undo.use(onAbort(signal, () => this.end(signal.reason)));
     this.#undo.use(host.after(timeoutMs, () => this.end(late)));
   }
 

@@ -1,9 +1,9 @@
 /** Validates and normalizes the options of a call. */
 import type { CallOptions } from "../../core/contracts/services.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
-import { CallError } from "../../core/kit/failure.ts";
 import { checkIdempotencyKey } from "../shared/keyed.ts";
 import type { CallPlan, MethodTarget } from "./attempts.ts";
+import { invalid } from "./wire.ts";
 
 type Metadata = Readonly<Record<string, string>> | undefined;
 
@@ -52,8 +52,4 @@ export function hedgeOf(
     );
   }
   return hedge === true ? "usual" : parseDuration(hedge, "hedge");
-}
-
-export function invalid(message: string): CallError {
-  return new CallError("invalid_argument", message);
 }

@@ -50,16 +50,9 @@ import type { SessionAddress } from "../../core/kit/session_call.ts";
 import type { SessionCallDependencies } from "./outgoing_session_call.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "./session_calls.ts";
 import { sessionTarget } from "./session_target.ts";
-import { encodeInput, encodeMetadata } from "./wire.ts";
+import { encodeInput, encodeMetadata, invalid } from "./wire.ts";
 import { isRuntimeService } from "./runtime_services.ts";
-import {
-  attemptsOf,
-  checkSessionOptions,
-  hedgeOf,
-  invalid,
-  keyOf,
-  merged,
-} from "./call_options.ts";
+import { attemptsOf, checkSessionOptions, hedgeOf, keyOf, merged } from "./call_options.ts";
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 

@@ -135,7 +135,8 @@ export function decodeMetadata(
   }
 }
 
-function invalid(message: string): CallError {
+/** Creates the error for an invalid argument of a call. */
+export function invalid(message: string): CallError {
   return new CallError("invalid_argument", message);
 }
 

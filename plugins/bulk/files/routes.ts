@@ -35,6 +35,7 @@ import {
 } from "./protocol.ts";
 import { linkDown } from "../../../core/contracts/peers.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
+import { onAbort } from "../../../core/kit/timeout.ts";
 
 const root = "/api/v1/files";
 
@@ -281,8 +282,7 @@ export class Client {
       if (link.peer.id !== node) return;
       begun.reject(new MycnetError("link_lost", `the link to "${node}" was lost: ${reason}`));
     });
-    const aborted = () => begun.reject(signal.reason);
-    signal.addEventListener("abort", aborted);
+    using _aborted = onAbort(signal, () => begun.reject(signal.reason));
     try {
       const { bytes } = await this.ask(node, { op: "fetch", ...file, offset, reply }, signal);
       return { body: await begun.promise, bytes };
@@ -290,8 +290,6 @@ export class Client {
       // The transfer may have started although the response was lost.
       begun.promise.then((body) => body.cancel(), () => {});
       throw error;
-    } finally {
-      signal.removeEventListener("abort", aborted);
     }
   }
 }

@@ -16,7 +16,7 @@ import {
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort } from "../../../core/kit/address.ts";
-import { withTimeout } from "../../../core/kit/timeout.ts";
+import { onAbort, withTimeout } from "../../../core/kit/timeout.ts";
 
 /** The timeout of one query, and the attempts per server, since packets get lost. */
 const queryTimeoutMs = 2000;
@@ -159,21 +159,16 @@ async function overTcp(
   signal: AbortSignal,
 ): Promise<DnsAnswer> {
   using connection = await Deno.connect({ hostname: host, port, signal });
-  const close = () => connection.close();
-  signal.addEventListener("abort", close, { once: true });
-  try {
-    const message = encodeDnsQuestion(question);
-    const framed = new Uint8Array([message.length >> 8, message.length & 255, ...message]);
-    for (let sent = 0; sent < framed.length;) sent += await connection.write(framed.subarray(sent));
-    const [high, low] = await read(connection, 2);
-    const answer = decodeDnsAnswer(await read(connection, high! << 8 | low!), question);
-    if (answer === undefined || answer.truncated) {
-      throw new TypeError("invalid or truncated DNS response");
-    }
-    return answer;
-  } finally {
-    signal.removeEventListener("abort", close);
+  using _closing = onAbort(signal, () => connection.close());
+  const message = encodeDnsQuestion(question);
+  const framed = new Uint8Array([message.length >> 8, message.length & 255, ...message]);
+  for (let sent = 0; sent < framed.length;) sent += await connection.write(framed.subarray(sent));
+  const [high, low] = await read(connection, 2);
+  const answer = decodeDnsAnswer(await read(connection, high! << 8 | low!), question);
+  if (answer === undefined || answer.truncated) {
+    throw new TypeError("invalid or truncated DNS response");
   }
+  return answer;
 }
 
 /** Reads exactly `length` bytes. */
