@@ -14,11 +14,11 @@
  * endpoint as its `Origin`.
  */
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
-import { createHmac, hash, timingSafeEqual } from "node:crypto";
+import { createHmac, timingSafeEqual } from "node:crypto";
 import type { AdminScope } from "../../core/contracts/admin.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { makeToken } from "../shared/http/token_files.ts";
+import { bearerToken, makeToken, tokenDigest } from "../shared/http/token_files.ts";
 
 /** The name of the node's own token, which has the scope `operate` and no rate limit. */
 export const ownToken = "admin";
@@ -44,8 +44,6 @@ interface Key extends Grant {
   readonly digest: Uint8Array;
 }
 
-const digestOf = (text: string): Uint8Array => hash("sha256", text, "buffer");
-
 /** Authenticates requests by bearer token or session cookie, and rate-limits them. */
 export class Access {
   readonly #host: Host;
@@ -64,14 +62,17 @@ export class Access {
 
   /** Replaces the set of valid tokens. */
   setTokens(tokens: readonly (Grant & { readonly token: string })[]): void {
-    this.#keys = tokens.map(({ name, scope, token }) => ({ name, scope, digest: digestOf(token) }));
+    this.#keys = tokens.map(({ name, scope, token }) => ({
+      name,
+      scope,
+      digest: tokenDigest(token),
+    }));
   }
 
   /** @throws `unauthenticated`, or `permission_denied` for a cookie in a cross-origin request. */
   check({ headers, method }: Pick<Request, "headers" | "method">): Grant {
-    const header = headers.get("authorization");
-    if (header !== null) {
-      const shown = digestOf(/^bearer +(\S+) *$/i.exec(header)?.[1] ?? "");
+    if (headers.has("authorization")) {
+      const shown = tokenDigest(bearerToken(headers) ?? "");
       const key = this.#keys.find(({ digest }) => timingSafeEqual(digest, shown));
       if (key !== undefined) return key;
       throw new MycnetError("unauthenticated", "the token is not valid for this node");
@@ -82,7 +83,7 @@ export class Access {
     const [name, scope, until] = cookie.slice(this.#cookie.length).split(".");
     const key = this.#keys.find((it) => it.name === name);
     const isOurs = key !== undefined &&
-      timingSafeEqual(digestOf(cookie), digestOf(this.#signed(key, scope, Number(until))));
+      timingSafeEqual(tokenDigest(cookie), tokenDigest(this.#signed(key, scope, Number(until))));
     if (!isOurs || Number(until) <= this.#host.wallTime()) {
       throw signedOut("the session cookie has expired or is invalid");
     }

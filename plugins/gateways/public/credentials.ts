@@ -2,7 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { JWTPayload, JWTVerifyGetKey, JWTVerifyOptions } from "jose";
 import { resolve } from "node:path";
-import { loadToken, tokenHashOf } from "../../shared/http/token_files.ts";
+import { bearerToken, loadToken, tokenHashOf } from "../../shared/http/token_files.ts";
 import type { Authenticate, GatewayClient } from "../../../core/contracts/gateway.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
@@ -22,10 +22,6 @@ export function unauthenticated(message: string): MycnetError {
   const remedy = "Send a valid gateway token as `Authorization: Bearer <token>`, or the " +
     "credentials that the gateway's own authenticator expects.";
   return new MycnetError("unauthenticated", message, { remedy });
-}
-
-function bearerOf({ headers }: Request): string | undefined {
-  return /^bearer +(\S+) *$/i.exec(headers.get("authorization") ?? "")?.[1];
 }
 
 /** Compares in a time that depends only on the length of `given`. */
@@ -73,7 +69,7 @@ export class Tokens {
 
   /** Returns the client whose token the request carries, if any. */
   async clientOf(request: Request, nowMs: number): Promise<GatewayClient | undefined> {
-    const token = bearerOf(request);
+    const token = bearerToken(request.headers);
     if (token === undefined) return undefined;
     if (nowMs - this.#readAtMs >= rereadMs) {
       this.#readAtMs = nowMs;
@@ -151,7 +147,7 @@ export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Auth
   let local: JWTVerifyGetKey | undefined;
   let remote: IssuerKeys | undefined;
   return async (request) => {
-    const token = bearerOf(request);
+    const token = bearerToken(request.headers);
     if (token?.split(".").length !== 3) return undefined;
     const jose = await (library ??= import("jose"));
     if (jwksUrl === undefined) local ??= jose.createLocalJWKSet({ keys: config.keys! });

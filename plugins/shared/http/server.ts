@@ -17,7 +17,7 @@
  * the port before the responses finish, so `close` uses it, for callers that end their own streams.
  */
 import { textOf } from "@mycnet/protocols/text";
-import { createHash, timingSafeEqual } from "node:crypto";
+import { timingSafeEqual } from "node:crypto";
 import { isIP } from "node:net";
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -25,6 +25,7 @@ import { type Host, raceTimeout, topic } from "../../../core/kernel/host.ts";
 import { formatHostPort, type HostPort, isLoopback } from "../../../core/kit/address.ts";
 import { AcceptBackoff, resourcesExhausted } from "../listening.ts";
 import { problem, problemResponse } from "./problem.ts";
+import { bearerToken, tokenDigest } from "./token_files.ts";
 
 /** The interval between attempts to listen while the old server releases the port, in ms. */
 const retryMs = 5;
@@ -326,18 +327,15 @@ export function hostCheck(
   };
 }
 
-function digest(text: string): Uint8Array {
-  return createHash("sha256").update(text).digest();
-}
-
 /** Makes the check of `Authorization: Bearer <token>`. */
 export function tokenCheck(token: string): (request: Request) => void {
-  const expected = digest(token);
-  return (request) => {
-    const header = request.headers.get("authorization");
-    if (header === null) throw new MycnetError("unauthenticated", "no token was presented");
-    const match = /^bearer +(\S+) *$/i.exec(header);
-    if (match === null || !timingSafeEqual(digest(match[1]), expected)) {
+  const expected = tokenDigest(token);
+  return ({ headers }) => {
+    if (!headers.has("authorization")) {
+      throw new MycnetError("unauthenticated", "no token was presented");
+    }
+    const shown = bearerToken(headers);
+    if (shown === undefined || !timingSafeEqual(tokenDigest(shown), expected)) {
       throw new MycnetError("unauthenticated", "the token is not valid for this node");
     }
   };

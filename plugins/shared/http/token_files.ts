@@ -179,3 +179,13 @@ export async function readNote(path: string): Promise<AdminNote | undefined> {
     return undefined;
   }
 }
+
+/** Returns the token of an `Authorization: Bearer <token>` header, if there is one. */
+export function bearerToken(headers: Headers): string | undefined {
+  return /^bearer +(\S+) *$/i.exec(headers.get("authorization") ?? "")?.[1];
+}
+
+/** Hashes a token to a fixed length, for a comparison in constant time. */
+export function tokenDigest(token: string): Uint8Array {
+  return hash("sha256", token, "buffer");
+}
