@@ -19,7 +19,7 @@ export interface AdminOperation {
   readonly body?: Schema<unknown, unknown>;
   /** The schema of the query parameters, as an object. */
   readonly query?: Schema<unknown, unknown>;
-  /** For a parameterless JSON GET: the view name under which other nodes can read it. */
+  /** For a parameterless JSON GET: the view name under which any token reads it on any node. */
   readonly view?: string;
 }
 

@@ -12,6 +12,7 @@ import type {
   AdminScope,
   AdminVisitor,
 } from "../../../core/contracts/admin.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
 import { problemsOf } from "../../../core/kit/parsing.ts";
 import { decodePath, invalidFields, limitBody, readJson } from "./body.ts";
@@ -50,13 +51,31 @@ export interface AdminRoute extends AdminRouteOptions, Pick<AdminOperation, "met
 /**
  * Declares an admin route.
  * @param path The full path. `:id` matches one segment, and `:id{.+}` the rest of the path.
+ * @throws `invalid_argument` for an unknown method, or a `view` on anything but a GET without
+ * parameters that the scope `read` may use.
  */
 export function route<Body = undefined, Query = Readonly<Record<string, string | undefined>>>(
   method: AdminOperation["method"],
   path: string,
   options: AdminRouteOptions<Body, Query>,
 ): AdminRoute {
-  return { method, path, ...options };
+  const declared = { method, path, ...options };
+  const fault = faultOf(declared);
+  if (fault === undefined) return declared;
+  throw new MycnetError("invalid_argument", `route ${method} ${path}: ${fault}`);
+}
+
+const methods: readonly AdminOperation["method"][] = ["GET", "POST", "PUT", "DELETE"];
+
+/** Returns why a route is invalid, or undefined if it is valid. */
+function faultOf({ method, path, scope = "read", view, query }: AdminRoute): string | undefined {
+  if (!methods.includes(method)) return `the method must be one of ${methods.join(", ")}`;
+  if (view === undefined) return undefined;
+  if (method !== "GET" || /\/[:*]/.test(path) || query !== undefined) {
+    return `the view "${view}" needs a GET without path or query parameters`;
+  }
+  if (scope === "read" || scope === "open") return undefined;
+  return `the view "${view}" could be read with any token, so it cannot have the scope "${scope}"`;
 }
 
 /** Returns the scope that a route requires. */

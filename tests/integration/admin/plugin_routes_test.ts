@@ -21,6 +21,25 @@ function start(...groups: AdminRoutes[]): ReturnType<typeof lab> {
   return lab(1, {}, { plugins: Object.fromEntries(entries) });
 }
 
+Deno.test("only a GET without parameters that readers may use can be a view", () => {
+  const options = { summary, view: "v", handler() {} };
+  const refusal = { code: "invalid_argument", message: /^route \w+ \/x\S*: the view "v" / };
+  assert.throws(() => route("GET", "/x", { ...options, scope: "operate" }), refusal);
+  assert.throws(() => route("POST", "/x", { ...options, scope: "read" }), refusal);
+  assert.throws(() => route("GET", "/x/:id", options), refusal);
+  assert.throws(() => route("GET", "/x", { ...options, query: z.object({}) }), refusal);
+  for (const scope of [undefined, "read", "open"] as const) {
+    route("GET", "/x", { ...options, scope });
+  }
+});
+
+Deno.test("a route with an invalid method is refused", () => {
+  assert.throws(() => route("get" as "GET", "/x", { summary, handler() {} }), {
+    code: "invalid_argument",
+    message: /^route get \/x: the method must be one of GET, /,
+  });
+});
+
 clusterTest("a read token reaches a route behind other groups at the same path", async () => {
   let calls = 0;
   const fetch = () => (calls++, new Response(null, { status: 404 }));
