@@ -143,7 +143,10 @@ async function byName(
 ): Promise<Plugin<unknown>> {
   if (Object.hasOwn(values, name)) return values[name]!;
   if (Object.hasOwn(builtIns, name)) return (await builtIns[name]!()).default;
-  const hint = didYouMean(name, [...Object.keys(values), ...Object.keys(builtIns)]);
+  // `mycnet config set plugins.mycnet.locks` arrives as "mycnet": its keys cannot name such plugins.
+  const known = [...Object.keys(values), ...Object.keys(builtIns)]
+    .filter((it) => name.startsWith("mycnet.") || !it.startsWith("mycnet."));
+  const hint = didYouMean(name, known);
   throw new MycnetError("plugin_unknown", `${at}: unknown plugin "${name}"${hint}`);
 }
 

@@ -45,13 +45,16 @@ export async function resolveEntries(
 ): Promise<Entry[]> {
   const fixed: PluginsConfig = Object.fromEntries(catalog.required.map((id) => [id, {}]));
   for (const id of catalog.required) {
-    if (config.plugins?.[id] === false) {
-      throw new MycnetError("config_invalid", `mycnet.plugins.${id}: cannot be disabled`);
-    }
+    if (config.plugins?.[id] === false) throw requiredPluginError(id, "disabled");
   }
   const declaration = mergeDeclarations(fixed, catalog.defaults(config), config.plugins);
   const { builtIns } = catalog;
   const declared = await resolveDeclaration(declaration, { builtIns, base: baseDir, load });
+  for (const { id, plugin } of declared) {
+    // Required plugins without the prefix stay replaceable, as in earlier releases.
+    if (!id.startsWith("mycnet.") || !catalog.required.includes(id)) continue;
+    if (plugin !== (await builtIns[id]!()).default) throw requiredPluginError(id, "replaced");
+  }
   const { node = {}, profiles = {} } = config;
   return [
     {
@@ -62,6 +65,12 @@ export async function resolveEntries(
     },
     ...withRenamedKeys(declared),
   ];
+}
+
+function requiredPluginError(id: string, change: "disabled" | "replaced"): MycnetError {
+  const message = `mycnet.plugins.${id}: cannot be ${change}, because the node depends on it`;
+  const remedy = "Remove this entry. Give a plugin of your own another id.";
+  return new MycnetError("config_invalid", message, { remedy });
 }
 
 /** The timeout for loading a user's plugin, in ms. */

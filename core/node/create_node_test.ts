@@ -6,7 +6,7 @@ import type { Host } from "../kernel/host.ts";
 import type { BootReport } from "../kernel/kernel.ts";
 import { createHost } from "../kernel/real_host.ts";
 import type { NodeOptions } from "./config/options.ts";
-import { createNodeWith } from "./create_node.ts";
+import { createNodeWith, resolveEntries } from "./create_node.ts";
 import { initCluster } from "../../plugins/identity/authority.ts";
 import { TestNodes } from "./node_fakes.ts";
 
@@ -58,9 +58,28 @@ clusterTest("what a node cannot do without cannot be switched off", async () => 
   for (const id of ["identity", "peers", "messenger", "services"]) {
     await assert.rejects(nodes.start("a", { plugins: { [id]: false } }), {
       code: "config_invalid",
-      message: `mycnet.plugins.${id}: cannot be disabled`,
+      message: `mycnet.plugins.${id}: cannot be disabled, because the node depends on it`,
     });
   }
+});
+
+clusterTest("a required mycnet.* plugin cannot be replaced", async () => {
+  const resolve = (id: string, use: string) =>
+    resolveEntries(catalog, { plugins: { [id]: { use } } }, "/");
+  for (const id of ["mycnet.locks", "mycnet.cron", "mycnet.stores"]) {
+    await assert.rejects(resolve(id, "static"), {
+      code: "config_invalid",
+      message: `mycnet.plugins.${id}: cannot be replaced, because the node depends on it`,
+    });
+    await resolve(id, id);
+  }
+  await resolve("policy", "static"); // Earlier releases accept this.
+});
+
+clusterTest("a mycnet.* plugin is suggested only for a name with that prefix", async () => {
+  const resolve = (id: string) => resolveEntries(catalog, { plugins: { [id]: {} } }, "/");
+  await assert.rejects(resolve("mycnet"), { message: /unknown plugin "mycnet"$/ });
+  await assert.rejects(resolve("mycnet.upgrad"), { message: /did you mean "mycnet.upgrade"/ });
 });
 
 clusterTest(
