@@ -58,7 +58,7 @@ export const errorCodes = {
   rate_limited: "Retry after details.retryAfterMs, or raise the service's rate limit.",
   undelivered:
     "The node may be down or overloaded. Retry later, or send with guaranteed reliability.",
-  not_found: "Check the name. `mycnet services` lists the available services.",
+  not_found: "Check the name, and that what it names still exists.",
   unhandled: "The other node has no handler for this; check its version.",
   invalid_argument: "Correct the named field of the input.",
   answer_gone:

@@ -13,6 +13,10 @@ import { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "../ker
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import { statedReason } from "./error_reason.ts";
 
+/** The remedy for a call to an unknown service or method. */
+export const unknownServiceRemedy =
+  "Check the name. `mycnet services` lists the available services.";
+
 /** The optional details of a {@linkcode CallError}. */
 export interface CallFailure extends ErrorOptions {
   /** Whether a handler may have run. Default false. */
@@ -61,7 +65,8 @@ export class CallError extends MycnetError {
 
   /** Creates a call error. */
   constructor(code: ErrorCode, message: string, failure: CallFailure = {}) {
-    const { remedy } = failure;
+    const isUnknownService = code === "not_found" && failure.method !== undefined;
+    const remedy = failure.remedy ?? (isUnknownService ? unknownServiceRemedy : undefined);
     super(code, message, "cause" in failure ? { cause: failure.cause, remedy } : { remedy });
     this.name = "CallError";
     this.mayHaveRun = failure.mayHaveRun ?? false;

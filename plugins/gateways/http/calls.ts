@@ -48,7 +48,7 @@ import { duration } from "../../../core/kernel/config.ts";
 import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { CallError } from "../../../core/kit/failure.ts";
+import { CallError, unknownServiceRemedy } from "../../../core/kit/failure.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { carryTrace, parseTraceparent } from "../../shared/tracing.ts";
 import {
@@ -257,11 +257,13 @@ export class HttpCalls implements AsyncDisposable {
     const methods = all.find((it) => it.name === service)?.methods;
     const named = (name: string, among: readonly { readonly name: string }[]) =>
       JSON.stringify(name) + didYouMean(name, among.map((it) => it.name));
+    const remedy = unknownServiceRemedy;
     if (methods === undefined) {
-      return new MycnetError("not_found", `unknown service ${named(service, all)}`);
+      return new MycnetError("not_found", `unknown service ${named(service, all)}`, { remedy });
     }
     return new MycnetError("not_found", `${service} has no method ${named(method, methods)}`, {
       details: { reason: "unknown_method" },
+      remedy,
     });
   }
 

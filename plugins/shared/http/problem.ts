@@ -201,6 +201,7 @@ export function noRoute(path: string): Response {
   return problemResponse({
     ...problem("not_found", `nothing is served at ${path}`),
     reason: "no_route",
+    remedy: "Check the path. /openapi.json lists the routes that this node serves.",
   });
 }
 

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
+import { defineService } from "../../../mod.ts";
 import { route, routeGroup } from "../../../plugin.ts";
 import { routesPlugin } from "../../../plugins/admin/fakes.ts";
 import type { AdminRoute } from "../../../plugins/shared/http/router.ts";
@@ -38,6 +39,27 @@ Deno.test("a route with an invalid method is refused", () => {
     code: "invalid_argument",
     message: /^route get \/x: the method must be one of GET, /,
   });
+});
+
+clusterTest("the remedy of a 404 fits what was not found", async () => {
+  const handler = () => {
+    throw new MycnetError("not_found", "no such note");
+  };
+  await using it = await start(routeGroup("/n", [route("GET", "/n/:id", { summary, handler })]));
+  const [node] = it.cluster.nodes;
+  await using _ = serveOrders(node);
+  const remedyOf = async (what: string, body?: object) =>
+    (await it.ask(what, undefined, body)).body.remedy;
+  for (const path of ["/nowhere", "/n/1/2"]) assert.match(await remedyOf(path), /openapi\.json/);
+  assert.doesNotMatch(await remedyOf("/n/1"), /services|openapi/);
+  for (const path of ["/services/orders/cancel", "/services/refunds/cancel"]) {
+    assert.match(await remedyOf(`POST ${path}`, {}), /`mycnet services`/);
+  }
+  const newer = defineService("orders", {
+    version: 1,
+    methods: { cancel: { input: z.void(), output: z.void() } },
+  });
+  await assert.rejects(node.client(newer).cancel(), { remedy: /`mycnet services`/ });
 });
 
 clusterTest("a read token reaches a route behind other groups at the same path", async () => {
