@@ -28,10 +28,13 @@ type Cluster = Awaited<ReturnType<typeof startOurs>>;
 const comparisons = [
   ["durable updates/s, to Restate", "durable", "restate", "10"],
   ["durable updates/s, to writes of the coordination store", "durable", "store", "1"],
-  ["durable updates/s, to Redis with a replica", "durable", "redis", ""],
-  ["memory-only updates/s, to plain typed calls", "memory", "call", "0.3"],
+  ["durable updates/s, to Redis with a replica", "durable", "redis", "1.6"],
+  ["memory-only updates/s, to plain typed calls", "memory", "call", "0.25"],
   ["transfers/s, to durable updates", "transfer", "durable", "0.1"],
-  ["durable updates/s of one hot key, to random keys", "hot", "durable", ""],
+  ["durable updates/s of one hot key, to random keys", "hot", "durable", "1"],
+  ["the same with an async handler", "hotAsync", "durable", ""],
+  ["the same if one call in ten changes nothing", "hotMixed", "durable", ""],
+  ["read-only calls/s, to plain typed calls", "read", "call", "0.4"],
 ] as const;
 
 /** Measures sessions. */

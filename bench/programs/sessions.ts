@@ -11,7 +11,15 @@ import type { GroupNode } from "./coordination.ts";
 
 const keys = 10_000;
 const methods = { add: { input: z.int(), output: z.int() } };
-const parts = { version: 1, state: z.object({ balance: z.int() }), methods };
+const parts = {
+  version: 1,
+  state: z.object({ balance: z.int() }),
+  methods: {
+    ...methods,
+    addAsync: methods.add,
+    read: { input: z.void(), output: z.int(), readOnly: true },
+  },
+} as const;
 const durable = defineSession("durable", parts);
 const volatile = defineSession("volatile", { ...parts, durability: "memory" });
 const plain = defineService("plain", { version: 1, methods });
@@ -21,6 +29,8 @@ function host(node: Node): void {
     node.host(type, {
       create: () => ({ balance: 0 }),
       add: (amount, { state }) => state.balance += amount,
+      addAsync: (amount, { state }) => Promise.resolve(state.balance += amount),
+      read: (_, { state }) => state.balance,
     });
   }
   node.serve(plain, { add: (amount) => amount });
@@ -40,6 +50,10 @@ function clientCommands(node: Node): Commands {
     durable: (done) => void node.session(durable, key()).add(1).then(done),
     memory: (done) => void node.session(volatile, key()).add(1).then(done),
     hot: (done) => void node.session(durable, "hot").add(1).then(done),
+    hotAsync: (done) => void node.session(durable, "hot").addAsync(1).then(done),
+    hotMixed: (done) =>
+      void node.session(durable, "hot").add(Math.random() < 0.1 ? 0 : 1).then(done),
+    read: (done) => void node.session(durable, key()).read().then(done),
     call: (done) => void add(1).then(done),
     store: (done) => void values.set(key(), 1).then(done),
     transfer: (done) => void transfer().then(done),

@@ -23,6 +23,8 @@ export interface SessionCall {
   readonly transaction: string | undefined;
   /** The lowest `version` of the type that may run the call. Absent: any. */
   readonly version?: number | undefined;
+  /** The number of the client's previous call to the key, if that is unfinished. */
+  readonly after?: number | undefined;
 }
 
 /** The hidden method of every session type: for prepare, commit and abort, and to move a shard. */
@@ -36,6 +38,20 @@ export function notOwner(message: string, mayHaveRun: boolean): CallError {
 /** Returns true for the `details` of a {@linkcode notOwner} error. */
 export function isNotOwner(details: unknown): boolean {
   return (details as { notOwner?: unknown } | null | undefined)?.notOwner === true;
+}
+
+/** The error with which a host has the caller send a call again once the previous one is over. */
+export function outOfTurn(): CallError {
+  const details = { notOwner: true, outOfTurn: true };
+  return new CallError("unavailable", "the call is ahead of its turn", {
+    mayHaveRun: false,
+    details,
+  });
+}
+
+/** Returns true for the `details` of an {@linkcode outOfTurn} error. */
+export function isOutOfTurn(details: unknown): boolean {
+  return (details as { outOfTurn?: unknown } | null | undefined)?.outOfTurn === true;
 }
 
 /** The context that `services.serve` gives to the handlers of a session definition. */

@@ -50,6 +50,11 @@ export class MethodMeter {
     else this.fail(code);
   }
 
+  /** Ends a call without counting it. */
+  forget(): void {
+    this.#active--;
+  }
+
   /** Counts a call that failed. */
   fail(code: string): void {
     this.#calls++;

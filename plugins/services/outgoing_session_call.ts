@@ -26,9 +26,10 @@ import {
   failureOfReset,
   wireDeadline,
 } from "./attempts.ts";
-import type { KnownHost, RoutedCall, SessionRouter, SessionType } from "./session_router.ts";
+import type { RoutedCall } from "./session_lane.ts";
+import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
 import { canAnswer } from "./session_versions.ts";
-import { decodeSessionCall, encodeSessionCall, noChain } from "./session_wire.ts";
+import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
 import { callErrorOf } from "./wire.ts";
 
 const callType = messageTypes["service.call"];
@@ -61,6 +62,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected exchange: Exchange | undefined;
   protected over = false;
   protected startedAtMs = 0;
+  /** See `SessionCall.sequence`. A subscription has another in each attempt, and 0 here. */
+  protected sequence = 0;
   #type!: SessionType;
   #lane: string | undefined;
   #shard: number | undefined;
@@ -71,6 +74,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #attempts = 0;
   #pauses = 0;
   #mayHaveRun = false;
+  /** True if the latest attempt was sent ahead of the call's turn. */
+  #isAhead = false;
   /** Why the latest attempt failed or could not be made. */
   #problem: string | undefined;
   #lostSinceMs: number | undefined;
@@ -139,7 +144,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   review(): void {
-    if (this.over) return;
+    if (this.over || this.setIndex < 0) return;
     const { routes } = this.#type;
     const shard = this.#shard = routes?.shardOf(this.args.session!.key);
     const owner = shard === undefined ? undefined : routes!.owner(shard);
@@ -166,7 +171,23 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     else this.#attempt(link, host);
   }
 
+  sendAfter(previous: this): boolean {
+    const link = previous.exchange?.link;
+    if (link === undefined || this.args.session!.transaction !== undefined) return false;
+    if (this.exchange !== undefined) return this.exchange.link === link;
+    const { sessions, parking } = this.deps;
+    const { service, session } = this.plan.target;
+    if (!link.usable || link.full || parking.closed) return false;
+    const host = this.#host = sessions.hostOn(link, service);
+    const isOlder = (host.offer?.version ?? Infinity) < session!.version;
+    if (!host.pipelines || host.refusal !== undefined || isOlder) return false;
+    this.#isAhead = true;
+    this.#send(link, withPredecessor(this.body()!, previous.sequence));
+    return this.exchange !== undefined;
+  }
+
   #attempt(link: PeerLink, { offer }: KnownHost): void {
+    this.#isAhead = false;
     const body = this.body();
     if (body === undefined) return;
     const { method, session } = this.plan.target;
@@ -185,7 +206,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const problem =
       `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`;
     // Later calls may not overtake this one, and the older host may be able to answer them.
-    if (!this.#type.queued(this.#lane).some((it) => it.isNearDeadline)) return this.#wait(problem);
+    const later = this.#type.lane(this.#lane)?.calls.slice(1) ?? [];
+    if (!later.some((it) => it.isNearDeadline)) return this.#wait(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
   }
 
@@ -267,6 +289,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #retrying({ code, message, mayHaveRun }: Failure): void {
     const { service, method } = this.plan.target;
     const node = this.#node!;
+    this.#type.lane(this.#lane)?.backOff();
     this.#mayHaveRun ||= mayHaveRun;
     this.#problem = message;
     this.deps.counts.retried++;
@@ -282,6 +305,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.exchange = undefined;
     if (!retry) return this.#reject(failure);
     this.#retrying(failure);
+    if (this.setIndex < 0) return;
     if (this.deps.parking.closed) this.nodeStopped();
     else if (!this.over) this.#wait(failure.message);
   }
@@ -323,11 +347,20 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details } = failure;
+    if (this.#isAhead && !mayHaveRun) return this.#awaitTurn();
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
     const lacksMethod = code === "not_found" && !mayHaveRun && this.#mayBeOlderThanKnown;
     this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
+  }
+
+  /** The owner has refused an attempt ahead of the call's turn. That does not count as a retry. */
+  #awaitTurn(): void {
+    this.exchange = undefined;
+    this.#attempts--;
+    this.#type.lane(this.#lane)?.backOff();
+    this.review();
   }
 
   /** True if a host without the method may have been rolled back, or is not in the directory yet. */

@@ -34,7 +34,7 @@ import { copyOf } from "../../core/kit/slab.ts";
 import type { CachedClock, Deadline, Deadlines } from "../../core/kit/time.ts";
 import { type NestedCall, type ParentCall, serveWithin } from "../../core/kit/call_context.ts";
 import { inputError } from "../../core/kit/define_service.ts";
-import type { SessionCall } from "../../core/kit/session_call.ts";
+import { isOutOfTurn, outOfTurn, type SessionCall } from "../../core/kit/session_call.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
@@ -117,7 +117,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   span: Span | undefined;
   /** For a sampled call: when it was admitted, and the weight of the sample (meter.ts). */
   timing: { readonly sinceMs: number; readonly times: number } | undefined;
-  #failure: { readonly code: string; readonly message: string } | undefined;
+  #failure: Pick<Failure, "code" | "message" | "details"> | undefined;
   readonly #owner: ServedCallOwner;
   readonly #exchange: ServerExchange;
   readonly #budget: number;
@@ -202,6 +202,10 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
       return this.#answerFailure({ code: "invalid_argument", message, mayHaveRun: false });
     }
     this.sessionCall = decoded.call;
+    // Middleware must not run for an attempt that the session's host may then refuse.
+    if (decoded.call.after !== undefined && this.#owner.chain.wraps(this.method.service.name)) {
+      return this.#threw(outOfTurn());
+    }
     if (decoded.call.idempotencyKey !== undefined) {
       try {
         this.sentInput = inputBytes(decoded.input);
@@ -215,6 +219,11 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #dispatch(input: unknown): void {
     if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
     else this.#parse(input);
+  }
+
+  /** True if a session's host has told the caller to send this call again in its turn. */
+  get wasOutOfTurn(): boolean {
+    return this.sessionCall?.after !== undefined && isOutOfTurn(this.#failure?.details);
   }
 
   /** Shortens the deadline by the time that the request waited before it was read. */
@@ -577,7 +586,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     if (this.#left) return;
     this.#left = true;
     this.#deadline?.cancel();
-    this.span?.end(this.#failure);
+    this.span?.end(this.wasOutOfTurn ? undefined : this.#failure);
     this.#exchange.released?.();
     this.#owner.released(this, this.#failure?.code);
   }

@@ -397,12 +397,16 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
 
   released(call: ServedCall, code: string | undefined): void {
     const { owner, meter } = call.method as Route;
-    const { timing } = call;
-    meter.leave(code);
-    if (timing !== undefined) meter.time(timing.sinceMs, this.host.now(), timing.times);
+    // The call comes again, and is counted then.
+    const { timing, wasOutOfTurn } = call;
+    if (wasOutOfTurn) meter.forget();
+    else meter.leave(code);
+    if (timing !== undefined && !wasOutOfTurn) {
+      meter.time(timing.sinceMs, this.host.now(), timing.times);
+    }
     this.#leave(call.caller.id, call.bytes);
     call.waiting?.[Symbol.dispose]();
-    if (!isRuntimeService(owner.definition.name)) {
+    if (!wasOutOfTurn && !isRuntimeService(owner.definition.name)) {
       if (!call.begun) this.counts.refused++;
       else if (code !== undefined) this.counts.failed++;
       else this.counts.served++;

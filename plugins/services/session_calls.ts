@@ -14,7 +14,6 @@ import { decodeBody, encodeInput } from "./wire.ts";
 export class UnarySessionCall extends OutgoingSessionCall {
   /** The answer. */
   readonly result: Promise<unknown>;
-  readonly #sequence: number;
   readonly #body: Uint8Array;
   #resolve!: (value: unknown) => void;
   #reject!: (error: CallError) => void;
@@ -22,9 +21,9 @@ export class UnarySessionCall extends OutgoingSessionCall {
   /** Starts the call. @throws if the input cannot be sent. */
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
     super(deps, plan, args);
-    this.#sequence = deps.sessions.begin();
+    this.sequence = deps.sessions.begin();
     try {
-      this.#body = encodeSessionCall(this.sessionCall(this.#sequence), args.input);
+      this.#body = encodeSessionCall(this.sessionCall(this.sequence), args.input);
     } catch (error) {
       this.finished();
       throw error;
@@ -55,7 +54,7 @@ export class UnarySessionCall extends OutgoingSessionCall {
   }
 
   protected override finished(): void {
-    this.deps.sessions.finish(this.#sequence);
+    this.deps.sessions.finish(this.sequence);
   }
 }
 

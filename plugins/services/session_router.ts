@@ -1,9 +1,6 @@
 /**
  * The state that a node's session calls share: the owners of keys, the calls' sequence numbers, and
  * the order of calls to one key.
- *
- * A node has one call in flight per key, and queues the others. Pipelined calls could overtake each
- * other: a new owner may refuse the first and accept the second a moment later.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { textOf } from "@mycnet/protocols/text";
@@ -13,8 +10,9 @@ import type { LogRoutes, ReplicationLog } from "../../core/contracts/replication
 import { sessionLimits } from "../../core/contracts/sessions.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
-import { IntrusiveSet, type IntrusiveSetMember } from "../shared/intrusive_set.ts";
+import { IntrusiveSet } from "../shared/intrusive_set.ts";
 import type { Offer, Offers } from "./offers.ts";
+import { Lane, type RoutedCall } from "./session_lane.ts";
 
 /** The maximum number of unfinished session calls of one node. */
 const maxOpenCalls = 100_000;
@@ -24,16 +22,8 @@ const maxEntries = 1024;
 const redialMs = 100;
 /** The minimum time between two requests to move one shard, in ms. */
 const askAgainMs = 500;
-
-/** A call as the router sees it. */
-export interface RoutedCall extends IntrusiveSetMember {
-  /** The call's turn has come, or its owner or the link to it may have changed. */
-  review(): void;
-  /** The node is stopping. */
-  nodeStopped(): void;
-  /** True once less than a quarter of the call's timeout is left. */
-  readonly isNearDeadline: boolean;
-}
+/** The first release whose hosts understand `SessionCall.after`. */
+const pipeliningRelease = 4;
 
 /** A node as the host of one type. */
 export interface KnownHost {
@@ -45,6 +35,8 @@ export interface KnownHost {
   readonly offer: Offer | undefined;
   /** True if the directory lists that offer now. */
   readonly isListed: boolean;
+  /** True if it takes calls ahead of their turn. */
+  readonly pipelines: boolean;
 }
 
 /** The unfinished calls of this node to one session type. */
@@ -52,10 +44,10 @@ export class SessionType {
   readonly name: string;
   /** Undefined while no replication log runs. */
   routes: LogRoutes | undefined;
-  /** The calls that have started. */
+  /** The calls whose turn has come. */
   readonly active = new IntrusiveSet<RoutedCall>();
-  /** The calls that wait, by lane. A lane has an entry while it has an active call. */
-  readonly #lanes = new ChurnMap<string, RoutedCall[] | undefined>();
+  /** The lanes that have an active call. A lane with one call so far is stored as that call. */
+  readonly #lanes = new ChurnMap<string, Lane | RoutedCall>();
   /** Calls whose turn has just come. */
   readonly #starting: RoutedCall[] = [];
   /** When each shard was last asked to move to a newer host. */
@@ -88,36 +80,38 @@ export class SessionType {
   }
 
   /** Starts a call, or queues it behind the others of its lane. Returns false if that is full. */
-  enter(lane: string | undefined, call: RoutedCall): boolean {
-    if (lane === undefined || !this.#lanes.has(lane)) {
-      if (lane !== undefined) this.#lanes.set(lane, undefined);
+  enter(name: string | undefined, call: RoutedCall): boolean {
+    let lane = name === undefined ? undefined : this.#lanes.get(name);
+    if (lane === undefined) {
+      if (name !== undefined) this.#lanes.set(name, call);
       this.active.add(call);
       call.review();
       return true;
     }
-    const queue = this.#lanes.get(lane) ?? [];
-    if (queue.length >= sessionLimits.queuedCalls) return false;
-    queue.push(call);
-    this.#lanes.set(lane, queue);
+    if (!(lane instanceof Lane)) this.#lanes.set(name!, lane = new Lane(lane));
+    if (lane.calls.length > sessionLimits.queuedCalls) return false;
+    lane.calls.push(call);
+    lane.fill();
     return true;
   }
 
-  /** Returns the calls that wait behind a lane's active call. */
-  queued(lane: string | undefined): readonly RoutedCall[] {
-    return (lane === undefined ? undefined : this.#lanes.get(lane)) ?? [];
+  /** Returns a lane, if it has had more than one call. */
+  lane(name: string | undefined): Lane | undefined {
+    const lane = name === undefined ? undefined : this.#lanes.get(name);
+    return lane instanceof Lane ? lane : undefined;
   }
 
-  /** Removes a finished call. If it was its lane's active call, the next one starts. */
-  leave(lane: string | undefined, call: RoutedCall): void {
+  /** Removes a finished call. If it was its lane's active call, the next one gets its turn. */
+  leave(name: string | undefined, call: RoutedCall): void {
     const wasActive = call.setIndex >= 0;
     this.active.delete(call);
-    if (lane === undefined) return;
-    const queue = this.#lanes.get(lane);
-    if (wasActive) {
-      const next = queue?.shift();
-      if (next === undefined) this.#lanes.delete(lane);
-      else this.#startQueued(next);
-    } else if (queue?.includes(call)) queue.splice(queue.indexOf(call), 1);
+    if (name === undefined) return;
+    const lane = this.lane(name);
+    lane?.remove(call);
+    if (!wasActive) return;
+    if (lane === undefined || lane.calls.length === 0) return void this.#lanes.delete(name);
+    this.#startQueued(lane.calls[0]);
+    lane.fill();
   }
 
   /** A loop, not recursion: each of a lane's calls may fail at once and so start the next. */
@@ -128,9 +122,14 @@ export class SessionType {
     this.#starting.length = 0;
   }
 
-  /** Returns the unfinished calls, each lane's in order. */
-  calls(): RoutedCall[] {
-    return [...this.active, ...this.#lanes.values().flatMap((it) => it ?? [])];
+  /**
+   * Tells the calls that the node stops, each lane's in order. Those of a pipelined lane find out
+   * at their turn, so that none is handed to a reloaded node before an earlier one that is refused.
+   */
+  stop(): void {
+    const queued = this.#lanes.values()
+      .flatMap((it) => it instanceof Lane && !it.isPipelined ? it.calls.slice(1) : []);
+    for (const call of [...this.active, ...queued]) call.nodeStopped();
   }
 }
 
@@ -245,7 +244,7 @@ export class SessionRouter implements Disposable {
 
   /** Returns what is known of a link's peer as a host of a type. */
   hostOn(link: PeerLink, name: string): KnownHost {
-    const { policy, directory, self } = this.#deps;
+    const { peers, policy, directory, self } = this.#deps;
     const revision = policy.revision + directory.revision;
     let hosts = this.#hosts.get(link);
     if (hosts === undefined) this.#hosts.set(link, hosts = new Map());
@@ -256,7 +255,9 @@ export class SessionRouter implements Disposable {
     const listed = directory.serving(name)
       .find((it) => it.node === id && it.generation === generation);
     // A host that drains withdraws its offer before its shards have moved.
-    const host = { revision, refusal, offer: listed ?? known?.offer, isListed: !!listed };
+    const offer = listed ?? known?.offer;
+    const pipelines = id === self || (peers.get(id)?.release ?? 0) >= pipeliningRelease;
+    const host = { revision, refusal, offer, isListed: !!listed, pipelines };
     if (hosts.size >= maxEntries) hosts.clear();
     hosts.set(name, host);
     return host;
@@ -269,9 +270,7 @@ export class SessionRouter implements Disposable {
 
   /** Fails the calls that are not in flight. */
   [Symbol.dispose](): void {
-    for (const type of this.#types.values()) {
-      for (const call of type.calls()) call.nodeStopped();
-    }
+    for (const type of this.#types.values()) type.stop();
     this.#follow(undefined);
   }
 

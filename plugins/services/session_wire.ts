@@ -3,14 +3,17 @@
  *
  * The body is the byte 0xc1 and then the MessagePack array
  * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
- * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack never
- * uses 0xc1, so no input of an ordinary call can be mistaken for a session call.
+ * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack
+ * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
+ * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
  */
 import { keyProblem, type SessionCall } from "../../core/kit/session_call.ts";
 import { encodeBody, encodeInput } from "./wire.ts";
 import { tryDecode } from "../shared/decoding.ts";
 
 const marker = 0xc1;
+const float64 = 0xcb;
+const scratch = new DataView(new ArrayBuffer(8));
 const maxIdLength = 256;
 const maxChainLength = 1000;
 const maxChainEntryLength = 512;
@@ -45,6 +48,23 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   }
 }
 
+/** Returns a copy of an encoded call with `SessionCall.after` set. */
+export function withPredecessor(body: Uint8Array, after: number): Uint8Array {
+  const longer = new Uint8Array(9 + body.length);
+  longer.set(body, 9);
+  longer[0] = marker;
+  longer[1] = float64;
+  scratch.setFloat64(0, after);
+  for (let at = 0; at < 8; at++) longer[2 + at] = scratch.getUint8(at);
+  return longer;
+}
+
+function predecessorOf(body: Uint8Array): number | undefined {
+  if (body[1] !== float64) return undefined;
+  for (let at = 0; at < 8; at++) scratch.setUint8(at, body[2 + at]);
+  return scratch.getFloat64(0);
+}
+
 /** Returns true if a body claims to be a session call. */
 export function isSessionCall(body: Uint8Array): boolean {
   return body[0] === marker;
@@ -52,12 +72,14 @@ export function isSessionCall(body: Uint8Array): boolean {
 
 /** Decodes and validates a session call. Returns undefined if it is malformed. */
 export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefined {
-  const fields = tryDecode(body.subarray(1));
+  const after = predecessorOf(body);
+  const fields = tryDecode(body.subarray(after === undefined ? 1 : 10));
   if (!Array.isArray(fields)) return undefined;
   const [key, client, sequence, acknowledged, extras, input] = fields;
   if (keyProblem(key) !== undefined || !isId(client)) return undefined;
   if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acknowledged)) return undefined;
   if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return undefined;
+  if (after !== undefined && !(Number.isSafeInteger(after) && after < sequence)) return undefined;
   if (extras !== null && !areExtras(extras)) return undefined;
   const call: SessionCall = {
     key,
@@ -68,6 +90,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     idempotencyKey: extras?.[1] ?? undefined,
     transaction: extras?.[2] ?? undefined,
     ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
+    ...(after !== undefined && { after }),
   };
   return { call, input };
 }

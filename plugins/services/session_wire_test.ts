@@ -1,7 +1,12 @@
 import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";
 import type { SessionCall } from "../../core/kit/session_call.ts";
-import { decodeSessionCall, encodeSessionCall, isSessionCall } from "./session_wire.ts";
+import {
+  decodeSessionCall,
+  encodeSessionCall,
+  isSessionCall,
+  withPredecessor,
+} from "./session_wire.ts";
 
 const call: SessionCall = {
   key: "ada",
@@ -20,6 +25,16 @@ Deno.test("a session call and its input survive encoding", () => {
       assert.deepEqual(decodeSessionCall(encodeSessionCall(sent, input)), { call: sent, input });
     }
   }
+});
+
+Deno.test("a call names an earlier one as its predecessor", () => {
+  const body = encodeSessionCall(call, 1);
+  const expected = { call: { ...call, after: 6 }, input: 1 };
+  assert.deepEqual(decodeSessionCall(withPredecessor(body, 6)), expected);
+  for (const after of [7, 1.5, NaN]) {
+    assert.equal(decodeSessionCall(withPredecessor(body, after)), undefined);
+  }
+  assert.equal(decodeSessionCall(withPredecessor(body, 6).subarray(0, 5)), undefined);
 });
 
 Deno.test("a malformed session call is refused, and no ordinary input passes for one", () => {

@@ -9,6 +9,7 @@ import { services } from "../../core/contracts/services.ts";
 import { type Plugin, providePlugin } from "../../core/kernel/plugin.ts";
 import {
   notOwner,
+  outOfTurn,
   type SessionCall,
   type SessionCallContext,
 } from "../../core/kit/session_call.ts";
@@ -73,6 +74,7 @@ export class FakeOwners {
     const handlers = {
       add: (text: string, context: SessionCallContext) => {
         check();
+        if (context.sessionCall.after !== undefined) throw outOfTurn();
         return this.#add(text, context);
       },
       subscribe: ({ after }: { after?: number }, { sessionCall }: SessionCallContext) => {

@@ -6,7 +6,11 @@ import { idempotencyRow, type Receipt, type Row } from "@mycnet/protocols/sessio
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { backgroundCall, runIn } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { notOwner, type SessionCallContext } from "../../../core/kit/session_call.ts";
+import {
+  notOwner,
+  type SessionCall,
+  type SessionCallContext,
+} from "../../../core/kit/session_call.ts";
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
 import type { Eventual, Invocation, Outcome, SessionMethod, SessionType } from "./session_type.ts";
@@ -19,6 +23,8 @@ export const idempotencyMs: number = 10 * 60_000;
 const graceMs = 10_000;
 /** The longest time for which an unacknowledged result is kept, in ms. */
 const maxRetentionMs = 60 * 60_000;
+/** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
+const maxAheadBytes = 1024 * 1024;
 
 /**
  * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
@@ -64,6 +70,20 @@ export class Calls {
     const mustWait = !method.isSynchronous && (term.isChanging(key) || term.handlers.isMoving);
     if (turn !== undefined || mustWait) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
+  }
+
+  /**
+   * True if a call that is sent ahead of its turn may run now.
+   *
+   * Its predecessor must have a stored result. That is earlier in the log, so no owner can run the
+   * predecessor again behind this call. One that failed or changed nothing has no stored result, and
+   * must reach its caller first. The call does not queue for the key either, so that one node's
+   * calls cannot crowd out those of others.
+   */
+  mayRunAhead({ key, client, after }: SessionCall): boolean {
+    const term = this.#term;
+    return term.pendingBytes < maxAheadBytes && !term.locks.isHeld(key) &&
+      term.resultOf(client, after!) !== undefined;
   }
 
   /**

@@ -12,6 +12,7 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import {
   notOwner,
+  outOfTurn,
   type SessionCall,
   type SessionCallContext,
 } from "../../../core/kit/session_call.ts";
@@ -177,7 +178,7 @@ export class HostedType implements AsyncDisposable {
   }
 
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const { key, chain, transaction } = context.sessionCall;
+    const { key, chain, transaction, after } = context.sessionCall;
     const { name } = this.#type;
     const isRead = method.readOnly && transaction === undefined;
     if (!isRead && chain.length > 0 && chain.includes(`${name}/${key}`)) {
@@ -189,8 +190,11 @@ export class HostedType implements AsyncDisposable {
       });
     }
     const { calls, reads, participant } = this.#primaryFor(context.sessionCall);
-    this.#hotKeys.count(key, this.#clock.now());
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
+    if (after !== undefined && !(runner === calls && calls.mayRunAhead(context.sessionCall))) {
+      throw outOfTurn();
+    }
+    this.#hotKeys.count(key, this.#clock.now());
     return runner.call(method, input, context);
   }
 

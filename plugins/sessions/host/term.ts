@@ -46,6 +46,8 @@ export class Term {
   readonly handlers: RunningHandlers;
   /** False once the shard is about to move or the term has ended. No handler starts then. */
   isOpen = true;
+  /** The size of the uncommitted rows and results, in bytes. */
+  pendingBytes = 0;
   readonly #type: string;
   readonly #changes = new ChurnMap<number, PendingChange>();
   readonly #rows = new ChurnMap<string, Row>();
@@ -103,6 +105,7 @@ export class Term {
       throw failure;
     }
     for (const row of change.rows) this.#rows.set(row.key, row);
+    this.pendingBytes += sizeOf(change);
     if (receipt === undefined) return;
     const others = this.#receipts.get(receipt.sequence);
     if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
@@ -114,6 +117,7 @@ export class Term {
     const change = this.#changes.get(sequence);
     if (change === undefined) return undefined;
     this.#changes.delete(sequence);
+    this.pendingBytes -= sizeOf(change);
     for (const row of change.rows) if (this.#rows.get(row.key) === row) this.#rows.delete(row.key);
     if (change.receipt !== undefined) {
       const receipts = this.#receipts.get(change.receipt.sequence)!;
@@ -185,4 +189,10 @@ export class Term {
     if (code === "lease_lost") return this.notOwner(true);
     return new CallError(code ?? "internal", textOf(error), { cause: error });
   }
+}
+
+function sizeOf({ rows, receipt }: Change): number {
+  let bytes = receipt?.result.length ?? 0;
+  for (const { value } of rows) bytes += value?.length ?? 0;
+  return bytes;
 }
