@@ -1,5 +1,4 @@
 /** One shard of a session type, as the replication log sees it. */
-import { decodeChange } from "@mycnet/protocols/sessions";
 import type {
   PendingMove,
   ShardPrimary,
@@ -51,7 +50,7 @@ export class Shard implements ShardState {
   apply(entry: Uint8Array, sequence: number): void {
     if (this.primary === undefined) return this.copy.defer(entry, sequence);
     const own = this.primary.term.take(sequence);
-    const change = own ?? decodeChange(entry);
+    const change = own ?? this.copy.decode(entry, sequence);
     this.copy.apply(change, sequence);
     for (const row of change.rows) this.primary.scheduler.scanAt(row.due);
     own?.onCommit?.();

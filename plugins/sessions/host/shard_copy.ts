@@ -2,8 +2,13 @@
  * The committed state of one copy of a shard: recent writes in memory, over the stored rows.
  *
  * Rows move from `dirty` to `flushing` to the database. A failed flush moves them back.
+ *
+ * A snapshot may hold rows of later entries, which the new copy then applies again. It skips a
+ * difference whose base it lacks, because its row is already newer. The snapshot says up to which
+ * entry that can be so; beyond that, a missing base means that the copy has diverged.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
+import { decode, encode } from "@mycnet/protocols/codec";
 import {
   type Change,
   ChangeBuffer,
@@ -16,6 +21,7 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { decodeWithDifferences, hasDifferences } from "./differences.ts";
 import { type Checkpoint, groupRows, sizeOfRow, type StoredShard } from "./stored_shard.ts";
 
 const chunkBytes = 512 * 1024;
@@ -23,6 +29,10 @@ const retryMs = 1000;
 const deferredBytes = 128 * 1024;
 /** The first byte of a snapshot chunk. */
 const chunkKinds = { rows: 1, receipts: 2 } as const;
+/** The row that holds the last entry whose changes a loaded snapshot may have included. */
+const snapshotEndRow = "s";
+/** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
+const maxReplayBytes = 64 * 1024 * 1024;
 /** With this much unwritten data, a primary refuses changes. */
 const backlogBytes = 16 * 1024 * 1024;
 /** With this much, the copy fails rather than exhaust the node's memory. */
@@ -48,6 +58,8 @@ export class ShardCopy {
   readonly #deferred: ChangeBuffer;
   #dirty = new Map<string, Row>();
   #dirtyBytes = 0;
+  /** The size of all rows that were applied since the last flush. */
+  #replayBytes = 0;
   #flushing: ReadonlyMap<string, Row> | undefined;
   /** Rows that were recently read from the database. */
   readonly #cache = new Map<string, Row>();
@@ -115,7 +127,10 @@ export class ShardCopy {
   /** Applies a committed change. @throws `unavailable` if far too much is unwritten. */
   apply({ time, rows, receipt }: Change, sequence: number): void {
     this.catchUp();
-    for (const row of rows) this.#put(row);
+    for (const row of rows) {
+      this.#put(row);
+      this.#replayBytes += row.value?.length ?? 0;
+    }
     if (receipt !== undefined) this.receipts.add(receipt);
     this.receipts.expire(time);
     this.applied = sequence;
@@ -124,8 +139,23 @@ export class ShardCopy {
 
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
   defer(entry: Uint8Array, sequence: number): void {
-    if (this.#deferred.add(entry)) this.applied = sequence;
-    else this.apply(decodeChange(entry), sequence);
+    if (!hasDifferences(entry) && this.#deferred.add(entry)) this.applied = sequence;
+    else this.apply(this.decode(entry, sequence), sequence);
+  }
+
+  /** Decodes the next entry into whole rows. @throws `corrupted` if the copy has diverged. */
+  decode(entry: Uint8Array, sequence: number): Change {
+    if (!hasDifferences(entry)) return decodeChange(entry);
+    this.catchUp();
+    const change = decodeWithDifferences(entry, (key) => this.get(key));
+    if (change.unmatched === undefined) return change;
+    const snapshotEnd = this.get(snapshotEndRow);
+    if (snapshotEnd !== undefined && sequence <= (decode(snapshotEnd) as number)) return change;
+    const message =
+      `this copy lacks the state of ${change.unmatched} that entry ${sequence} changes`;
+    throw new MycnetError("corrupted", message, {
+      remedy: "Stop the node, move its sessions.db away and start it again.",
+    });
   }
 
   /** Applies the deferred entries. */
@@ -138,7 +168,7 @@ export class ShardCopy {
   }
 
   #checkBacklog(): void {
-    if (this.#dirtyBytes < this.#budgetBytes) return;
+    if (this.#dirtyBytes < this.#budgetBytes && this.#replayBytes < maxReplayBytes) return;
     this.flushSoon();
     if (this.#dirtyBytes > maxBacklogBytes && this.problem !== undefined) {
       throw new MycnetError(
@@ -177,17 +207,18 @@ export class ShardCopy {
   /** Returns the state in chunks. They may include changes that are applied meanwhile. */
   *snapshot(): Generator<Uint8Array> {
     this.catchUp();
-    const clears = this.#clears;
+    const [clears, sequence] = [this.#clears, this.applied];
     const receipts = this.receipts.save();
     // These come last, so that they replace their stored versions.
     const recent = [...this.#flushing?.values() ?? [], ...this.#dirty.values()];
     for (const source of [this.#storedIsStale ? [] : this.#stored.rows(), recent]) {
-      for (const rows of groupRows(source, chunkBytes)) {
-        yield joinBytes([Uint8Array.of(chunkKinds.rows), encodeChange({ time: 0, rows })]);
-      }
+      for (const rows of groupRows(source, chunkBytes)) yield rowsChunk(rows);
     }
     if (clears !== this.#clears) {
       throw new MycnetError("aborted", "the shard was deleted while its snapshot was being read");
+    }
+    if (this.applied > sequence) {
+      yield rowsChunk([{ key: snapshotEndRow, value: encode(this.applied), due: 0 }]);
     }
     for (const chunk of receipts) yield joinBytes([Uint8Array.of(chunkKinds.receipts), chunk]);
   }
@@ -250,7 +281,7 @@ export class ShardCopy {
     if (rows.size === 0 && sequence === this.#storedSequence) return;
     this.#flushing = rows;
     this.#dirty = new Map();
-    this.#dirtyBytes = 0;
+    this.#dirtyBytes = this.#replayBytes = 0;
     try {
       const checkpoint = { sequence, receipts: this.receipts.save() };
       await this.#stored.write(rows.values(), checkpoint, this.#storedIsStale);
@@ -267,4 +298,8 @@ export class ShardCopy {
       this.#flushing = undefined;
     }
   }
+}
+
+function rowsChunk(rows: readonly Row[]): Uint8Array {
+  return joinBytes([Uint8Array.of(chunkKinds.rows), encodeChange({ time: 0, rows })]);
 }

@@ -20,6 +20,7 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { notOwner } from "../../../core/kit/session_call.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
+import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
@@ -33,6 +34,8 @@ export interface PendingChange extends Change {
 
 /** The time that an answer gets to reach its caller before the deadline, in ms. */
 const answerMs = 100;
+/** The most memory that the uncommitted rows of a shard may take, in bytes. */
+const maxPendingBytes = 16 * 1024 * 1024;
 
 /** The errors with which a shard has refused an append. */
 const refusals = new WeakSet<object>();
@@ -49,6 +52,7 @@ export class Term {
   /** The size of the uncommitted rows and results, in bytes. */
   pendingBytes = 0;
   readonly #type: string;
+  readonly #format: () => number;
   readonly #changes = new ChurnMap<number, PendingChange>();
   readonly #rows = new ChurnMap<string, Row>();
   /** The uncommitted results, by call number. */
@@ -56,6 +60,7 @@ export class Term {
 
   constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
     this.#type = type.name;
+    this.#format = type.format;
     this.primary = primary;
     this.copy = copy;
     this.deadlines = deadlines;
@@ -96,16 +101,19 @@ export class Term {
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
   append(change: PendingChange): void {
     const { receipt } = change;
-    this.#checkRoom(change);
+    const bytes = sizeOf(change);
+    this.#checkRoom(change, bytes);
+    const isWhole = this.#format() < differencesFormat;
+    const entry = copyOf(isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read));
     try {
-      this.#changes.set(this.primary.append(copyOf(encodeChange(change))), change);
+      this.#changes.set(this.primary.append(entry), change);
     } catch (error) {
       const failure = this.#callErrorOf(error);
       if (failure.code === "unavailable") refusals.add(failure);
       throw failure;
     }
     for (const row of change.rows) this.#rows.set(row.key, row);
-    this.pendingBytes += sizeOf(change);
+    this.pendingBytes += bytes;
     if (receipt === undefined) return;
     const others = this.#receipts.get(receipt.sequence);
     if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
@@ -168,8 +176,13 @@ export class Term {
     throw this.#callErrorOf(error);
   };
 
-  #checkRoom({ receipt, time }: Change): void {
-    const { copy } = this;
+  #checkRoom({ receipt, time }: Change, bytes: number): void {
+    const { copy, pendingBytes } = this;
+    // The log's own limit counts only the differences.
+    if (pendingBytes + bytes > maxPendingBytes) {
+      const message = `${this.#type} has ${pendingBytes} bytes of changes waiting to be replicated`;
+      throw new CallError("overloaded", message);
+    }
     if (copy.isBacklogged) {
       copy.flushSoon();
       const why = copy.problem ?? "the disk cannot keep up";

@@ -118,3 +118,31 @@ scenario("timers fire on the next primary, and after a restart", once, async (si
   await sim.run(15_000);
   assert.deepEqual(await world.session("k").read(undefined, patient), [1, 2]);
 });
+
+for (const durability of ["disk", "memory"] as const) {
+  scenario(
+    `large ${durability} sessions reach new hosts and survive crashes`,
+    once,
+    async (sim) => {
+      const definition = defineSession("list", { ...listParts, durability });
+      const world = await SessionWorld.start(sim, "a", definition);
+      const padding = "0123456789".repeat(2000);
+      for (const key of keys) await world.run(key, ({ state }) => void (state.padding = padding));
+      await underLoad(sim, world, async () => {
+        for (const name of "bc") await world.add(name);
+        await sim.run(15_000);
+        for (const host of world.hosts) {
+          host.crash();
+          await sim.run(4000);
+          await host.start();
+          await sim.run(8000);
+        }
+        if (durability === "disk") await world.restartAll();
+        for (const key of keys) {
+          assert.equal(await world.run(key, ({ state }) => state.padding?.length), padding.length);
+        }
+      });
+      assert.deepEqual(sim.logs.filter((it) => /lacks the state/.test(JSON.stringify(it))), []);
+    },
+  );
+}
