@@ -38,6 +38,7 @@ import { benchReplication } from "./replication.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
 import { runBenches } from "./lib/run.ts";
 import { benchScaling } from "./scaling.ts";
+import { benchSessionMemory } from "./session_memory.ts";
 import { benchSessions } from "./sessions.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchSpores } from "./spores.ts";
@@ -55,6 +56,7 @@ if (import.meta.main) {
     benchJournal,
     benchCoordination,
     benchSessions,
+    benchSessionMemory,
     benchScaling,
     benchMemory,
     benchBaseline,

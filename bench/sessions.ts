@@ -5,15 +5,12 @@
  *
  * 256 callers add to the balance of a random one of 10,000 keys. Ours use mutual TLS and the peers
  * plain TCP, each as it comes. Restate is installed from npm, and Redis is `redis-server` on the
- * PATH. `--runs` is the number of hosts killed, and of hosts stopped with SIGSTOP. Last, a third of
- * a million sessions are created for each of `--seconds`, to see whether memory grows.
+ * PATH. `--runs` is the number of hosts killed, and of hosts stopped with SIGSTOP.
  */
 import { freePorts } from "../tests/harness/ports.ts";
 import { tempFolder } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
-import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
-import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
@@ -52,7 +49,6 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
       rows.push({ what, ours: quantile(took, percent / 100), target: percent > 50 ? target : "" });
     }
   }
-  rows.push(...await growth(ours, Math.round(options.seconds * 1e6 / 3)));
   return {
     bench: "sessions",
     what: "three hosts and a client on one machine and disk, 10,000 keys, 256 callers; rates are " +
@@ -125,26 +121,6 @@ async function failovers(
     await client.ask("settled");
   }
   return took;
-}
-
-async function growth({ client, voters }: Cluster, sessions: number): Promise<Row[]> {
-  const measure = async (count: number) => {
-    await client.ask("fill", count);
-    await delay(Math.min(10_000, count / 10)); // Lets the hosts write out what is buffered.
-    const hosts = await Promise.all(voters.map((it) => it.ask<Memory>("memory")));
-    const resident = Math.max(...hosts.map((it) => it.resident)) / 2 ** 20;
-    return { resident, coldMs: await client.ask<number>("cold") };
-  };
-  const few = await measure(Math.ceil(sessions / 10));
-  const many = await measure(sessions);
-  const counts = `${sessions.toLocaleString("en-US")} idle sessions, to a tenth of them`;
-  const row = (what: string, ours: number, baseline: number): Row => (
-    { what: `${what}, ${counts}`, ours, baseline, times: ours / baseline, target: "at most 1.5" }
-  );
-  return [
-    row("resident MiB of a host", many.resident, few.resident),
-    row("ms to read a random key", many.coldMs, few.coldMs),
-  ];
 }
 
 if (import.meta.main) await runBenches([benchSessions]);
