@@ -46,10 +46,10 @@ interface Group<Voter = Pick<Child, "pid" | "freeze" | "thaw">> {
 const writeStartsMs = [0, 500, 10, 1000, 25, 250, 50, 750, 100, 2000];
 const places = [0, 1, 2];
 const subjects = [
-  { title: "durable writes/s, 1 client", what: "write", inFlight: 1, target: "1 times" },
+  { title: "durable writes/s, 1 client", what: "write", inFlight: 1, target: "1.2 times" },
   { title: "durable writes/s, 256 clients", what: "write", inFlight: 256, target: "6 times" },
   { title: "linearizable reads/s, 256 clients", what: "read", inFlight: 256, target: "6 times" },
-  { title: "locks taken and released/s", what: "lock", inFlight: 1, target: "1 times" },
+  { title: "locks taken and released/s", what: "lock", inFlight: 1, target: "1.2 times" },
 ];
 
 /** Measures agreement. */

@@ -427,7 +427,9 @@ export class Leadership {
         it.pieceMs = nowMs;
         this.#pieces.push({ to: it.id, ...it.piece });
       }
-      const news = it.mode === "replicate" && this.#commitFor(it) > it.toldCommit;
+      // Deferred entries carry the commit index, which saves a message and its response.
+      const news = it.mode === "replicate" && keptMs === Infinity &&
+        this.#commitFor(it) > it.toldCommit;
       it.newsMs = news ? Math.min(it.newsMs, nowMs + lingerMs) : Infinity;
       if (it.due || nowMs >= it.newsMs || it.askedRound < this.#round) this.#append(it, []);
       it.newsMs = Math.min(it.newsMs, keptMs);

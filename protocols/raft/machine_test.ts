@@ -365,6 +365,20 @@ Deno.test("a quick member that stalls holds up one decision, for no longer than 
   }
 });
 
+Deno.test("a member whose entries are deferred gets the commit index with them, not before", () => {
+  const group = busyGroup();
+  const [leader, slower] = [group.get(1), group.get(3)];
+  const sent: RaftMessage[] = [];
+  for (let ms = 1; ms < 20; ms++) {
+    leader.propose(bytes(1));
+    sent.push(...group.talk());
+    leader.handleTimer(++group.nowMs);
+  }
+  assert.deepEqual(sent.filter(({ to }) => to === 3), []);
+  group.talk();
+  assert.equal(slower.commitIndex, leader.commitIndex);
+});
+
 Deno.test("a member that is removed hears of it, though news linger", () => {
   const group = busyGroup();
   group.get(1).changeMembers(members([1, 2]));
