@@ -72,10 +72,9 @@ const plugin: Plugin<Coordination> = definePlugin({
   async setup(scope) {
     const { id, config, needs, host, own, contribute } = scope;
     const { identity, messenger, peers, services, settings, store } = needs;
-    const hears = (node: string) =>
-      node === identity.self.id ||
-      peers.link(node) !== undefined && peers.healthStatistics!(node)?.health !== "unhealthy";
     const isLinked = (node: string) => peers.link(node) !== undefined;
+    // `link` returns no unhealthy link, so the node answers.
+    const hears = (node: string) => node === identity.self.id || isLinked(node);
     const connect: Peers["connect"] = (node, options) => peers.connect(node, options);
     const node = identity.self.id;
     const datacenterOf = (it: string) => (it === node ? identity.self : peers.get(it))?.datacenter;
