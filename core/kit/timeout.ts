@@ -53,16 +53,28 @@ export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Pr
  * a removed listener, and all that it references, until the next full garbage collection.
  */
 export function onAbort(signal: AbortSignal, run: () => void): Disposable {
-  let waiting: (() => void) | undefined = run;
-  const listener = () => waiting?.();
-  signal.addEventListener("abort", listener, { once: true });
-  return {
-    [Symbol.dispose]() {
-      waiting = undefined;
-      signal.removeEventListener("abort", listener);
-    },
-  };
+  return new AbortListener(signal, run);
 }
+
+/** A class, because an object literal with a computed key is slow to create. */
+class AbortListener implements Disposable {
+  readonly #signal: AbortSignal;
+  #run: (() => void) | undefined;
+  readonly #listener = (): void => this.#run?.();
+
+  constructor(signal: AbortSignal, run: () => void) {
+    this.#signal = signal;
+    this.#run = run;
+    signal.addEventListener("abort", this.#listener, once);
+  }
+
+  [Symbol.dispose](): void {
+    this.#run = undefined;
+    this.#signal.removeEventListener("abort", this.#listener);
+  }
+}
+
+const once = { once: true } as const;
 
 /** Returns a signal that aborts with the first of the given ones. Undefined ones are ignored. */
 export function anySignal(...signals: readonly (AbortSignal | undefined)[]): AbortSignal {

@@ -9,6 +9,7 @@
  */
 import type { NamedCallOptions } from "../../../core/contracts/services.ts";
 import { invalidFields } from "../../shared/http/body.ts";
+import type { Encoding } from "../../shared/http/json_values.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import type { Priority } from "@mycnet/protocols/frame";
 
@@ -18,6 +19,41 @@ const maxMetadataKeys = 64;
 const maxKeyLength = 255;
 const priorities: readonly string[] = ["critical", "high", "normal", "low"] satisfies Priority[];
 
+/** The options of one call, which the gateway completes. The timeout is in ms. */
+export type MutableOptions =
+  & { -readonly [K in keyof NamedCallOptions]: NamedCallOptions[K] }
+  & { timeout?: number };
+
+/** The headers of a request that may be options, by name. */
+export type OptionHeaders = ReadonlyMap<string, string>;
+
+/** The headers that the gateway reads for a call. One pass costs less than a lookup of each name. */
+export class CallHeaders {
+  /** Undefined if there are none. */
+  options: Map<string, string> | undefined;
+  encoding: Encoding = 1;
+  traceparent: string | undefined;
+  #contentLength = NaN;
+  #isChunked = false;
+
+  constructor(headers: Headers) {
+    headers.forEach((value, name) => {
+      if (name === "content-length") this.#contentLength = Number(value);
+      else if (name === "transfer-encoding") this.#isChunked = true;
+      else if (name === "traceparent") this.traceparent = value;
+      else if (name === "mycnet-encoding") this.encoding = value === "2" ? 2 : 1;
+      else if (name.startsWith("mycnet-") || name === "idempotency-key") {
+        (this.options ??= new Map()).set(name, value);
+      }
+    });
+  }
+
+  /** True if the HTTP server ensures that the body has at most so many bytes. */
+  isBodyWithin(bytes: number): boolean {
+    return this.#contentLength <= bytes && !this.#isChunked;
+  }
+}
+
 function decoded(text: string, field: string): string {
   try {
     return decodeURIComponent(text);
@@ -26,7 +62,7 @@ function decoded(text: string, field: string): string {
   }
 }
 
-function metadataOf(headers: Headers): Record<string, string> | undefined {
+function metadataOf(headers: OptionHeaders): Record<string, string> | undefined {
   const found = new Map<string, string>();
   headers.forEach((value, name) => {
     if (!name.startsWith(metadataPrefix) || name.length === metadataPrefix.length) return;
@@ -49,23 +85,14 @@ function metadataOf(headers: Headers): Record<string, string> | undefined {
 }
 
 /** Returns a request's idempotency key, which may be bare or quoted as in the IETF draft. */
-function idempotencyKeyOf(headers: Headers): string | undefined {
+function idempotencyKeyOf(headers: OptionHeaders): string | undefined {
   const field = headers.has("idempotency-key") ? "idempotency-key" : "mycnet-idempotency-key";
   const given = headers.get(field);
-  if (given === null) return undefined;
+  if (given === undefined) return undefined;
   const quoted = /^"(.*)"$/.exec(given);
   const key = quoted === null ? given : quoted[1].replace(/\\(["\\])/g, "$1");
   if (key !== "" && key.length <= maxKeyLength) return key;
   throw invalidFields([{ field, message: `must have 1 to ${maxKeyLength} characters` }]);
-}
-
-/** True if a header may be an option. One pass costs less than a lookup of each name. */
-function hasOptions(headers: Headers): boolean {
-  let found = false;
-  headers.forEach((_value, name) => {
-    found ||= name.startsWith("mycnet-") || name === "idempotency-key";
-  });
-  return found;
 }
 
 /**
@@ -73,8 +100,8 @@ function hasOptions(headers: Headers): boolean {
  * (percent-encoded), `mycnet-attempts`, `mycnet-version`, `idempotency-key`, `mycnet-metadata` and `mycnet-meta-<key>`.
  * @throws `invalid_argument` naming the header.
  */
-export function callOptions(headers: Headers): NamedCallOptions & { readonly timeout?: number } {
-  if (!hasOptions(headers)) return {};
+export function callOptions(headers: OptionHeaders | undefined): MutableOptions {
+  if (headers === undefined) return {};
   const timeout = headers.get("mycnet-timeout");
   const priority = headers.get("mycnet-priority");
   const node = headers.get("mycnet-node");
@@ -83,26 +110,27 @@ export function callOptions(headers: Headers): NamedCallOptions & { readonly tim
   const version = headers.get("mycnet-version");
   const metadata = metadataOf(headers);
   const idempotencyKey = idempotencyKeyOf(headers);
-  if (priority !== null && !priorities.includes(priority)) {
+  if (priority !== undefined && !priorities.includes(priority)) {
     const message = `must be one of ${priorities.join(", ")}`;
     throw invalidFields([{ field: "mycnet-priority", message }]);
   }
-  if (attempts !== null && !/^([1-9]|[1-9]\d|1\d\d|2[0-4]\d|25[0-5])$/.test(attempts)) {
+  if (attempts !== undefined && !/^([1-9]|[1-9]\d|1\d\d|2[0-4]\d|25[0-5])$/.test(attempts)) {
     throw invalidFields([{ field: "mycnet-attempts", message: "must be 1 to 255" }]);
   }
-  if (version !== null && !/^[1-9]\d{0,14}$/.test(version)) {
+  if (version !== undefined && !/^[1-9]\d{0,14}$/.test(version)) {
     throw invalidFields([{ field: "mycnet-version", message: "must be a positive integer" }]);
   }
-  return {
-    ...(version === null ? {} : { version: Number(version) }),
-    ...(timeout === null ? {} : {
-      timeout: parseDuration(/^\d+$/.test(timeout) ? Number(timeout) : timeout, "mycnet-timeout"),
-    }),
-    ...(priority === null ? {} : { priority: priority as Priority }),
-    ...(node === null ? {} : { node }),
-    ...(affinity === null ? {} : { affinity: decoded(affinity, "mycnet-affinity") }),
-    ...(attempts === null ? {} : { attempts: Number(attempts) }),
-    ...(metadata === undefined ? {} : { metadata }),
-    ...(idempotencyKey === undefined ? {} : { idempotencyKey }),
-  };
+  const options: MutableOptions = {};
+  if (version !== undefined) options.version = Number(version);
+  if (timeout !== undefined) {
+    const given = /^\d+$/.test(timeout) ? Number(timeout) : timeout;
+    options.timeout = parseDuration(given, "mycnet-timeout");
+  }
+  if (priority !== undefined) options.priority = priority as Priority;
+  if (node !== undefined) options.node = node;
+  if (affinity !== undefined) options.affinity = decoded(affinity, "mycnet-affinity");
+  if (attempts !== undefined) options.attempts = Number(attempts);
+  if (metadata !== undefined) options.metadata = metadata;
+  if (idempotencyKey !== undefined) options.idempotencyKey = idempotencyKey;
+  return options;
 }

@@ -59,6 +59,8 @@ import {
   readNdjson,
   toJsonValue,
 } from "../../shared/http/json_values.ts";
+import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
+import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { positionEvent, sessionEvent, sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
@@ -95,7 +97,7 @@ export interface Caller {
   /** Returns the error for a service or method that the caller may not see. Default: not found. */
   refusal?(service: string, method?: string): Error | undefined;
   /** Parses the call's options into a new object. @throws `invalid_argument`. */
-  options(headers: Headers): NamedCallOptions & { readonly timeout?: number };
+  options(headers: OptionHeaders | undefined): MutableOptions;
   /**
    * Returns the caller with its current permissions. Called periodically while items flow.
    * @throws if its credentials have expired or were revoked.
@@ -173,6 +175,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #idempotencyCache: KeyedRequests;
   readonly #namesNodes: boolean;
   readonly #catalog: Catalog;
+  readonly #routes = new Routes();
   #maxBodyBytes: number;
 
   constructor({ host, services, limits, once, namesNodes }: HttpCallsDependencies) {
@@ -207,20 +210,23 @@ export class HttpCalls implements AsyncDisposable {
     return this.#inFlight.drain(idle);
   }
 
-  /** Answers a request. Never rejects. */
-  async answer(request: Request, caller: Caller): Promise<Response> {
+  /** Answers a request. Failures become responses. */
+  answer(request: Request, caller: Caller): Response | Promise<Response> {
     try {
-      return await this.#route(request, caller);
+      return this.#route(request, caller);
     } catch (error) {
-      return problemResponse({ mayHaveRun: false, ...this.#problem(error) });
+      return this.#refusal(error);
     }
   }
 
+  /** Returns the response for a call that was not sent. */
+  #refusal(error: unknown): Response {
+    return problemResponse({ mayHaveRun: false, ...this.#problem(error) });
+  }
+
   #route(request: Request, caller: Caller): Response | Promise<Response> {
-    const [, root, name, method, more] = segments(request.url);
-    if (root !== "services" || more !== undefined) {
-      throw new MycnetError("not_found", "write /services/{name}/{method}");
-    }
+    const route = this.#routes.of(request.url);
+    const { service: name, method } = route;
     const wanted = method === undefined ? "GET" : "POST";
     const also = wanted === "GET"
       ? "HEAD"
@@ -229,8 +235,11 @@ export class HttpCalls implements AsyncDisposable {
     if (name === undefined) return json({ services: this.#list(caller).map(outline) });
     this.#mustSee(caller, name, method);
     if (method !== undefined) {
-      const trace = parseTraceparent(request.headers.get("traceparent"));
-      return carryTrace(trace, () => this.#call(request, caller, name, method));
+      const headers = new CallHeaders(request.headers);
+      const options = caller.options(headers.options);
+      const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
+      const call = this.#inFlight.begin(caller.name);
+      return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
     }
     const offered = this.#list(caller).find((it) => it.service.name === name);
     if (offered === undefined) throw this.#unserved(caller, name);
@@ -243,10 +252,10 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   /** The services and methods that a caller sees. */
-  #list({ sees }: Caller): Listing[] {
-    return this.#services.list().filter((it) => sees(it.service.name)).map(
+  #list(caller: Caller): Listing[] {
+    return this.#services.list().filter((it) => caller.sees(it.service.name)).map(
       ({ service, ...where }) => {
-        const methods = service.methods.filter((it) => sees(service.name, it.name));
+        const methods = service.methods.filter((it) => caller.sees(service.name, it.name));
         return { service: { ...service, methods }, ...(this.#namesNodes && where) };
       },
     );
@@ -333,12 +342,16 @@ export class HttpCalls implements AsyncDisposable {
     return response;
   }
 
-  async #call(request: Request, caller: Caller, service: string, name: string): Promise<Response> {
-    const options = caller.options(request.headers);
-    const { timeout, idempotencyKey: key } = options;
-    const subject = `${service}/${name}`;
-    const call = this.#inFlight.begin(caller.name);
-    const encoding = request.headers.get("mycnet-encoding") === "2" ? 2 : 1;
+  async #call(
+    request: Request,
+    headers: CallHeaders,
+    caller: Caller,
+    { service, method: name, subject }: MethodRoute,
+    all: MutableOptions,
+    call: InFlightCall,
+  ): Promise<Response> {
+    const { timeout, idempotencyKey: key } = all;
+    const { encoding } = headers;
     const format: AnswerFormat = { encoding };
     let isSent = false;
     try {
@@ -358,9 +371,8 @@ export class HttpCalls implements AsyncDisposable {
       const { input, upload } = await call.atMost(
         Math.min(left(), inputMs),
         `${subject}: timed out reading the request body`,
-        readInput(request, method, this.#maxBodyBytes, encoding, call.signal),
+        readInput(request, headers, method, this.#maxBodyBytes, call.signal),
       );
-      const all: { -readonly [K in keyof NamedCallOptions]: NamedCallOptions[K] } = options;
       all.signal = call.signal;
       all.headers = request.headers;
       if (version > 1) all.preferredVersion = version;
@@ -394,7 +406,7 @@ export class HttpCalls implements AsyncDisposable {
     } catch (error) {
       const reason = call.reasonOf(error);
       call.finish();
-      if (!isSent) throw reason;
+      if (!isSent) return this.#refusal(reason);
       return problemResponse({ mayHaveRun: true, ...this.#problem(reason, format) });
     }
   }
@@ -494,23 +506,6 @@ function withoutNodes(error: unknown): Problem {
   return ofCall ? { ...found, detail: found.detail.replace(` on ${node}:`, ":") } : found;
 }
 
-/** The path of a request's URL, without the cost of parsing all of it. */
-export function pathOf(url: string): string {
-  const query = url.indexOf("?");
-  return url.slice(url.indexOf("/", "https://".length), query < 0 ? undefined : query);
-}
-
-/** The parts of the path. @throws `invalid_argument`. */
-function segments(url: string): readonly string[] {
-  const parts = pathOf(url).split("/");
-  if (parts.at(-1) === "") parts.pop();
-  try {
-    return url.includes("%") ? parts.map(decodeURIComponent) : parts;
-  } catch {
-    throw new MycnetError("invalid_argument", "path: must be percent-encoded UTF-8");
-  }
-}
-
 /** A service in the list: everything but the schemas. */
 function outline({ service, nodes }: Listing): object {
   const { name, version, methods, session } = service;
@@ -526,17 +521,15 @@ function outline({ service, nodes }: Listing): object {
 /** Reads the body in the form that the method's kind requires, until the signal aborts. */
 async function readInput(
   request: Request,
+  headers: CallHeaders,
   { name, kind }: MethodDescription,
   maxBytes: number,
-  encoding: Encoding,
   signal: AbortSignal,
 ): Promise<CallInput> {
+  const { encoding } = headers;
   if (request.method === "GET") return { input: undefined };
   if (kind === "unary" || kind === "stream") {
-    const { headers } = request;
-    const short = Number(headers.get("content-length") ?? NaN) <= Math.min(shortBytes, maxBytes) &&
-      headers.get("transfer-encoding") === null;
-    const value = short
+    const value = headers.isBodyWithin(Math.min(shortBytes, maxBytes))
       ? parseBody(await request.bytes().catch(unreadable), request, parseJson)
       : await readJson(limitBody(request, maxBytes), signal, parseJson);
     return { input: fromJsonValue(value, "body", encoding) };

@@ -7,11 +7,12 @@
  * ended at its next pause, and its reader can reconnect elsewhere.
  */
 import { jsonTextResponse } from "../../shared/http/problem.ts";
+import { IntrusiveSet, type IntrusiveSetMember } from "../../shared/intrusive_set.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout, type Timer } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
-import { Deadlines } from "../../../core/kit/time.ts";
+import { type Deadline, Deadlines } from "../../../core/kit/time.ts";
 
 /** How long an endless stream may be idle while the gateway stops, in ms. */
 const quietMs = 100;
@@ -39,7 +40,10 @@ export interface InFlightLimits {
 }
 
 /** One in-flight call. */
-export class InFlightCall {
+export class InFlightCall implements IntrusiveSetMember {
+  setIndex = -1;
+  /** The client whose slot it holds. */
+  readonly client: string;
   /**
    * When the wait for the next item started, in host time. Undefined unless a stream is waiting.
    */
@@ -57,9 +61,19 @@ export class InFlightCall {
   #checking: Timer | undefined;
   #request: AbortSignal | undefined;
   #isFinished = false;
+  /** True until the microtasks of {@linkcode followSoon} have passed. */
+  #hasJustArrived = false;
+  /** Starts the timeout of the pending {@linkcode atMost}, if that was put off. */
+  #startLimit: (() => void) | undefined;
   readonly #clientGone = () => this.end("cancelled", "the client disconnected");
 
-  constructor(host: Host, deadlines: Deadlines, finished: (call: InFlightCall) => void) {
+  constructor(
+    host: Host,
+    deadlines: Deadlines,
+    client: string,
+    finished: (call: InFlightCall) => void,
+  ) {
+    this.client = client;
     this.#host = host;
     this.#deadlines = deadlines;
     this.#finished = finished;
@@ -80,32 +94,44 @@ export class InFlightCall {
   /**
    * Like {@linkcode follow}, for a request that arrived in this turn of the event loop. Its signal is
    * costly, and cannot abort before the next turn, so a call that this node answers at once does
-   * without it. It must be read within this turn: Deno does not report an earlier HTTP/2 disconnect.
+   * without it, and without a timeout for its body. The signal must be read within this turn: Deno does not report an earlier HTTP/2 disconnect.
    */
   followSoon(request: Request): void {
     let left = localCallMicrotasks;
     const check = () => {
       if (this.#isFinished) return;
       if (--left > 0) resolved.then(check);
-      else this.follow(request.signal);
+      else {
+        this.#hasJustArrived = false;
+        this.#startLimit?.();
+        this.follow(request.signal);
+      }
     };
+    this.#hasJustArrived = true;
     resolved.then(check);
   }
 
   /** Waits for one step of the call. On timeout, ends the call with the message `late`. */
   atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      part.catch(() => {}); // It may fail after the call has ended.
-      this.signal.throwIfAborted();
-      const limit = this.#deadlines.add(limitMs, () => this.end("deadline_exceeded", late));
+      let limit: Deadline | undefined;
+      const stop = () => {
+        limit?.cancel();
+        this.#startLimit = undefined;
+      };
       this.#interrupt = (reason) => {
-        limit.cancel();
+        stop();
         reject(reason);
       };
       part.then((value) => {
-        limit.cancel();
+        stop();
         resolve(value);
       }, this.#interrupt);
+      this.signal.throwIfAborted();
+      this.#startLimit = () => {
+        limit = this.#deadlines.add(limitMs, () => this.end("deadline_exceeded", late));
+      };
+      if (!this.#hasJustArrived) this.#startLimit();
     });
   }
 
@@ -193,7 +219,7 @@ export class InFlightCall {
 export class InFlightCalls implements AsyncDisposable {
   readonly #host: Host;
   readonly #deadlines: Deadlines;
-  readonly #calls = new Map<InFlightCall, string>();
+  readonly #calls = new IntrusiveSet<InFlightCall>();
   #limits: InFlightLimits;
   #shares: FairShareQuota;
   #emptied: (() => void) | undefined;
@@ -209,7 +235,7 @@ export class InFlightCalls implements AsyncDisposable {
   set limits(limits: InFlightLimits) {
     this.#limits = limits;
     this.#shares = new FairShareQuota(limits.maxCalls);
-    for (const client of this.#calls.values()) this.#shares.take(client);
+    for (const { client } of this.#calls) this.#shares.take(client);
   }
 
   /**
@@ -225,14 +251,17 @@ export class InFlightCalls implements AsyncDisposable {
         `${this.#shares.total} calls are already in flight, ${own} of them from ${client}`,
       );
     }
-    const call = new InFlightCall(this.#host, this.#deadlines, (it) => {
-      if (!this.#calls.delete(it)) return;
-      this.#shares.give(client);
-      if (this.#calls.size === 0) this.#emptied?.();
-    });
-    this.#calls.set(call, client);
+    const call = new InFlightCall(this.#host, this.#deadlines, client, this.#finished);
+    this.#calls.add(call);
     return call;
   }
+
+  readonly #finished = (call: InFlightCall): void => {
+    if (call.setIndex < 0) return;
+    this.#calls.delete(call);
+    this.#shares.give(call.client);
+    if (this.#calls.size === 0) this.#emptied?.();
+  };
 
   /**
    * Accepts calls until `idle` resolves or the drain timeout passes, then ends the remaining calls.
@@ -241,14 +270,14 @@ export class InFlightCalls implements AsyncDisposable {
     const beganMs = this.#host.now();
     using _look = this.#host.every(pollIntervalMs, () => {
       const untilMs = this.#host.now() - quietMs;
-      for (const call of this.#calls.keys()) {
+      for (const call of this.#calls) {
         const quietSinceMs = call.isEndless ? call.quietSinceMs : undefined;
         if (quietSinceMs !== undefined && Math.max(quietSinceMs, beganMs) <= untilMs) stop(call);
       }
     });
     await raceTimeout(this.#host, this.#limits.drainTimeout, idle, () => {});
     this.#emptied ??= () => {};
-    for (const call of this.#calls.keys()) stop(call);
+    for (const call of this.#calls) stop(call);
     this.#deadlines[Symbol.dispose]();
   }
 

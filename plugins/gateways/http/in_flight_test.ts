@@ -34,6 +34,19 @@ Deno.test("an input that does not arrive in the call's time gives its place back
   assert.equal(await (await ask(app, "/services/greeter/hello", post({}))).json(), "Hello");
 });
 
+Deno.test("a call that has just arrived times out only if its body is late", async () => {
+  const host = fakeHost();
+  const calls = new InFlightCalls(host, { maxCalls: 4, drainTimeout: 0 });
+  const [prompt, late] = [calls.begin("a"), calls.begin("a")];
+  for (const call of [prompt, late]) call.followSoon(new Request("http://localhost/"));
+  const failed = assert.rejects(late.atMost(50, "late", new Promise(() => {})), /late/);
+  await prompt.atMost(50, "late", Promise.resolve());
+  await host.barrier();
+  await host.advance(100);
+  await failed;
+  assert.equal(prompt.signal.aborted, false);
+});
+
 Deno.test("items of an upload are bounded each, and not all together", async () => {
   await using fixture = new GatewayFixture();
   const app = await fixture.open();

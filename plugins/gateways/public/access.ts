@@ -29,7 +29,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { networkOf, parseHostPort } from "../../../core/kit/address.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
-import { callOptions } from "../http/call_options.ts";
+import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
 import { type Config, covers } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
@@ -37,6 +37,12 @@ import { isFromForeignPage } from "./cross_origin.ts";
 
 /** The timeout for authentication, in ms. */
 const authenticationMs = 5000;
+
+const reservedOptions = ["node", "priority", "attempts"] as const;
+
+function refuse(field: string): MycnetError {
+  return invalidFields([{ field, message: "cannot be set by clients" }]);
+}
 
 /** The connection on which a request arrived. */
 export interface Peer {
@@ -221,11 +227,9 @@ export class Access {
     return networkOf(address && isIP(address) !== 0 ? address : peer.remoteAddr.hostname);
   }
 
-  #options(headers: Headers, { name, claims }: GatewayClient): ReturnType<Caller["options"]> {
+  #options(headers: OptionHeaders | undefined, { name, claims }: GatewayClient): MutableOptions {
     const options = callOptions(headers);
-    const refuse = (field: string) =>
-      invalidFields([{ field, message: "cannot be set by clients" }]);
-    for (const key of ["node", "priority", "attempts"] as const) {
+    for (const key of headers === undefined ? [] : reservedOptions) {
       if (options[key] !== undefined) throw refuse(`mycnet-${key}`);
     }
     const metadata: Record<string, string> = { client: name };
