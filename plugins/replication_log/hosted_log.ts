@@ -38,6 +38,8 @@ const closeMs = 5000;
 const handOverMs = 250;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
+/** Even a shard at rest gets a step once in so many ticks. */
+const fullPlanTicks = 10;
 
 /** The dependencies of {@linkcode LogHost}. */
 export interface LogHostDependencies {
@@ -82,6 +84,9 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly #stepped = new Map<number, ShardRecord | undefined>();
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
+  /** The state of each host that the steps have used, since all shards last had one. */
+  readonly #usedStates = new Map<string, HostState>();
+  #ticks = 0;
   #isRegistering = false;
   #closing: Promise<void> | undefined;
 
@@ -357,7 +362,7 @@ export class LogHost implements HostedLog, PlacementContext {
     withoutCallContext(() => this.host.barrier().then(() => this.#plan(false)));
   }
 
-  /** Steps all shards at a tick, and otherwise only those for which something has changed. */
+  /** Steps the shards for which something has changed, and at a tick those that are not at rest. */
   #plan(isTick: boolean): void {
     this.#isPlanDue = false;
     if (!this.#isOpen || this.signal.aborted) return;
@@ -365,7 +370,7 @@ export class LogHost implements HostedLog, PlacementContext {
     if (this.#mismatch !== undefined) this.#logMismatch();
     else if (this.records.isLoaded) {
       const nowMs = this.host.now();
-      const stateOf = this.#hostStates(nowMs);
+      const stateOf = this.#hostStates(nowMs, this.#usedStates);
       const { copies, minDatacenters } = this.#dependencies.config;
       const minCopies = Math.min(copies, this.#dependencies.config.minCopies);
       const self = this.#dependencies.self.node;
@@ -373,8 +378,16 @@ export class LogHost implements HostedLog, PlacementContext {
       const { records } = this;
       if (works) this.replicator.useFormat(records.format);
       const isEmpty = records.get(0) === undefined;
-      const inputs = [this.state, records.hosts, records.recovery, records.format, isEmpty];
-      if (isTick || inputs.some((it, at) => it !== this.#planInputs[at])) this.#stepped.clear();
+      const inputs: unknown[] = [
+        this.state,
+        records.hosts,
+        records.recovery,
+        records.format,
+        isEmpty,
+      ];
+      inputs.push(copies, minCopies, minDatacenters);
+      if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#stepped.clear();
+      if (isTick) this.#wakeShards(nowMs);
       this.#planInputs = inputs;
       this.#rankings().forEach((ranked, shard) => {
         const record = records.get(shard);
@@ -389,12 +402,29 @@ export class LogHost implements HostedLog, PlacementContext {
     this.#planned.changed();
   }
 
-  #hostStates(nowMs: number): (node: string) => HostState {
+  /**
+   * Chooses the shards for a tick's steps. Steps for all would be most of an idle host's work, and
+   * their garbage would keep V8 from shrinking the heap.
+   */
+  #wakeShards(nowMs: number): void {
+    const stateOf = this.#hostStates(nowMs); // Asking also keeps these hosts monitored.
+    const isCalm = ++this.#ticks % fullPlanTicks !== 0 &&
+      this.#usedStates.entries().every(([node, was]) => was === "up" && stateOf(node) === "up");
+    if (!isCalm) this.#usedStates.clear();
+    for (const { shard, isAtRest } of this.placers) {
+      if (!isCalm || !isAtRest) this.#stepped.delete(shard.number);
+    }
+  }
+
+  /** @param used collects the states that are asked for. It keeps any other state rather than `up`. */
+  #hostStates(nowMs: number, used?: Map<string, HostState>): (node: string) => HostState {
     const { self, monitor } = this.#dependencies;
     const states = new Map<string, HostState>([[self.node, this.#offer]]);
     const lookUp = (node: string) => {
       const state = monitor.stateOf(node, this.definition.name, nowMs);
-      return this.#isOutdated(node) ? "gone" : state;
+      const result = this.#isOutdated(node) ? "gone" : state;
+      if (result !== "up" || !used?.has(node)) used?.set(node, result);
+      return result;
     };
     return (node) => states.getOrInsertComputed(node, lookUp);
   }

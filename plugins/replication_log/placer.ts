@@ -69,6 +69,8 @@ export class ShardPlacer {
   #requestedMs = -Infinity;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
+  /** The copy and term at the last step, if that found nothing to do or to wait for. */
+  #rest: { copy: number; last: number; leader: ShardLeader | undefined } | undefined;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
@@ -82,6 +84,13 @@ export class ShardPlacer {
   /** False until this process has seen the stored record, which tells the epochs to refuse. */
   get isInformed(): boolean {
     return !this.#isFirstRefresh;
+  }
+
+  /** True if another step would do nothing, provided that the record and the view are the same. */
+  get isAtRest(): boolean {
+    const { copy, leader } = this.shard;
+    const rest = this.#rest;
+    return rest?.copy === copy.id && rest.last === copy.log.last && rest.leader === leader;
   }
 
   /** Adopts the stored record, if it is later than the known one. */
@@ -149,6 +158,10 @@ export class ShardPlacer {
       : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
     this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
+    const { copy, leader } = shard;
+    this.#rest = change === undefined && this.#isComplete(nowMs)
+      ? { copy: copy.id, last: copy.log.last, leader }
+      : undefined;
     if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
     this.#isBusy = true;
     change().catch((error) => this.#context.failed(error)).then((isDone) => {
@@ -167,6 +180,17 @@ export class ShardPlacer {
       await primary.committed();
     })();
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
+  }
+
+  /** True if the shard answers from the hosts that should have it, and nothing is in progress. */
+  #isComplete(nowMs: number): boolean {
+    const { shard, health } = this;
+    const isWaiting = this.#isBusy || this.#waiting !== undefined ||
+      nowMs - this.#requestedMs < requestMs || shard.copy.commit < shard.copy.log.last;
+    const mayMove = this.isShort || this.canHandOver || shard.retainBytes > 0 ||
+      shard.record?.preferred !== undefined;
+    return this.isAnswering && health.problem === undefined && !health.lacksCopies &&
+      !isWaiting && !mayMove;
   }
 
   #isAnswering(view: PlacementView, record: ShardRecord): boolean {
