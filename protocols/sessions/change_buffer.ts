@@ -17,13 +17,15 @@ export interface MergedChanges {
   readonly receipts: readonly Receipt[];
 }
 
+const initialBytes = 2048;
+
 /** A bounded buffer of log entries. It takes no memory while it is empty. */
 export class ChangeBuffer {
   readonly #capacity: number;
   #bytes: Uint8Array | undefined;
   #ends: number[] = [];
 
-  /** Creates a buffer of so many bytes. */
+  /** Creates a buffer that grows up to so many bytes. */
   constructor(capacity: number) {
     this.#capacity = capacity;
   }
@@ -33,13 +35,24 @@ export class ChangeBuffer {
     return this.#ends.length === 0;
   }
 
+  /** The memory that it has allocated, in bytes. */
+  get bytes(): number {
+    return this.#bytes?.length ?? 0;
+  }
+
   /** Copies an entry, or returns false if it does not fit. @throws {TypeError} for a newer format. */
   add(entry: Uint8Array): boolean {
     checkChangeVersion(entry[0]);
     const start = this.#ends.at(-1) ?? 0;
-    if (start + entry.length > this.#capacity) return false;
-    (this.#bytes ??= new Uint8Array(this.#capacity)).set(entry, start);
-    this.#ends.push(start + entry.length);
+    const end = start + entry.length;
+    if (end > this.#capacity) return false;
+    if (end > this.bytes) {
+      const grown = new Uint8Array(Math.min(this.#capacity, Math.max(initialBytes, 2 * end)));
+      if (this.#bytes !== undefined) grown.set(this.#bytes);
+      this.#bytes = grown;
+    }
+    this.#bytes!.set(entry, start);
+    this.#ends.push(end);
     return true;
   }
 

@@ -37,9 +37,18 @@ export interface StoredRow {
   readonly value: Uint8Array;
 }
 
+/**
+ * V8 keeps arrays up to this size in its heap. Passing one to native code moves it to a buffer of
+ * its own, which takes several times its size until a full collection, so a copy is passed.
+ */
+const scratch = new Uint8Array(64);
+
 /** Returns a row's checksum. */
 export function checksumOf({ due, sealed, value }: StoredRow): number {
-  return crc32(value, (hashText(`${due}`) + sealed) >>> 0);
+  const seed = (hashText(`${due}`) + sealed) >>> 0;
+  if (value.length > scratch.length) return crc32(value, seed);
+  scratch.set(value);
+  return crc32(scratch.subarray(0, value.length), seed);
 }
 
 /** True if a result row is a stored row with this checksum. With null, only its types are checked. */

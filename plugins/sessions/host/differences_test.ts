@@ -4,6 +4,7 @@ import { recordRow, writeRecord } from "@mycnet/protocols/sessions";
 import { Random } from "../../../simulator/random.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
 import { decodeWithDifferences, encodeWithDifferences, hasDifferences } from "./differences.ts";
+import { RowBudget } from "./row_budget.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
@@ -60,7 +61,7 @@ Deno.test("one changed field of 100 KiB takes under 1 KiB, also with events and 
 
 async function open(database: SessionDatabase, shard: number): Promise<ShardCopy> {
   const stored = new StoredShard(database, "type", shard);
-  return new ShardCopy(stored, await stored.open(), { now: () => 0 }, 20_000);
+  return new ShardCopy(stored, await stored.open(), { now: () => 0 }, new RowBudget(20_000));
 }
 
 Deno.test("a copy converges from a snapshot with later changes, across a restart", async () => {
@@ -109,7 +110,7 @@ Deno.test("a copy that lacks the base of a difference fails instead of diverging
 Deno.test("a large row that keeps changing is stored, so that a restart replays little", async () => {
   await using database = openInMemory();
   const stored = new StoredShard(database, "type", 0);
-  const copy = new ShardCopy(stored, undefined, { now: () => 0 }, 256 * 1024);
+  const copy = new ShardCopy(stored, undefined, { now: () => 0 }, new RowBudget(256 * 1024));
   const rows = [{ key, value: new Uint8Array(100_000), due: 0 }];
   for (let sequence = 1; sequence <= 1000; sequence++) {
     copy.apply({ time: 0, rows }, sequence);

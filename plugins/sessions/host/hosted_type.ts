@@ -22,16 +22,13 @@ import { type Control, controlMethod, withControlMethod } from "../participant/w
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
+import type { RowBudget } from "./row_budget.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { SessionMethod, SessionType } from "./session_type.ts";
 import { type Primary, Shard, type ShardDependencies } from "./shard.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
-/** The memory for a type's unwritten rows, and again for its cached rows, in bytes. */
-const budgetBytes = 8 * 1024 * 1024;
-const minShardBudgetBytes = 32 * 1024;
-const defaultShards = 32;
 const reportedHotKeys = 10;
 
 /** The dependencies of a hosted session type. */
@@ -40,6 +37,7 @@ export interface HostedTypeDependencies extends TransactionDependencies {
   readonly log: ReplicationLog;
   /** Returns the database. @throws `unavailable` while there is none. */
   readonly database: () => SessionDatabase;
+  readonly budget: RowBudget;
   readonly self: () => Principal;
 }
 
@@ -97,7 +95,7 @@ export class HostedType implements AsyncDisposable {
     this.#served = node.services.serve(service, this.#handlers() as never, { allow, rate });
     try {
       this.#routes = node.log.routes(name);
-      const open = (shard: number): Promise<Shard> => this.#open(node.database(), shard);
+      const open = (shard: number): Promise<Shard> => this.#open(node, shard);
       const version = type.deployVersion;
       this.#hostLog = () => node.log.host({ name, shards, durability, ifLost, version }, open);
       this.#hosted = this.#hostLog();
@@ -135,7 +133,7 @@ export class HostedType implements AsyncDisposable {
 
   /** Closes all shards, and opens them again as after a restart. */
   async reopen(): Promise<void> {
-    await this.#hosted[Symbol.asyncDispose]();
+    await this.#close();
     this.#shards.length = 0;
     if (!this.#isStopping) this.#hosted = this.#hostLog();
   }
@@ -145,16 +143,23 @@ export class HostedType implements AsyncDisposable {
     this.#isStopping = true;
     using _deadlines = this.#dependencies.deadlines;
     await using _served = this.#served;
-    await this.#hosted[Symbol.asyncDispose]();
+    await this.#close();
   }
 
-  async #open(database: SessionDatabase, number: number): Promise<Shard> {
-    const { name, host, definition } = this.#type;
+  async #close(): Promise<void> {
+    try {
+      await this.#hosted[Symbol.asyncDispose]();
+    } finally {
+      for (const shard of this.#shards) shard?.copy[Symbol.dispose]();
+    }
+  }
+
+  async #open(node: HostedTypeDependencies, number: number): Promise<Shard> {
+    const { name, host } = this.#type;
+    const database = node.database();
     await encryptAll(database, host.log);
     const stored = new StoredShard(database, name, number);
-    const budget = budgetBytes / (definition.session.shards ?? defaultShards);
-    const checkpoint = await stored.open();
-    const copy = new ShardCopy(stored, checkpoint, host, Math.max(minShardBudgetBytes, budget));
+    const copy = new ShardCopy(stored, await stored.open(), host, node.budget);
     return this.#shards[number] = new Shard(this.#dependencies, copy);
   }
 

@@ -12,6 +12,7 @@ import { isSessionType } from "../../../core/kit/define_service.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
+import { RowBudget } from "./row_budget.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
 
@@ -28,6 +29,7 @@ export interface SessionHostDependencies extends TransactionDependencies {
 export class SessionHost implements AsyncDisposable {
   readonly #node: SessionHostDependencies;
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
+  readonly #budget = new RowBudget();
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: SessionFile | undefined;
   #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
@@ -52,7 +54,8 @@ export class SessionHost implements AsyncDisposable {
     const own = definition.session.durability === "memory" ? openInMemory() : undefined;
     let hosted: HostedType;
     try {
-      const dependencies = { ...this.#node, database: own ? () => own : this.#openDurable() };
+      const database = own ? () => own : this.#openDurable();
+      const dependencies = { ...this.#node, database, budget: this.#budget };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();

@@ -22,6 +22,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
+import type { RowBudget, RowBuffer } from "./row_budget.ts";
 import { type Checkpoint, groupRows, sizeOfRow, type StoredShard } from "./stored_shard.ts";
 
 const chunkBytes = 512 * 1024;
@@ -45,7 +46,7 @@ export interface DueRows {
 }
 
 /** One copy of a shard. */
-export class ShardCopy {
+export class ShardCopy implements Disposable {
   receipts: ReceiptTable = new ReceiptTable();
   /** The number of the last applied entry. */
   applied = 0;
@@ -53,7 +54,13 @@ export class ShardCopy {
   problem: string | undefined;
   readonly #stored: StoredShard;
   readonly #host: Pick<Host, "now">;
-  readonly #budgetBytes: number;
+  readonly #budget: RowBudget;
+  readonly #buffers: readonly RowBuffer[] = [
+    { size: () => this.#cacheBytes, release: () => this.#emptyCache() },
+    { size: () => this.#deferred.bytes, release: () => this.catchUp() },
+    // Rows that cannot be written yet are bounded by the backlog limits instead.
+    { size: () => this.#mayFlush ? this.#dirtyBytes : 0, release: () => this.flushSoon() },
+  ];
   /** Entries that a backup has not merged into the dirty rows yet. */
   readonly #deferred: ChangeBuffer;
   #dirty = new Map<string, Row>();
@@ -61,7 +68,7 @@ export class ShardCopy {
   /** The size of all rows that were applied since the last flush. */
   #replayBytes = 0;
   #flushing: ReadonlyMap<string, Row> | undefined;
-  /** Rows that were recently read from the database. */
+  /** Rows that were recently read from the database, and have not changed since. */
   readonly #cache = new Map<string, Row>();
   #cacheBytes = 0;
   /** The stored rows do not count, and the next flush deletes them. */
@@ -72,23 +79,29 @@ export class ShardCopy {
   #lastFlush: Promise<unknown> = Promise.resolve();
   #retryAt = -Infinity;
 
-  /** @param budgetBytes the size of the cache, and of the dirty rows at which they are flushed. */
+  /** The copy's rows count against `budget` until it is disposed. */
   constructor(
     stored: StoredShard,
     checkpoint: Checkpoint | undefined,
     host: Pick<Host, "now">,
-    budgetBytes: number,
+    budget: RowBudget,
   ) {
     this.#stored = stored;
     this.#host = host;
-    this.#budgetBytes = budgetBytes;
-    this.#deferred = new ChangeBuffer(Math.min(budgetBytes / 2, deferredBytes));
+    this.#budget = budget;
+    this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
     // Rows without a sequence number are the remains of an interrupted snapshot.
     this.#storedIsStale = !checkpoint?.sequence;
-    if (checkpoint === undefined) return;
-    this.#storedSequence = checkpoint.sequence || -1;
-    this.applied = checkpoint.sequence;
-    if (!this.#storedIsStale) checkpoint.receipts.forEach((it) => this.receipts.load(it));
+    if (checkpoint !== undefined) {
+      this.#storedSequence = checkpoint.sequence || -1;
+      this.applied = checkpoint.sequence;
+      if (!this.#storedIsStale) checkpoint.receipts.forEach((it) => this.receipts.load(it));
+    }
+    for (const buffer of this.#buffers) budget.add(buffer);
+  }
+
+  [Symbol.dispose](): void {
+    for (const buffer of this.#buffers) this.#budget.delete(buffer);
   }
 
   /** The estimated size of the rows that wait to be written, in bytes. */
@@ -119,8 +132,9 @@ export class ShardCopy {
     const known = this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
     if (known !== undefined || this.#storedIsStale) return known?.value;
     const row = { key, value: this.#stored.get(key), due: 0 };
-    if ((this.#cacheBytes += sizeOfRow(row)) > this.#budgetBytes) this.#emptyCache();
-    else this.#cache.set(key, row);
+    this.#cache.set(key, row);
+    this.#cacheBytes += sizeOfRow(row);
+    this.#budget.grew(sizeOfRow(row));
     return row.value;
   }
 
@@ -139,8 +153,12 @@ export class ShardCopy {
 
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
   defer(entry: Uint8Array, sequence: number): void {
-    if (!hasDifferences(entry) && this.#deferred.add(entry)) this.applied = sequence;
-    else this.apply(this.decode(entry, sequence), sequence);
+    const before = this.#deferred.bytes;
+    if (hasDifferences(entry) || !this.#deferred.add(entry)) {
+      return this.apply(this.decode(entry, sequence), sequence);
+    }
+    this.applied = sequence;
+    this.#budget.grew(this.#deferred.bytes - before);
   }
 
   /** Decodes the next entry into whole rows. @throws `corrupted` if the copy has diverged. */
@@ -168,7 +186,7 @@ export class ShardCopy {
   }
 
   #checkBacklog(): void {
-    if (this.#dirtyBytes < this.#budgetBytes && this.#replayBytes < maxReplayBytes) return;
+    if (this.#dirtyBytes < this.#budget.bytes && this.#replayBytes < maxReplayBytes) return;
     this.flushSoon();
     if (this.#dirtyBytes > maxBacklogBytes && this.problem !== undefined) {
       throw new MycnetError(
@@ -180,8 +198,11 @@ export class ShardCopy {
 
   /** Starts a flush, unless one is in progress or has just failed. */
   flushSoon(): void {
-    if (this.#flushes > 0 || this.#host.now() < this.#retryAt) return;
-    this.checkpoint(0).catch(() => {}); // It is reported as `problem`.
+    if (this.#mayFlush) this.checkpoint(0).catch(() => {}); // It is reported as `problem`.
+  }
+
+  get #mayFlush(): boolean {
+    return this.#flushes === 0 && (this.problem === undefined || this.#host.now() >= this.#retryAt);
   }
 
   /** Durably stores everything that has been applied, as of at least this sequence number. */
@@ -231,7 +252,8 @@ export class ShardCopy {
       throw new MycnetError("corrupted", `unknown kind ${chunk[0]} of session snapshot chunk`);
     }
     for (const row of decodeChange(body).rows) this.#put(row);
-    if (this.#dirtyBytes >= this.#budgetBytes) await this.checkpoint(0);
+    // The snapshot must not arrive faster than it is written.
+    await (this.#dirtyBytes >= this.#budget.bytes ? this.checkpoint(0) : this.#lastFlush);
   }
 
   /** Returns up to `limit` rows that are due at `time`, leaving out those in `skip`. */
@@ -259,7 +281,14 @@ export class ShardCopy {
   #put(row: Row): void {
     const before = this.#dirty.get(row.key);
     this.#dirty.set(row.key, row);
-    this.#dirtyBytes += sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
+    const grown = sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
+    this.#dirtyBytes += grown;
+    const cached = before === undefined ? this.#cache.get(row.key) : undefined;
+    if (cached !== undefined) {
+      this.#cache.delete(row.key);
+      this.#cacheBytes -= sizeOfRow(cached);
+    }
+    if (grown > 0) this.#budget.grew(grown);
   }
 
   #emptyCache(): void {
@@ -288,7 +317,6 @@ export class ShardCopy {
       this.#storedIsStale = false;
       this.#storedSequence = sequence || (rows.size > 0 ? -1 : 0);
       this.problem = undefined;
-      if (this.#cache.size > 0) { for (const key of rows.keys()) this.#cache.delete(key); }
     } catch (error) {
       for (const row of rows.values()) if (!this.#dirty.has(row.key)) this.#put(row);
       this.problem = textOf(error);

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { setImmediate } from "node:timers/promises";
 import { encode } from "@mycnet/protocols/codec";
-import type { Row } from "@mycnet/protocols/sessions";
+import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import type { Databases, Sealer } from "../../../core/contracts/store.ts";
 import { Random } from "../../../simulator/random.ts";
 import { tempFolder } from "../../../tests/harness/processes.ts";
@@ -12,12 +12,13 @@ import { startPlugin } from "../../../tests/harness/start_plugin.ts";
 import databasesPlugin from "../../stores/databases.ts";
 import { openInMemory, openOnDisk, SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
+import { RowBudget } from "./row_budget.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
 async function open(database: SessionDatabase, shard = 0, budget = 2000): Promise<ShardCopy> {
   const stored = new StoredShard(database, "type", shard);
-  return new ShardCopy(stored, await stored.open(), { now: () => 0 }, budget);
+  return new ShardCopy(stored, await stored.open(), { now: () => 0 }, new RowBudget(budget));
 }
 
 function put(copy: ShardCopy, key: string, value: Uint8Array | undefined, due = 0): void {
@@ -105,6 +106,47 @@ Deno.test("idle sessions leave memory, and an unwritable copy does not grow for 
   assert.throws(() => {
     for (let key = 0; key < 70; key++) put(copy, `${key}`, large);
   }, /unwritten/);
+});
+
+Deno.test("copies share one budget, and a busy one uses what idle ones leave", async () => {
+  await using database = openInMemory();
+  const budget = new RowBudget(100_000);
+  const copies = Array.from({ length: 20 }, (_, at) => {
+    const stored = new StoredShard(database, `type-${at % 4}`, at);
+    return new ShardCopy(stored, undefined, { now: () => 0 }, budget);
+  });
+  for (let key = 0; key < 300; key++) put(copies[0], `"${key}"`, encode(key));
+  await setImmediate();
+  assert.equal(copies[0].countSessions(), 300);
+  for (let key = 0; key < 300; key++) {
+    for (const copy of copies.slice(1, 10)) put(copy, `"${key}"`, encode(key));
+    const entry = encodeChange({
+      time: 0,
+      rows: [{ key: `"${key}"`, value: encode(key), due: 0 }],
+    });
+    for (const copy of copies.slice(10)) copy.defer(entry, key + 1);
+    await setImmediate();
+  }
+  for (const copy of copies) copy.catchUp();
+  await setImmediate();
+  for (const copy of copies) {
+    for (let key = 0; key < 300; key++) assert.deepEqual(copy.get(`"${key}"`), encode(key));
+  }
+  await setImmediate();
+  assert(copies.reduce((sum, it) => sum + it.countSessions(), 0) < 400);
+});
+
+Deno.test("a disposed copy no longer counts against the budget", async () => {
+  await using database = openInMemory();
+  const budget = new RowBudget(100_000);
+  for (const shard of [0, 1]) {
+    const stored = new StoredShard(database, "type", shard);
+    using copy = new ShardCopy(stored, undefined, { now: () => 0 }, budget);
+    for (let key = 0; key < 300; key++) put(copy, `"${key}"`, encode(key));
+    await setImmediate();
+    assert.equal(copy.countSessions(), 300);
+    assert.equal(await new StoredShard(database, "type", 0).open(), undefined);
+  }
 });
 
 Deno.test("the worker's writes survive a restart, and a failed one changes nothing", async () => {

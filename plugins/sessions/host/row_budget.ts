@@ -1,0 +1,56 @@
+/**
+ * The memory that all shards of a host share for unwritten and cached rows.
+ *
+ * A busy shard may use what idle ones leave. When the budget is exceeded, the largest buffers are
+ * released first, since one large write costs less than several small ones.
+ */
+
+/** Rows in memory that can be given up. */
+export interface RowBuffer {
+  /** The estimated memory that `release` would free, in bytes. */
+  size(): number;
+  release(): void;
+}
+
+const defaultBytes = 12 * 1024 * 1024;
+/** The buffers are measured whenever they have grown by this part of the budget. */
+const slack = 1 / 64;
+
+/** Keeps the total size of row buffers near a limit. */
+export class RowBudget {
+  readonly bytes: number;
+  readonly #buffers = new Set<RowBuffer>();
+  #grownBytes = 0;
+  #isReleasing = false;
+
+  constructor(bytes: number = defaultBytes) {
+    this.bytes = bytes;
+  }
+
+  /** Counts a buffer until it is deleted. */
+  add(buffer: RowBuffer): void {
+    this.#buffers.add(buffer);
+  }
+
+  delete(buffer: RowBuffer): void {
+    this.#buffers.delete(buffer);
+  }
+
+  /** Notes that a buffer has grown. This may release any buffer. */
+  grew(bytes: number): void {
+    if ((this.#grownBytes += bytes) < this.bytes * slack || this.#isReleasing) return;
+    this.#grownBytes = 0;
+    const sizes = Array.from(this.#buffers, (buffer) => ({ buffer, size: buffer.size() }));
+    let excess = sizes.reduce((sum, it) => sum + it.size, -this.bytes);
+    if (excess <= 0) return;
+    this.#isReleasing = true; // Releasing one buffer may move its rows into another.
+    try {
+      for (const { buffer, size } of sizes.sort((a, b) => b.size - a.size)) {
+        buffer.release();
+        if ((excess -= size) <= 0) return;
+      }
+    } finally {
+      this.#isReleasing = false;
+    }
+  }
+}
