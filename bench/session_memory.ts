@@ -4,11 +4,11 @@
  *     deno run -A bench/session_memory.ts [--seconds 3] [--json]
  *
  * 256 callers create a third of a million sessions for each of `--seconds`, on three hosts that
- * each hold all of them. The figures are those of the largest host.
+ * each hold all of them. The figures are those of the largest host. V8 shrinks its heap only once
+ * a process has been idle for about half a minute, so memory is read both before and after that.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
-import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
@@ -19,20 +19,29 @@ export async function benchSessionMemory({ seconds }: BenchOptions): Promise<Rep
   const program = new URL("./programs/sessions.ts", import.meta.url);
   const { client, voters } = await startOurs(stack, program);
   const most = Math.round(seconds * 1e6 / 3);
+  const largest = async (command: string) =>
+    Math.max(...await Promise.all(voters.map((it) => it.ask<number>(command)))) / 2 ** 20;
   const rows = [];
+  let filled = 0;
   for (const sessions of [Math.ceil(most / 10), most]) {
-    await client.ask("fill", sessions);
-    await delay(Math.min(10_000, sessions / 10)); // Lets the hosts write out what is buffered.
-    const hosts = await Promise.all(voters.map((it) => it.ask<Memory>("memory")));
-    const resident = Math.max(...hosts.map((it) => it.resident)) / 2 ** 20;
-    rows.push({ sessions, resident, coldMs: await client.ask<number>("cold") });
+    // In steps, so that a slow machine answers each in time.
+    while (filled < sessions) {
+      await client.ask("fill", filled = Math.min(sessions, filled + 100_000));
+    }
+    await delay(Math.min(10_000, sessions / 10));
+    const soon = await largest("resident");
+    await delay(Math.min(50_000, sessions / 2));
+    const [idle, peak] = [await largest("resident"), await largest("peak")];
+    rows.push({ sessions, peak, soon, idle, coldMs: await client.ask<number>("cold") });
   }
   return {
     bench: "session_memory",
     what: "the largest of three hosts that each hold all sessions",
     columns: [
       { key: "sessions", title: "idle sessions" },
-      { key: "resident", title: "resident MiB" },
+      { key: "peak", title: "peak resident MiB" },
+      { key: "soon", title: "10 s later" },
+      { key: "idle", title: "60 s later" },
       { key: "coldMs", title: "ms to read a random key" },
     ],
     rows,

@@ -4,7 +4,7 @@ import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { createNode, defineService, defineSession, type Node } from "../../mod.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
-import { memory } from "../lib/memory.ts";
+import { peakMemory } from "../lib/memory.ts";
 import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
 import { median } from "../lib/rounds.ts";
 import type { GroupNode } from "./coordination.ts";
@@ -107,5 +107,6 @@ if (import.meta.main) {
     plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false },
   });
   if (bindAddress) host(node);
-  await serveCommands("", bindAddress ? { memory } : clientCommands(node));
+  const memory = { resident: () => Deno.memoryUsage().rss, peak: peakMemory };
+  await serveCommands("", bindAddress ? memory : clientCommands(node));
 }
