@@ -93,6 +93,8 @@ export interface ShardPrimary {
   readonly previous?: { readonly node: string; readonly planned: boolean } | undefined;
   /** The epoch of this term, a fencing token. It rises with every start of a primary. */
   readonly epoch: number;
+  /** The id of the shard's history. It changes only when the shard has lost data. */
+  readonly lineage?: number;
   /** Aborts when the term ends. Discard whatever depends on uncommitted entries then. */
   readonly signal: AbortSignal;
   /**
@@ -128,12 +130,14 @@ export interface HostedLog extends AsyncDisposable {
 export interface LogRoutes {
   /** The number of shards, or undefined while this node does not know the log. */
   readonly shards: number | undefined;
-  /** The cluster's format, on a node that hosts the log: 3 until an upgrade is finalized. */
+  /** The cluster's format: 3 until this node knows that an upgrade is finalized. */
   readonly format?: number;
   /** Returns the shard of a key, or undefined while this node does not know the log. */
   shardOf(key: string): number | undefined;
   /** Returns the id of the node that is recorded as a shard's primary. It may have failed. */
   owner(shard: number): string | undefined;
+  /** Returns the recorded term of a shard's primary. */
+  term?(shard: number): Pick<ShardPrimary, "epoch" | "lineage"> | undefined;
   /** Returns true if all in-sync copies of a shard report that their data is gone. */
   isLost(shard: number): boolean;
   /** Describes where a shard's copies are and what may be wrong with them, for error messages. */

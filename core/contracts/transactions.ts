@@ -1,7 +1,8 @@
 /**
  * Transactions across sessions and databases, by two-phase commit with presumed abort.
  *
- * The node that runs a transaction coordinates it and stores its decision in the coordination
+ * The node that runs a transaction coordinates it. It stores the decision in one of the
+ * transaction's shards if there are no other participants, and otherwise in the coordination
  * store. If it fails, any node that has registered a participant finishes that participant's part.
  */
 import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
@@ -147,6 +148,33 @@ export interface RemoteBranch {
   commit(xid: string): Promise<void>;
   /** Discards the work, prepared or not. Returns false if the branch had lost its locks. */
   abort(): Promise<boolean>;
+  /** Set if the branch's shard can hold the transaction's decision. */
+  readonly decider?: DecidingBranch | undefined;
+}
+
+/** A branch whose shard can hold the decision of a transaction that has only sessions. */
+export interface DecidingBranch {
+  /** The id of the shard's history. */
+  readonly lineage: string;
+  /** True once one of its calls has succeeded. */
+  readonly hasSucceeded: boolean;
+  /**
+   * Commits the branch without a prepare, and stores the decision for `others` in the same entry.
+   * @throws `transaction_unknown`. After any other error, the transaction can never commit.
+   */
+  decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void>;
+  /** Deletes the decisions of transactions that all their participants have applied. */
+  forget(ids: readonly string[]): Promise<void>;
+}
+
+/** A shard, as recovery asks it for the decisions that it holds. */
+export interface DecidingParticipant extends RecoverableParticipant {
+  /**
+   * Returns the other participants of a committed transaction, or `"aborted"` if no participant can
+   * still need a commit. Undefined if it is undecided, or the shard has lost data since.
+   * @param aborts true to abort a transaction that is undecided.
+   */
+  decisionOf(xid: string, aborts: boolean): Promise<readonly string[] | "aborted" | undefined>;
 }
 
 /** An attempt as the sessions plugin sees it. */

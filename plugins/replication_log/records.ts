@@ -115,6 +115,10 @@ export class LogRecords implements LogRoutes {
     return this.get(shard)?.members[0].node;
   }
 
+  term(shard: number): ShardRecord | undefined {
+    return this.get(shard);
+  }
+
   isLost(shard: number): boolean {
     const record = this.get(shard);
     return record !== undefined && !record.abandoned && record.members.every((it) => it.lost);
@@ -130,17 +134,17 @@ export class LogRecords implements LogRoutes {
     return { [Symbol.dispose]: () => void this.#listeners.delete(own) };
   }
 
-  /** Follows the log's records until the signal aborts. */
+  /** Follows the cluster's format and the log's records until the signal aborts. */
   watch(signal: AbortSignal): void {
+    void this.#follow(formatRecord.table, {}, signal, ({ kind, entries: [entry] }) => {
+      if (kind === "view" || entry !== undefined) this.setFormat(entry);
+    });
     const prefix = `${this.name}/`;
     void this.#follow(table, { prefix }, signal, (changes) => this.apply(changes));
   }
 
-  /** Follows recoveries of the store and the cluster's format, which only writers need. */
+  /** Follows recoveries of the store, which only writers need. */
   watchAsWriter(signal: AbortSignal): void {
-    void this.#follow(formatRecord.table, {}, signal, ({ kind, entries: [entry] }) => {
-      if (kind === "view" || entry !== undefined) this.setFormat(entry);
-    });
     const { table, key } = recoveryMark;
     void this.#follow(table, { key }, signal, ({ entries }) => {
       this.setRecovery(entries.find((it) => it.key === key)?.revision ?? 0);

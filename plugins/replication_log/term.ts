@@ -35,6 +35,7 @@ export class Term implements ShardPrimary {
 
   readonly shard: number;
   readonly epoch: number;
+  readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
   readonly #dependencies: TermDependencies;
@@ -47,6 +48,7 @@ export class Term implements ShardPrimary {
     this.#dependencies = dependencies;
     this.shard = dependencies.copy.shard;
     this.epoch = dependencies.leader.epoch;
+    this.lineage = dependencies.copy.lineage;
     this.previous = dependencies.previous;
     this.signal = this.#ended.signal;
   }

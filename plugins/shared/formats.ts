@@ -28,7 +28,7 @@ export const formatVersions = {
   "sessions.db": 1,
   "failover report": 1,
   "seed file": 1,
-  "transaction record": 1,
+  "transaction record": 2,
   "prepared sessions": 1,
   "encrypted data": 1,
   "routing rules": 1,

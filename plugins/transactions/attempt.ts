@@ -1,5 +1,6 @@
 /** One run of a transaction's body, and the branches that it has started. */
 import {
+  type DecidingBranch,
   type Participant,
   type RemoteBranch,
   type RemoteBranchContext,
@@ -20,6 +21,7 @@ const beginTimeoutMs = 1000;
 export interface Branch extends Receipted {
   /** True if readers wait for prepared work, so that they cannot miss a commit that is late. */
   readonly blocksReaders: boolean;
+  readonly decider?: DecidingBranch | undefined;
   prepare(xid: string): void | Promise<void>;
   commit(xid: string): void | Promise<void>;
   /**
@@ -110,6 +112,7 @@ export class Attempt implements RemoteBranchContext {
   enlist(name: string, branch: RemoteBranch): void {
     this.branches.set(name, {
       blocksReaders: true,
+      decider: branch.decider,
       prepare: (xid) => branch.prepare(xid),
       commit: (xid) => branch.commit(xid),
       abort: () => branch.abort(),

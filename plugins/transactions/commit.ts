@@ -1,4 +1,4 @@
-/** Two-phase commit of one attempt, as its coordinator runs it. */
+/** Two-phase commit of one attempt, with its decision in the coordination store. */
 import { textOf } from "@mycnet/protocols/text";
 import { branchXid, formatGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
@@ -9,7 +9,7 @@ import { abortedRecord, isWorkLost, receiptsOf } from "./failover.ts";
 import type { History, TransactionRecords } from "./records.ts";
 
 /** The least time for storing the decision, and again for applying it, in ms. */
-const completionMs = 5000;
+export const completionMs = 5000;
 /** How long an abort waits for its participants, in ms. Recovery handles the slower ones. */
 const abortMs = 1000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
@@ -29,6 +29,14 @@ export interface CommitSetup {
   readonly signal: AbortSignal;
 }
 
+/** The steps of a commit. After a failed `prepare` or `decide`, the branches must be aborted. */
+export interface CommitProtocol {
+  prepare(): Promise<void>;
+  /** Returns false if the attempt has certainly aborted. @throws `transaction_unknown`. */
+  decide(): Promise<boolean>;
+  commit(): Promise<void> | void;
+}
+
 interface OpenRecord {
   readonly history: History;
   readonly record: TransactionRecord;
@@ -36,7 +44,7 @@ interface OpenRecord {
 }
 
 /** The commit protocol of one attempt. */
-export class TwoPhaseCommit {
+export class TwoPhaseCommit implements CommitProtocol {
   readonly #setup: CommitSetup;
   readonly #attempt: Attempt;
   readonly #preparing = new Map<Branch, Promise<void>>();

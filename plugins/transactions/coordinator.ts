@@ -16,8 +16,9 @@ import { keyProblem } from "../../core/kit/session_call.ts";
 import { backOff, Deadlines } from "../../core/kit/time.ts";
 import { abortedError, onAbort, orAborted } from "../../core/kit/timeout.ts";
 import { Attempt } from "./attempt.ts";
-import { TwoPhaseCommit } from "./commit.ts";
+import { type CommitProtocol, TwoPhaseCommit } from "./commit.ts";
 import { KeyedRun, type KeyedSetup, type KeysState } from "./keyed_run.ts";
+import { ShardCommits } from "./shard_commits.ts";
 
 const defaults = { timeoutMs: 10_000, attempts: 20 };
 const retries = { initial: 2, cap: 500 };
@@ -58,12 +59,14 @@ export class Coordinator implements AsyncDisposable {
   readonly #runs = new Map<Run, Promise<unknown>>();
   readonly #activeIds = new Set<string>();
   readonly #keys: KeysState = {};
+  readonly #shardCommits: ShardCommits;
   /** The end of the random part of all its ids. Unlike their time, it survives a clock jump. */
   #idSuffix: string | undefined;
 
   constructor(setup: KeyedSetup) {
     this.#setup = setup;
     this.#deadlines = new Deadlines(setup.host);
+    this.#shardCommits = new ShardCommits(setup);
   }
 
   /** Checks whether this node is still working on an attempt. */
@@ -113,10 +116,13 @@ export class Coordinator implements AsyncDisposable {
     for (const run of this.#runs.keys()) end(run, stopping());
     const { host, records } = this.#setup;
     if (this.#idSuffix !== undefined) {
-      const ended = Promise.allSettled(this.#runs.values()).then(() => records.flushed());
-      await raceTimeout(host, stopMs, ended, () => {});
+      const ended = Promise.allSettled(this.#runs.values()).then(() =>
+        Promise.all([records.flushed(), this.#shardCommits.flush()])
+      );
+      await raceTimeout<unknown>(host, stopMs, ended, () => {});
     }
     this.#deadlines[Symbol.dispose]();
+    this.#shardCommits[Symbol.dispose]();
   }
 
   /** Checks that a transaction may start, and returns its timeout in ms. */
@@ -183,6 +189,7 @@ export class Coordinator implements AsyncDisposable {
   /** Returns true after a commit, and false after a certain abort, with `attempt.failure` set. */
   async #commit({ keyed, ended }: Run, attempt: Attempt, body: Promise<unknown>): Promise<boolean> {
     const protocol = new TwoPhaseCommit(this.#setup, attempt);
+    let steps: CommitProtocol = protocol;
     let hasBodyThrown = false;
     try {
       await attempt.race(body.catch((error) => {
@@ -190,7 +197,8 @@ export class Coordinator implements AsyncDisposable {
         throw error;
       }));
       if (attempt.branches.size === 0) return true;
-      if (keyed?.found === undefined) await protocol.prepare();
+      steps = this.#shardCommits.of(attempt) ?? protocol;
+      if (keyed?.found === undefined) await steps.prepare();
     } catch (error) {
       attempt.fail(error);
     }
@@ -200,8 +208,8 @@ export class Coordinator implements AsyncDisposable {
       await keyed.untilApplied(ended.signal);
       return true;
     }
-    if (attempt.failure === undefined && await protocol.decide()) {
-      await protocol.commit();
+    if (attempt.failure === undefined && await steps.decide()) {
+      await steps.commit();
       return true;
     }
     attempt.retry(new MycnetError("conflict", "recovery aborted the transaction"));

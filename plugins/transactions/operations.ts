@@ -1,6 +1,7 @@
 /** Operator commands on unfinished transactions: listing them, and deciding one. */
 import { textOf } from "@mycnet/protocols/text";
 import {
+  deciderOf,
   isTransactionId,
   parseGlobalXid,
   type TransactionRecord,
@@ -41,6 +42,14 @@ function describe(
   if (record.state === "committed" || record.state === "aborted") {
     const state = record.state === "committed" ? "committing" : "aborting";
     return { ...common, state, reason: "waiting for a node that can reach its participants" };
+  }
+  const decider = deciderOf(own)?.name;
+  if (decider !== undefined) {
+    const reason = `${decider} holds its decision, and has not answered for 30 s: it is down ` +
+      "(wait for it), or it has lost its data";
+    return record.state === "open"
+      ? { ...common, state: "preparing", reason: `waiting for the decision of ${decider}` }
+      : { ...common, state: "in doubt", reason };
   }
   if (own === history.id && record.state === "open") {
     return { ...common, state: "preparing", reason: "waiting for its coordinator or its timeout" };
@@ -83,14 +92,16 @@ export async function resolvePending(
   const decided = outcome === "commit" ? "committed" : "aborted";
   const { participants, lost = [] } = stored.record;
   if (stored.record.state === decided && lost.length === 0) return;
+  const hasDecider = deciderOf(parseGlobalXid(stored.record.xid)!.history) !== undefined;
   let record: TransactionRecord | undefined;
   if (lost.length > 0 && outcome === "commit") {
     const left = participants.filter((it) => !lost.includes(it));
     record = { ...stored.record, participants: left, lost: undefined };
   } else if (state === "in doubt" && lost.length === 0) {
     record = { ...stored.record, state: decided, resolvedAt: host.wallTime() };
-  } else if (state === "preparing" && outcome === "abort") record = abortedRecord(stored.record);
-  else {
+  } else if (state === "preparing" && outcome === "abort" && !hasDecider) {
+    record = abortedRecord(stored.record);
+  } else {
     const why = lost.length > 0 ? "it has committed" : `it is ${state}, not in doubt`;
     throw new MycnetError("conflict", `cannot ${outcome} transaction ${id}: ${why}`, { remedy });
   }

@@ -1,5 +1,8 @@
 /** Recovery's calls to one participant, which may be slow or never respond. */
-import type { RecoverableParticipant } from "../../core/contracts/transactions.ts";
+import type {
+  DecidingParticipant,
+  RecoverableParticipant,
+} from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { backoffMs } from "../../core/kit/time.ts";
@@ -38,6 +41,11 @@ export class ParticipantCalls {
 
   hasCommitted(xid: string, receipt: string | undefined): Promise<boolean | undefined> {
     return this.#call(`status ${xid}`, () => this.participant.hasCommitted?.(xid, receipt));
+  }
+
+  decisionOf(xid: string, aborts: boolean): ReturnType<DecidingParticipant["decisionOf"]> {
+    const participant: Partial<DecidingParticipant> = this.participant;
+    return this.#call(`decision ${xid}`, () => participant.decisionOf?.(xid, aborts));
   }
 
   async #call<T>(key: string, call: () => T): Promise<Awaited<T>> {

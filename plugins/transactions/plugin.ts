@@ -3,6 +3,7 @@
  *
  * coordinator.ts runs a body (attempt.ts) and commits it (commit.ts). The decision is a record in
  * the coordination store (records.ts), from which recovery.ts finishes what a coordinator did not.
+ * With sessions only, one of their shards holds the decision instead (shard_commits.ts).
  * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
  */
 import { xidTag } from "@mycnet/protocols/transactions";

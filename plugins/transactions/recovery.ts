@@ -6,11 +6,16 @@
 import { textOf } from "@mycnet/protocols/text";
 import {
   branchXid,
+  coordinatorGraceMs,
+  deciderGraceMs,
+  deciderOf,
   type GlobalXid,
   globalXidOf,
   parseGlobalXid,
   type RecoveryStep,
   recoveryStep,
+  type RecoveryView,
+  shardRecoveryStep,
   type TransactionRecord,
   xidTag,
 } from "@mycnet/protocols/transactions";
@@ -26,6 +31,8 @@ import { ParticipantCalls } from "./participant_calls.ts";
 import type { RecordsView } from "./records.ts";
 
 const sweepMs = 1000;
+/** The first pause after a failure, in ms. A deciding shard and the others answer in turns. */
+const hurriedSweepMs = 30;
 /** The age from which a transaction that cannot be finished degrades the node's health, in ms. */
 const overdueMs = 5000;
 /** The number of transactions that are recovered at a time. */
@@ -87,6 +94,7 @@ export class Recovery implements Disposable {
   #timer: Timer | undefined;
   #isSweeping = false;
   #isUrgent = false;
+  #pauseMs = sweepMs;
   /** True from a registration until a sweep finds no undecided transaction. */
   #mayHaveOpen = false;
 
@@ -128,6 +136,7 @@ export class Recovery implements Disposable {
   peerDown(node: string): void {
     if (this.#participants.size === 0) return;
     this.#down.add(node);
+    this.#pauseMs = hurriedSweepMs;
     this.sweepSoon();
   }
 
@@ -151,9 +160,10 @@ export class Recovery implements Disposable {
       await this.#sweep().catch((error) => this.#report(error, {}));
       this.#isSweeping = false;
       this.#schedule();
+      this.#pauseMs = Math.min(sweepMs, 2 * this.#pauseMs);
     };
     this.#timer = withoutCallContext(() =>
-      host.after(this.#isUrgent ? 0 : sweepMs, () => void run())
+      host.after(this.#isUrgent ? 0 : this.#pauseMs, () => void run())
     );
   }
 
@@ -235,8 +245,9 @@ export class Recovery implements Disposable {
       const isCurrent = history === view.history.id;
       const { firstMs, revisionMs } = this.#sighting(id, view);
       const needsEvidence = record?.state === "doubt" ||
-        !isCurrent && (record === undefined || record.state === "open");
-      let { finish, write, outcome } = recoveryStep({
+        !isCurrent && deciderOf(history) === undefined &&
+          (record === undefined || record.state === "open");
+      let { finish, write, outcome } = await nextStep(found, sweep, {
         xid,
         record,
         isCurrent,
@@ -317,6 +328,21 @@ export class Recovery implements Disposable {
     const all = { ...fields, ...errorFields(error) };
     this.#log.say("warn", "Transaction recovery failed and will be retried", all);
   }
+}
+
+/** Returns the next step for a transaction. It asks the deciding shard, if this node leads that. */
+async function nextStep(
+  { xid, fields }: Found,
+  { reachable }: Sweep,
+  view: RecoveryView,
+): Promise<RecoveryStep> {
+  const { record, isAbandoned, waitedMs } = view;
+  const name = deciderOf(fields.history)?.name;
+  if (name === undefined) return recoveryStep(view);
+  if (record === undefined && !isAbandoned && waitedMs < coordinatorGraceMs) return {};
+  const aborts = isAbandoned || waitedMs >= deciderGraceMs;
+  const decision = await reachable.get(name)?.decisionOf(branchXid(xid, name), aborts);
+  return shardRecoveryStep(view, name, decision);
 }
 
 /** Corrects a record that lists a participant as lost although this node has found its work. */

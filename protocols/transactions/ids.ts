@@ -5,11 +5,14 @@
  *
  *     mycnet:<cluster tag>:<id>:<history>:<coordinator>:<tag>=<receipt>,...:<participant tag>
  *
- * The part before the participant's tag is the global xid, which all branches share.
+ * The part before the participant's tag is the global xid, which all branches share. If a shard
+ * holds the decision, the history is `<its lineage>=<its name>`, with commas for slashes.
  */
 
 /** PostgreSQL's limit for the name of a prepared transaction. */
 const maxXidLength = 199;
+/** The limit for an xid that names a deciding shard. No database stores one. */
+export const maxShardXidLength = 300;
 const tagLength = 8;
 const ageLength = 26;
 const idPattern = /^[0-9a-z]{9}-[0-9a-f]{16}-[1-9]\d{0,5}$/;
@@ -71,11 +74,31 @@ export function formatGlobalXid(xid: GlobalXid): string {
 
 /** Parses a global xid. Returns undefined for any other string. */
 export function parseGlobalXid(text: string): GlobalXid | undefined {
-  if (text.length > maxXidLength || !/^mycnet(:[\w.,=-]*){5}$/.test(text)) return undefined;
+  if (text.length > maxShardXidLength || !/^mycnet(:[\w.,=-]*){5}$/.test(text)) return undefined;
   const [, cluster, id, history, coordinator, list] = text.split(":");
   if (!isTransactionId(id)) return undefined;
+  if (text.length > maxXidLength && deciderOf(history) === undefined) return undefined;
   const pairs = list === "" ? [] : list.split(",").map((it) => it.split("=") as [string, string]);
   return { cluster, id, history, coordinator, receipts: new Map(pairs) };
+}
+
+/** The shard that holds a transaction's decision. */
+export interface Decider {
+  /** Its name as a participant. */
+  readonly name: string;
+  /** The id of its history at the time of the transaction. */
+  readonly lineage: string;
+}
+
+/** Returns the `history` of an xid whose decision a shard holds. */
+export function formatDecider({ name, lineage }: Decider): string {
+  return `${lineage}=${name.replaceAll("/", ",")}`;
+}
+
+/** Returns the shard that an xid's `history` names, or undefined if it names a store. */
+export function deciderOf(history: string): Decider | undefined {
+  const [lineage, name] = history.split("=");
+  return name === undefined ? undefined : { name: name.replaceAll(",", "/"), lineage };
 }
 
 /** Returns the xid of one participant's branch. */

@@ -13,10 +13,23 @@
  * A failover can revert a database to before a commit. An abort therefore keeps its record, in the
  * state `aborted`, until such participants have confirmed it. Work that they hold without a record
  * is in doubt too.
+ *
+ * If a shard holds the decision, a record exists only during recovery, and carries a participant's
+ * question and that shard's answer. The shard keeps its decision until the record lists no other
+ * participant, so the loss of a record only causes the question to be asked again:
+ *
+ *     absent --a participant--> open --no answer--> doubt
+ *     absent, open, doubt --the deciding shard--> committed or aborted --all have finished--> absent
  */
 
 /** How long recovery leaves a decided transaction to a coordinator that seems alive, in ms. */
 export const coordinatorGraceMs = 2000;
+
+/** How long a deciding shard leaves an undecided transaction to such a coordinator, in ms. */
+export const deciderGraceMs = 10_000;
+
+/** How long a deciding shard may leave a question unanswered before it counts as doubt, in ms. */
+const unansweredMs = 30_000;
 
 /** How long the resolution of a doubt is kept for participants that were down, in ms. */
 export const resolutionRetentionMs: number = 7 * 24 * 3600 * 1000;
@@ -75,7 +88,7 @@ export interface RecoveryStep {
   /** The record to store by compare-and-set. An undefined record deletes it. */
   readonly write?: { readonly record: TransactionRecord | undefined };
   /** Set if the write ends the transaction, which happens on one node only. */
-  readonly outcome?: "committed" | "aborted";
+  readonly outcome?: "committed" | "aborted" | undefined;
 }
 
 /** Returns the next step of recovery for a transaction. */
@@ -98,6 +111,42 @@ export function recoveryStep(view: RecoveryView): RecoveryStep {
     return isDue ? finishDecided(view, record) : {};
   }
   return isDue ? trackDoubt(view) : {};
+}
+
+/**
+ * Returns the next step of recovery for a transaction whose decision the shard `decider` holds.
+ * @param decision that shard's answer, if this node has it: the other participants of a commit.
+ */
+export function shardRecoveryStep(
+  view: RecoveryView,
+  decider: string,
+  decision: readonly string[] | "aborted" | undefined,
+): RecoveryStep {
+  const { xid, record, unchangedMs = 0 } = view;
+  const listed = record?.participants ?? [];
+  const prepared = view.prepared.filter((it) => it !== decider);
+  const reachable = view.reachable.difference(new Set([decider]));
+  const others = { ...view, prepared, reachable };
+  const answer = (state: "committed" | "aborted", names: readonly string[]): RecoveryStep => (
+    { write: { record: { state, xid, participants: [...new Set(names)], timeoutMs: 0 } } }
+  );
+  const isAnswered = record?.state === "committed" && listed.includes(decider);
+  if (typeof decision === "object" && !isAnswered) {
+    return answer("committed", [...decision, decider]);
+  }
+  if (record?.state === "committed") {
+    return finishDecided(listed.every((it) => it === decider) ? view : others, record);
+  }
+  if (record?.state === "aborted") {
+    // The shard also answers so after a commit that all have applied.
+    const step = finishDecided(others, record);
+    return prepared.length > 0 ? step : { ...step, outcome: undefined };
+  }
+  if (decision === "aborted" && listed.length + prepared.length > 0) {
+    return answer("aborted", [...listed, ...prepared]);
+  }
+  const isOverdue = record !== undefined && unchangedMs >= unansweredMs;
+  return trackDoubt(others, record?.state === "doubt" || isOverdue ? "doubt" : "open");
 }
 
 function finishDecided(view: RecoveryView, record: TransactionRecord): RecoveryStep {
@@ -126,18 +175,18 @@ function finishDecided(view: RecoveryView, record: TransactionRecord): RecoveryS
 }
 
 /** Keeps the record's participants equal to those that have the transaction prepared. */
-function trackDoubt(view: RecoveryView): RecoveryStep {
+function trackDoubt(view: RecoveryView, state: "doubt" | "open" = "doubt"): RecoveryStep {
   const { xid, record, reachable, prepared } = view;
   const before = record?.participants ?? [];
   const participants = [...before.filter((it) => !reachable.has(it)), ...prepared];
   if (participants.length === 0) {
     return record === undefined ? {} : { write: { record: undefined } };
   }
-  const doubt: TransactionRecord = { state: "doubt", xid, participants, timeoutMs: 0 };
+  const doubt: TransactionRecord = { state, xid, participants, timeoutMs: 0 };
   if (view.hasCommitted) {
     return { write: { record: { ...doubt, state: "committed", resolvedAt: view.wallMs } } };
   }
-  const isSame = record?.state === "doubt" && participants.length === before.length &&
+  const isSame = record?.state === state && participants.length === before.length &&
     participants.every((it) => before.includes(it));
   return isSame ? {} : { write: { record: doubt } };
 }

@@ -264,7 +264,8 @@ export class Calls {
   }
 }
 
-function receiptOf(context: SessionCallContext, value: unknown, time: number): Receipt {
+/** Returns the receipt by which a retry of a call gets its result. */
+export function receiptOf(context: SessionCallContext, value: unknown, time: number): Receipt {
   const { client, sequence, acknowledged } = context.sessionCall;
   const result = encode(value, "result");
   checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");

@@ -30,7 +30,7 @@ export class Reads {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const { key } = context.sessionCall;
-    const outcome = this.#participant.outcomeFor(key);
+    const outcome = this.#participant.outcomes.of(key);
     if (outcome !== undefined) {
       await term.beforeDeadline(outcome, context.deadline(), (waitMs) => {
         const message = `the read waited ${waitMs} ms for the outcome of a prepared transaction`;

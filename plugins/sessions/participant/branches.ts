@@ -1,14 +1,16 @@
 /** The coordinator's side of `tx.session`: one branch for each shard that a transaction calls. */
+import { textOf } from "@mycnet/protocols/text";
 import type { LogRoutes, ReplicationLog } from "../../../core/contracts/replication_log.ts";
 import type { CallOptions, Services } from "../../../core/contracts/services.ts";
 import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
 import {
+  type DecidingBranch,
   type RemoteBranch,
   type RemoteBranchContext,
   type TransactionContext,
   transactionLimits,
 } from "../../../core/contracts/transactions.ts";
-import { codeOf, partsOf } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import {
   backgroundCall,
@@ -26,12 +28,21 @@ import {
   checkDurable,
   type Control,
   controlMethod,
+  decisionsFormat,
   formatHeader,
+  isAborted,
   isBranchLost,
+  lineageOf,
   participantName,
+  termId,
+  termOf,
   withControlMethod,
 } from "./wire.ts";
 
+/** How often a branch's first call follows a change of the shard's term. */
+const maxRestarts = 3;
+/** How long the abort may take that follows an unconfirmed decision, in ms. */
+const abortMs = 1000;
 const keyed: ProgramClientOptions = { keyed: true };
 
 /** The dependencies of `tx.session`. */
@@ -82,7 +93,8 @@ export function transactionalSessions(
           const call = { definition, client, method, key, input, options, ambient };
           const name = participantName(definition.name, shard);
           if (!branches.has(name)) {
-            branches.set(name, new ShardBranch(context, call));
+            const term = (routes.format ?? 0) >= decisionsFormat ? routes.term?.(shard) : undefined;
+            branches.set(name, new ShardBranch(context, call, term && termId(term)));
             context.enlist(name, branches.get(name)!);
           }
           return await branches.get(name)!.call(call);
@@ -146,7 +158,7 @@ async function shardOf(
 }
 
 /** An attempt's calls to one shard. */
-class ShardBranch implements RemoteBranch {
+class ShardBranch implements RemoteBranch, DecidingBranch {
   readonly #context: RemoteBranchContext;
   /** Its key routes the control calls, and its metadata takes them through middleware. */
   readonly #first: BodyCall;
@@ -155,10 +167,25 @@ class ShardBranch implements RemoteBranch {
   #number = 0;
   #previous = 0;
   #succeeded = 0;
+  #term: string | undefined;
 
-  constructor(context: RemoteBranchContext, first: BodyCall) {
+  /** @param term the shard's term as this node knows it, or undefined in an older format. */
+  constructor(context: RemoteBranchContext, first: BodyCall, term: string | undefined) {
     this.#context = context;
     this.#first = first;
+    this.#term = term;
+  }
+
+  get decider(): DecidingBranch | undefined {
+    return this.#term === undefined ? undefined : this;
+  }
+
+  get lineage(): string {
+    return lineageOf(this.#term!);
+  }
+
+  get hasSucceeded(): boolean {
+    return this.#succeeded > 0;
   }
 
   call(call: BodyCall): Promise<unknown> {
@@ -186,7 +213,25 @@ class ShardBranch implements RemoteBranch {
     return this.#control(["abort", ""], defaultTimeoutMs);
   }
 
-  async #send(call: BodyCall): Promise<unknown> {
+  async decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void> {
+    try {
+      if (await this.#control(["decide", xid, others as string[]], timeoutMs) === true) return;
+      throw new CallError("internal", "a middleware replaced the answer to the commit");
+    } catch (error) {
+      if (isBranchLost(error)) this.#context.retry(error);
+      // A branch that is still there to be aborted has not committed.
+      const abort = () => this.#control(["abort", ""], abortMs).catch(() => false);
+      if (isAborted(error) || await abort() === true) throw error;
+      const message = `its deciding shard did not confirm the commit (${textOf(error)})`;
+      throw new MycnetError("transaction_unknown", message, { cause: error });
+    }
+  }
+
+  async forget(ids: readonly string[]): Promise<void> {
+    await this.#control(["forget", "", ids as string[]], defaultTimeoutMs);
+  }
+
+  async #send(call: BodyCall, restarts = 0): Promise<unknown> {
     const { definition, client, method, key, input, options } = call;
     const context = this.#context;
     const number = ++this.#number;
@@ -201,6 +246,11 @@ class ShardBranch implements RemoteBranch {
       this.#succeeded++;
       return result;
     } catch (error) {
+      // The body has seen nothing of the earlier term, so it need not run again.
+      if (termOf(error) !== undefined && this.#previous === 0 && restarts < maxRestarts) {
+        this.#term = termOf(error);
+        return await this.#send(call, restarts + 1);
+      }
       if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#previous = number;
       if (isBranchLost(error)) context.retry(error);
       throw error;
@@ -223,6 +273,7 @@ class ShardBranch implements RemoteBranch {
       number: this.#number,
       previous: this.#previous,
       succeeded: this.#succeeded,
+      term: this.#term,
     });
   }
 }

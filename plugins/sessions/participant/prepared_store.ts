@@ -2,13 +2,13 @@
  * A shard's prepared transactions, as rows beside its sessions.
  *
  * Rows cannot be listed, so each transaction takes a numbered slot, and a header row holds the
- * number of slots. A ring of rows holds the ids of the latest commits, as evidence after a restore.
+ * number of slots. A decision that other shards may still need takes a slot too. A ring of rows holds the ids of the latest commits, as evidence after a restore.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { Row } from "@mycnet/protocols/sessions";
+import type { Receipt, Row } from "@mycnet/protocols/sessions";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
-import type { Term } from "../host/term.ts";
+import type { PendingChange, Term } from "../host/term.ts";
 
 const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;
@@ -30,19 +30,24 @@ export interface PreparedWork {
   readonly keys: readonly string[];
   readonly rows: readonly Row[];
   readonly notices: readonly Notice[];
+  /** Set if this is a decision to commit, whose changes are applied: the other participants. */
+  readonly others?: readonly string[] | undefined;
 }
 
 type StoredRow = [key: string, value: Uint8Array | null, due: number];
-type StoredWork = [string, string, string, string[], StoredRow[], Notice[]];
+type StoredWork = [string, string, string, string[], StoredRow[], Notice[], string[]?];
 
 /** The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then. */
 export class PreparedStore {
+  /** The decisions to commit that other shards may still need, by transaction id. */
+  readonly decisions: Map<string, PreparedWork> = new Map();
   readonly #term: Term;
   readonly #host: Pick<Host, "wallTime">;
   readonly #slots = new Map<string, number>();
   readonly #free: number[] = [];
   #slotCount = 0;
   #commits = 0;
+  #hasHeader = false;
 
   constructor(term: Term, host: Pick<Host, "wallTime">) {
     this.#term = term;
@@ -58,6 +63,7 @@ export class PreparedStore {
     if (header === undefined) return undefined;
     const [version, slots, commits] = decode(header) as number[];
     checkFormat("prepared sessions", `shard ${this.#term.primary.shard}`, version);
+    this.#hasHeader = true;
     this.#slotCount = slots;
     this.#commits = commits;
     const found: PreparedWork[] = [];
@@ -67,40 +73,65 @@ export class PreparedStore {
         this.#free.push(slot);
         continue;
       }
-      const [id, xid, coordinator, keys, stored, notices] = decode(value) as StoredWork;
+      const [id, xid, coordinator, keys, stored, notices, others] = decode(value) as StoredWork;
       const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
       this.#slots.set(id, slot);
-      found.push({ id, xid, coordinator, keys, rows, notices });
+      const work = { id, xid, coordinator, keys, rows, notices, others };
+      if (others === undefined) found.push(work);
+      else this.decisions.set(id, work);
     }
     return found;
   }
 
   /** Stores work without applying it. */
-  prepare({ id, xid, coordinator, keys, rows, notices }: PreparedWork): void {
-    const slot = this.#free.at(-1) ?? this.#slotCount;
-    const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
-    const value = encode([id, xid, coordinator, keys, stored, notices]);
-    const writes: Row[] = [{ key: slotRow(slot), value, due: 0 }];
-    if (slot === this.#slotCount) writes.push(header(slot + 1, this.#commits));
-    this.#term.append({ time: this.#host.wallTime(), rows: writes });
-    if (this.#free.pop() === undefined) this.#slotCount++;
-    this.#slots.set(id, slot);
+  prepare(work: PreparedWork): void {
+    this.#add(work, { time: this.#host.wallTime(), rows: [] });
+  }
+
+  /** Applies unprepared rows, in one entry with the result of their call and with the decision. */
+  decide(
+    rows: readonly Row[],
+    decision: PreparedWork | undefined,
+    receipt: Receipt,
+    onCommit: () => void,
+  ): void {
+    const change = { time: this.#host.wallTime(), rows: this.#applicable(rows), receipt, onCommit };
+    if (decision === undefined) return this.#term.append(change);
+    this.#add(decision, change);
+    this.decisions.set(decision.id, decision);
+  }
+
+  /** Deletes those of the decisions that exist. */
+  forget(ids: readonly string[]): void {
+    const known = [...new Set(ids)].filter((id) => this.decisions.has(id));
+    if (known.length > 0) this.#finish(known, [], undefined);
+    for (const id of known) this.decisions.delete(id);
+  }
+
+  /** Stores the header, if the shard has none, so that later terms take part in recovery. */
+  create(): void {
+    if (this.#hasHeader) return;
+    this.#term.append({
+      time: this.#host.wallTime(),
+      rows: [header(this.#slotCount, this.#commits)],
+    });
+    this.#hasHeader = true;
   }
 
   /** Applies prepared work and frees its slot, in one entry. */
   commit({ id, rows }: PreparedWork, onCommit: (() => void) | undefined): void {
     const writes = [
-      ...rows.filter((it) => it.key !== eventFloorRow || this.#raisesFloor(it)),
+      ...this.#applicable(rows),
       { key: commitRow(this.#commits), value: encode(id), due: 0 },
       header(this.#slotCount, this.#commits + 1),
     ];
-    this.#finish(id, writes, onCommit);
+    this.#finish([id], writes, onCommit);
     this.#commits++;
   }
 
   /** Discards prepared work. */
   abort(id: string): void {
-    this.#finish(id, [], undefined);
+    this.#finish([id], [], undefined);
   }
 
   /** Checks whether a transaction is among the latest that have committed. */
@@ -112,12 +143,28 @@ export class PreparedStore {
     return false;
   }
 
-  #finish(id: string, rows: Row[], onCommit: (() => void) | undefined): void {
-    const slot = this.#slots.get(id)!;
-    rows.push({ key: slotRow(slot), value: undefined, due: 0 });
+  #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }): void {
+    const { id, xid, coordinator, keys, rows, notices, others } = work;
+    const slot = this.#free.at(-1) ?? this.#slotCount;
+    const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
+    const value = encode([id, xid, coordinator, keys, stored, notices, ...others ? [others] : []]);
+    change.rows.push({ key: slotRow(slot), value, due: 0 });
+    if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commits));
+    this.#term.append(change);
+    if (this.#free.pop() === undefined) this.#slotCount++;
+    this.#slots.set(id, slot);
+  }
+
+  #finish(ids: readonly string[], rows: Row[], onCommit: (() => void) | undefined): void {
+    const slots = ids.map((id) => this.#slots.get(id)!);
+    for (const slot of slots) rows.push({ key: slotRow(slot), value: undefined, due: 0 });
     this.#term.append({ time: this.#host.wallTime(), rows, onCommit });
-    this.#slots.delete(id);
-    this.#free.push(slot);
+    for (const id of ids) this.#slots.delete(id);
+    this.#free.push(...slots);
+  }
+
+  #applicable(rows: readonly Row[]): Row[] {
+    return rows.filter((it) => it.key !== eventFloorRow || this.#raisesFloor(it));
   }
 
   /** Another session may have raised the floor further since this write was prepared. */

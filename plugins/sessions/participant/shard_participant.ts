@@ -2,21 +2,32 @@
  * A shard's primary as a participant in transactions.
  *
  * Until it is prepared, a branch exists only in this term's memory: its locks, and its changes
- * over the shard's rows. Prepare replicates both, so that the next primary can restore them.
+ * over the shard's rows. Prepare replicates both, so that the next primary can restore them. The
+ * deciding shard skips the prepare: its changes and the decision are one entry.
+ *
+ * A branch starts at most once, or a late duplicate of its first call could start it again and read
+ * other data. So a branch that has ended without a decision can never commit.
  */
-import { decodeRecord, recordRow, type Row, sessionOfRow } from "@mycnet/protocols/sessions";
-import { globalXidOf, parseGlobalXid, xidTag } from "@mycnet/protocols/transactions";
+import { decodeRecord, ReceiptTable, recordRow, type Row } from "@mycnet/protocols/sessions";
+import {
+  deciderOf,
+  type GlobalXid,
+  globalXidOf,
+  parseGlobalXid,
+  xidTag,
+} from "@mycnet/protocols/transactions";
 import { peerDown } from "../../../core/contracts/peers.ts";
-import type { RecoverableParticipant, Transactions } from "../../../core/contracts/transactions.ts";
+import type { DecidingParticipant, Transactions } from "../../../core/contracts/transactions.ts";
 import type { LiveList } from "../../../core/kernel/plugin.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../core/kit/session_call.ts";
 import type { Deadline, Deadlines } from "../../../core/kit/time.ts";
-import type { Calls } from "../host/calls.ts";
+import { type Calls, receiptOf } from "../host/calls.ts";
 import { checkLimit, Effects } from "../host/draft.ts";
 import type { Invocation, Outcome, SessionMethod, SessionType } from "../host/session_type.ts";
 import type { Subscriptions } from "../host/subscriptions.ts";
 import type { Term } from "../host/term.ts";
+import { PendingOutcomes } from "./pending_outcomes.ts";
 import { type Notice, PreparedStore, type PreparedWork } from "./prepared_store.ts";
 import { ShardLocks } from "./shard_locks.ts";
 import {
@@ -24,12 +35,15 @@ import {
   type CallHeader,
   checkDurable,
   type Control,
+  decisionRefused,
+  lineageOf,
+  maxBranches,
   parseHeader,
   participantName,
+  termId,
+  wrongTerm,
 } from "./wire.ts";
 
-/** The maximum number of transactions in one shard. */
-const maxBranches = 4096;
 /** The maximum size of a transaction's changes to one shard. They must fit in one log entry. */
 const maxBranchBytes = 3 * 1024 * 1024;
 /** How long the mark of a branch's first call outlives the transaction's deadline, in ms. */
@@ -72,14 +86,16 @@ interface Branch {
 
 /** The transactions of one term. */
 export class ShardParticipant {
+  readonly outcomes: PendingOutcomes;
   readonly #dependencies: ParticipantDependencies;
   readonly #name: string;
+  readonly #termId: string;
   readonly #locks: ShardLocks;
   readonly #store: PreparedStore;
   readonly #branches = new Map<string, Branch>();
   readonly #prepared = new Map<string, PreparedWork>();
-  /** For each row that prepared work changes: resolves when its outcome is committed here. */
-  readonly #outcomes = new Map<string, PromiseWithResolvers<void>>();
+  /** The first calls of the branches that may start only in this term. */
+  readonly #started = new ReceiptTable();
   /** Exists from the shard's first transaction on, so that other shards cost nothing. */
   #recovery: DisposableStack | undefined;
 
@@ -87,6 +103,8 @@ export class ShardParticipant {
   constructor(dependencies: ParticipantDependencies) {
     const { type, term } = this.#dependencies = dependencies;
     this.#name = participantName(type.name, term.primary.shard);
+    this.outcomes = new PendingOutcomes(term.primary);
+    this.#termId = termId(term.primary);
     this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
     this.#store = new PreparedStore(term, type.host);
     const found = this.#store.load();
@@ -129,12 +147,17 @@ export class ShardParticipant {
     return await result.then((it) => term.answer(it), (error) => term.fail(error));
   }
 
-  /** Prepares, commits or aborts. An abort returns false if the branch had lost its locks. */
-  control([verb, xid]: Control, context: SessionCallContext): Promise<boolean> {
+  /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */
+  control([verb, xid, names = []]: Control, context: SessionCallContext): Promise<boolean> {
     const header = parseHeader(context.sessionCall.transaction);
     const branch = this.#branchOf(header, context);
     const work = this.#prepared.get(header.id);
-    if (verb === "prepare") {
+    if (verb === "decide") return this.#decide(branch, header, xid, names, context);
+    if (verb === "forget") {
+      this.#store.forget(
+        names.filter((id) => this.#store.decisions.get(id)?.coordinator === context.caller.id),
+      );
+    } else if (verb === "prepare") {
       if (work === undefined) this.#prepare(branch, header, xid);
     } else if (verb === "abort") {
       this.#drop(header.id, "its coordinator aborted it");
@@ -146,37 +169,18 @@ export class ShardParticipant {
     return this.#dependencies.term.answer(!isLost);
   }
 
-  /** Returns a promise while a prepared transaction that changes a key has no committed outcome. */
-  outcomeFor(key: string): Promise<void> | undefined {
-    return this.#outcomes.get(recordRow(key))?.promise;
-  }
-
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
   close(): void {
     const moved = () => this.#dependencies.term.notOwner(true);
     for (const id of [...this.#branches.keys()]) this.#drop(id, "the shard is moving");
     for (const id of this.#prepared.keys()) this.#locks.release(id, moved);
-    for (const outcome of this.#outcomes.values()) outcome.resolve();
+    this.outcomes.close();
     this.#recovery?.dispose();
   }
 
   #addPrepared(work: PreparedWork): void {
     this.#prepared.set(work.id, work);
-    const outcome = Promise.withResolvers<void>();
-    for (const { key } of recordsOf(work)) this.#outcomes.set(key, outcome);
-  }
-
-  /** Releases the reads that wait for work whose outcome has just been appended. */
-  #releaseReads(work: PreparedWork): void {
-    const rows = recordsOf(work);
-    const outcome = rows.length === 0 ? undefined : this.#outcomes.get(rows[0].key);
-    if (outcome === undefined) return;
-    this.#dependencies.term.primary.committed().then(() => {
-      for (const { key } of rows) {
-        if (this.#outcomes.get(key) === outcome) this.#outcomes.delete(key);
-      }
-      outcome.resolve();
-    }, () => outcome.resolve());
+    this.outcomes.add(work);
   }
 
   #branchOf({ id }: CallHeader, { caller }: SessionCallContext): Branch | undefined {
@@ -187,25 +191,36 @@ export class ShardParticipant {
     throw new CallError("permission_denied", message);
   }
 
-  #begin({ id, leftMs, previous }: CallHeader, context: SessionCallContext): Branch {
+  #begin(header: CallHeader, context: SessionCallContext): Branch {
     const { type, term, deadlines, transactions } = this.#dependencies;
+    const { id, leftMs, previous } = header;
     const { client, sequence, acknowledged } = context.sessionCall;
     checkDurable(type.definition);
     if (transactions.size === 0) {
       const message = `the host of ${type.name} does not run the transactions plugin`;
       throw new CallError("plugin_missing", message);
     }
-    if (previous > 0 || this.#prepared.has(id) || term.resultOf(client, sequence) !== undefined) {
+    if (previous === 0 && (header.term ?? this.#termId) !== this.#termId) {
+      throw wrongTerm(this.#termId);
+    }
+    const mark = header.term === undefined
+      ? term.resultOf(client, sequence)
+      : this.#started.find(client, sequence);
+    if (previous > 0 || this.#prepared.has(id) || mark !== undefined) {
       throw branchLost("an older one needed them, or the shard has moved");
     }
-    if (this.#branches.size + this.#prepared.size >= maxBranches) {
+    if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
       throw new CallError("overloaded", `${this.#name} has ${maxBranches} transactions already`);
     }
-    // Without this mark, a late duplicate could start the branch again and read other data.
     const time = type.host.wallTime();
     const expires = time + leftMs + markGraceMs;
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
-    term.append({ time, rows: [], receipt });
+    if (header.term === undefined) term.append({ time, rows: [], receipt });
+    else {
+      this.#store.create();
+      this.#started.add(receipt);
+      this.#started.expire(time);
+    }
     this.#startRecovery();
     const branch: Branch = {
       id,
@@ -277,10 +292,7 @@ export class ShardParticipant {
 
   #prepare(branch: Branch | undefined, header: CallHeader, xid: string): void {
     const { id } = header;
-    const fields = parseGlobalXid(globalXidOf(xid, this.#name) ?? "");
-    if (fields?.id !== id || fields.cluster !== xidTag(this.#dependencies.self().cluster)) {
-      throw new CallError("invalid_argument", `"${xid}" is not an xid of ${this.#name}`);
-    }
+    this.#checkXid(xid, id);
     // All its calls were refused before they ran.
     if (branch === undefined && header.previous === 0) return;
     if (branch === undefined) throw branchLost("an older one needed them, or the shard has moved");
@@ -295,20 +307,95 @@ export class ShardParticipant {
     branch.deadline.cancel();
   }
 
+  /** The branch ends in any case, so that no duplicate of a failed call can commit it. */
+  #decide(
+    branch: Branch | undefined,
+    header: CallHeader,
+    xid: string,
+    others: readonly string[],
+    context: SessionCallContext,
+  ): Promise<boolean> {
+    const { term } = this.#dependencies;
+    try {
+      if (branch === undefined) this.#checkDecided(header, others, context);
+      else this.#commit(branch, header, xid, others, context);
+      return term.answer(true);
+    } catch (error) {
+      // Only this term could have committed the branch, so its refusal needs no confirmation.
+      if (branch === undefined || !(error instanceof CallError)) return term.fail(error);
+      throw error.details === undefined ? decisionRefused(error) : error;
+    } finally {
+      this.#drop(header.id, "it has ended");
+    }
+  }
+
+  #commit(
+    branch: Branch,
+    header: CallHeader,
+    xid: string,
+    others: readonly string[],
+    context: SessionCallContext,
+  ): void {
+    const { type, counters } = this.#dependencies;
+    const { id, coordinator, rows, notices } = branch;
+    this.#checkCalls(branch, header);
+    if (rows.size === 0 && others.length === 0) return;
+    let decision: PreparedWork | undefined;
+    if (others.length > 0) {
+      this.#checkXid(xid, id);
+      decision = { id, xid, coordinator, keys: [], rows: [], notices: [], others };
+    }
+    const receipt = receiptOf(context, true, type.host.wallTime());
+    this.#store.decide([...rows.values()], decision, receipt, () => this.#notify(notices));
+    if (rows.size > 0) counters.changes++;
+  }
+
+  /** Returns if an earlier attempt of a `decide` call has committed, or there is nothing to commit. */
+  #checkDecided(header: CallHeader, others: readonly string[], context: SessionCallContext): void {
+    const { client, sequence } = context.sessionCall;
+    const result = this.#dependencies.term.resultOf(client, sequence);
+    if (result instanceof Uint8Array || header.previous + others.length === 0) return;
+    if (result === undefined && lineageOf(header.term ?? "") === lineageOf(this.#termId)) {
+      throw branchLost("an older one needed them, or the shard has moved");
+    }
+    throw new CallError("answer_gone", `${this.#name} no longer knows whether it has committed`);
+  }
+
+  /** See `DecidingParticipant.decisionOf`. The answer counts once the term is confirmed. */
+  #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {
+    const { id, history } = this.#fieldsOf(xid)!;
+    if (aborts) this.#drop(id, "another shard could not wait for its decision any longer");
+    const isIntact = deciderOf(history)?.lineage === lineageOf(this.#termId);
+    return this.#store.decisions.get(id)?.others ??
+      (isIntact && !this.#branches.has(id) ? "aborted" : undefined);
+  }
+
+  #fieldsOf(xid: string): GlobalXid | undefined {
+    return parseGlobalXid(globalXidOf(xid, this.#name) ?? "");
+  }
+
+  #checkXid(xid: string, id: string): void {
+    const fields = this.#fieldsOf(xid);
+    if (fields?.id === id && fields.cluster === xidTag(this.#dependencies.self().cluster)) return;
+    throw new CallError("invalid_argument", `"${xid}" is not an xid of ${this.#name}`);
+  }
+
+  #notify(notices: readonly Notice[]): void {
+    const { subscriptions } = this.#dependencies;
+    for (const [key, last, events, deleted] of notices) {
+      subscriptions.publish(key, last, events);
+      if (deleted) subscriptions.end(key);
+    }
+  }
+
   #finish(work: PreparedWork | undefined, commit: boolean): void {
     if (work === undefined) return;
-    const { subscriptions, counters } = this.#dependencies;
-    const notify = () => {
-      for (const [key, last, events, deleted] of work.notices) {
-        subscriptions.publish(key, last, events);
-        if (deleted) subscriptions.end(key);
-      }
-    };
-    if (commit) this.#store.commit(work, notify);
+    const { counters } = this.#dependencies;
+    if (commit) this.#store.commit(work, () => this.#notify(work.notices));
     else this.#store.abort(work.id);
     if (commit && work.rows.length > 0) counters.changes++;
     this.#prepared.delete(work.id);
-    this.#releaseReads(work);
+    this.outcomes.release(work);
     this.#locks.release(work.id, () => branchLost("it has ended"));
   }
 
@@ -324,17 +411,20 @@ export class ShardParticipant {
   #startRecovery(): void {
     if (this.#recovery !== undefined) return;
     const { type: { host }, term, transactions } = this.#dependencies;
-    const idOf = (xid: string) => parseGlobalXid(globalXidOf(xid, this.#name) ?? "")?.id ?? "";
+    const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
     const finish = async (xid: string, commit: boolean) => {
       if (!term.isOpen) throw term.notOwner(false);
       this.#finish(this.#prepared.get(idOf(xid)), commit);
+      if (commit) this.#store.forget([idOf(xid)]);
       await term.answer(null);
     };
-    const participant: RecoverableParticipant = {
+    const participant: DecidingParticipant = {
       name: this.#name,
       commit: (xid) => finish(xid, true),
       abort: (xid) => finish(xid, false),
-      listPrepared: () => [...this.#prepared.values()].map((it) => it.xid),
+      listPrepared: () =>
+        [...this.#prepared.values(), ...this.#store.decisions.values()].map((it) => it.xid),
+      decisionOf: (xid, aborts) => term.answer(this.#decisionOf(xid, aborts)),
       hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
     };
     const stack = this.#recovery = new DisposableStack();
@@ -350,10 +440,6 @@ export class ShardParticipant {
     });
     stack.defer(() => void each[Symbol.asyncDispose]());
   }
-}
-
-function recordsOf({ rows }: PreparedWork): Row[] {
-  return rows.filter((it) => sessionOfRow(it.key) !== undefined);
 }
 
 function sizeOf(row: Row | undefined): number {

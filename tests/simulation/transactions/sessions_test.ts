@@ -1,111 +1,26 @@
 /** Transactions across sessions. */
 import assert from "node:assert/strict";
-import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { peers } from "../../../core/contracts/peers.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import type { KeyedClient } from "../../../core/kit/session_call.ts";
-import {
-  CallError,
-  defineSession,
-  type Node,
-  type TransactionContext,
-  type TransactionOptions,
-} from "../../../mod.ts";
+import type { Node, TransactionContext } from "../../../mod.ts";
 import { controlMethod, withControlMethod } from "../../../plugins/sessions/participant/wire.ts";
-import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { type SimNode, simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
-  coordinationState,
-  injectFaults,
-  pending,
-  startCluster,
-  underLoad,
-  untilFinished,
-  untilWhole,
-} from "./ledger.ts";
-
-const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
-const patient = { timeout: "60s" };
-
-const account = defineSession("account", {
-  version: 1,
-  shards: 3,
-  state: z.object({ balance: z.int() }),
-  events: z.int(),
-  methods: {
-    add: { input: z.int(), output: z.int() },
-    addLater: { input: z.int(), output: z.int() },
-    refuse: { input: z.int(), output: z.int() },
-    read: { input: z.string(), output: z.int() },
-  },
-});
-
-function hostAccounts(node: Node): void {
-  if (node.self.type !== "sclerotia") return;
-  node.host(account, {
-    create: () => ({ balance: 0 }),
-    add(amount, { state, publish }) {
-      if (amount !== 0) publish(amount);
-      return state.balance += amount;
-    },
-    addLater(input, { state, setTimer }) {
-      setTimer("later", { method: "add", input, after: 100 });
-      return state.balance;
-    },
-    refuse(amount, { state }) {
-      state.balance += amount;
-      throw new CallError("not_found", "refused");
-    },
-    read: (key) => node.session(account, key).add(0),
-  }, { allow: [{ nodes: ["a", "b", "c", "w"] }] });
-}
-
-/** Waits until each shard has three copies and each host is a primary. */
-async function untilPlaced(sim: Simulation, { value }: SimNode<Node>): Promise<void> {
-  while (true) {
-    const [log] = await value.get(replicationLog).status();
-    const copies = log?.shards.map((it) => it.copies) ?? [];
-    const inSync = copies.flat().filter((it) => it.role === "primary" || it.role === "backup");
-    if (inSync.length === 9) return;
-    await sim.run(500);
-  }
-}
-
-/** Starts a cluster, and finds two keys in different shards. */
-async function start(sim: Simulation) {
-  const nodes = await startCluster(sim, hostAccounts);
-  await untilPlaced(sim, nodes[0]);
-  await balances(nodes[0], ["x"]);
-  const routes = () => nodes[0].value.get(replicationLog).routes("account");
-  const other = [..."yzuvst"].find((it) => routes().shardOf(it) !== routes().shardOf("x"))!;
-  const ownerOf = (key: string) =>
-    nodes.find((it) => it.name === routes().owner(routes().shardOf(key)!))!;
-  return { nodes, keys: ["x", other], ownerOf };
-}
-
-function transfer({ value }: SimNode<Node>, [from, to]: string[], options?: TransactionOptions) {
-  return value.transaction(async (tx) => {
-    await tx.session(account, from).add(-1);
-    await tx.session(account, to).add(1);
-  }, options);
-}
-
-function balances({ value }: SimNode<Node>, keys: readonly string[]): Promise<number[]> {
-  return Promise.all(keys.map((it) => value.session(account, it).add(0, patient)));
-}
-
-/** Keeps this node's control calls from being sent if `hold` returns true. */
-function holdControl({ value }: SimNode<Node>, hold: (verb: string, key: string) => boolean) {
-  return value.use((call, next) => {
-    const isHeld = call.side === "client" && call.method === controlMethod &&
-      hold((call.input as string[])[0], call.key!);
-    return isHeld ? new Promise(() => {}) : next();
-  });
-}
+  account,
+  balances,
+  holdControl,
+  once,
+  patient,
+  start,
+  transfer,
+  transferByRaft,
+  untilPlaced,
+} from "./accounts.ts";
+import { coordinationState, injectFaults, pending, underLoad, untilFinished } from "./ledger.ts";
 
 scenario("changes, events and timers take effect together or not at all", once, async (sim) => {
   const { nodes: [w], keys, keys: [x, y] } = await start(sim);
@@ -294,78 +209,6 @@ scenario("prepared work survives a restart of the whole cluster", once, async (s
   await untilFinished(sim, a);
 });
 
-/** Crashes a node at every point of a transfer. Returns whether the transfers have committed. */
-async function crashAtEveryStep(
-  sim: Simulation,
-  victim: "the coordinator" | "a participant" | "the Raft leader",
-  afterCrash?: (survivor: SimNode<Node>) => Promise<void>,
-): Promise<Set<boolean>> {
-  const { nodes, nodes: [w], keys, ownerOf } = await start(sim);
-  const outcomes = new Set<boolean>();
-  let step = 0;
-  // Each hook is one step: before and after each call, prepare and commit leaves the coordinator.
-  for (let crashAt = 0, total = 0; crashAt <= step; crashAt++) {
-    const leader = await untilWhole(sim, w);
-    await untilPlaced(sim, w);
-    const target = {
-      "the coordinator": w,
-      "a participant": ownerOf(keys[0]),
-      "the Raft leader": nodes.find((it) => it.name === leader)!,
-    }[victim];
-    const crashed = Promise.withResolvers<void>();
-    let count = 0;
-    const hook = async () => {
-      step = Math.max(step, count + 1);
-      if (count++ !== crashAt) return;
-      await sim.run(0);
-      target.crash({ connections: sim.random.pick(["reset", "silent"]) });
-      crashed.resolve();
-      if (target === w) await new Promise(() => {});
-    };
-    const { host } = w;
-    const hooks = w.value.use(async (call, next) => {
-      // The second shard's turn comes later, so that a crash can fall between the two.
-      if (call.key === keys[1]) await host.sleep(20);
-      await hook();
-      const result = await next();
-      await hook();
-      return result;
-    });
-    const result = transfer(w, keys, { timeout: "20s" });
-    if (await Promise.race([crashed.promise, result.then(() => "ended")]) === "ended") break;
-    const survivor = nodes.find((it) => it !== target)!;
-    await afterCrash?.(survivor);
-    if (target !== w) await result.then(() => hooks[Symbol.asyncDispose]());
-    const [from, to] = await balances(survivor, keys);
-    assert.equal(from + to, 0, "the sum has changed");
-    assert.ok(to === total + 1 || (to === total && target === w));
-    outcomes.add(to > total);
-    total = to;
-    await untilFinished(sim, survivor);
-    await target.start();
-  }
-  assert.ok(step >= 12);
-  return outcomes;
-}
-
-for (const victim of ["the coordinator", "a participant", "the Raft leader"] as const) {
-  scenario(`a transfer between sessions survives ${victim} at any step`, once, async (sim) => {
-    const outcomes = await crashAtEveryStep(sim, victim);
-    assert.equal(outcomes.size, victim === "the coordinator" ? 2 : 1);
-  });
-}
-
-Deno.test("the crash test of sessions catches a store that forgets a decision", async () => {
-  const table = "mycnet.transactions";
-  const run = simulate({ ...once, seed: 1 }, async (sim) => {
-    await crashAtEveryStep(sim, "the coordinator", async ({ value }) => {
-      const { entries } = await value.get(coordination).read(table);
-      await value.get(coordination).commit({ then: entries.map(({ key }) => ({ table, key })) });
-    });
-  });
-  await assert.rejects(run, /the sum has changed/);
-});
-
 scenario(
   "audits see a constant sum under faults and clock jumps",
   { seeds: 1, runs: 1 },
@@ -381,7 +224,8 @@ scenario(
     const pair = () => [sim.random.pick(keys), sim.random.pick(keys)];
     const work = (node: SimNode<Node>) => {
       if (sim.random.chance(0.02)) node.clock.skew(sim.random.pick([-3_600_000, 0, 3_600_000]));
-      return sim.random.chance(0.2) ? audit(node) : transfer(node, pair(), { timeout: "3s" });
+      const run = sim.random.chance(0.2) ? transferByRaft : transfer;
+      return sim.random.chance(0.2) ? audit(node) : run(node, pair(), { timeout: "3s" });
     };
     const { committed } = await underLoad(sim, nodes, work, () => injectFaults(sim, nodes, 5));
     assert.ok(committed > 0);
@@ -393,13 +237,13 @@ scenario(
 
 for (const hasCommitted of [true, false]) {
   const outcome = hasCommitted ? "commits if one shard has" : "waits for an operator";
-  scenario(`after a restore, a transfer between sessions ${outcome}`, once, async (sim) => {
+  scenario(`after a restore, a transfer that Raft decides ${outcome}`, once, async (sim) => {
     const { nodes: [w, a], keys } = await start(sim);
     await transfer(w, keys);
     await untilFinished(sim, a);
     const backup = await coordinationState(a);
     holdControl(w, (verb, key) => verb === "commit" && (key === keys[1] || !hasCommitted));
-    void transfer(w, keys);
+    void transferByRaft(w, keys);
     await sim.run(100);
     await coordinationState(a, backup);
     w.crash();
@@ -471,7 +315,7 @@ scenario("a nested transaction on a key of the outer one fails at once", once, a
 scenario("a first transaction that never prepared ends after a full restart", once, async (sim) => {
   const { nodes, keys } = await start(sim);
   holdControl(nodes[0], (verb) => verb === "prepare");
-  void transfer(nodes[0], keys);
+  void transferByRaft(nodes[0], keys);
   await sim.run(100);
   assert.equal((await pending(nodes[1])).length, 1);
   for (const node of nodes) node.crash();
