@@ -148,7 +148,10 @@ export interface RemoteBranch {
   commit(xid: string): Promise<void>;
   /** Discards the work, prepared or not. Returns false if the branch had lost its locks. */
   abort(): Promise<boolean>;
-  /** Set if the branch's shard can hold the transaction's decision. */
+  /**
+   * Set if the branch's shard can hold the transaction's decision. Such a shard confirms only at
+   * the commit or abort that the body's calls have reached its primary.
+   */
   readonly decider?: DecidingBranch | undefined;
 }
 
@@ -187,6 +190,8 @@ export interface RemoteBranchContext extends BranchContext {
   checkActive(): void;
   /** Returns a call's promise for the body. If it fails and the body does not see that, the attempt aborts. */
   track<T>(call: Promise<T>): Promise<T>;
+  /** The session calls in flight. They are cancelled when the attempt fails. */
+  readonly inFlight?: Set<{ cancel(): void }>;
   /** Adds a branch under the name of its participant. */
   enlist(name: string, branch: RemoteBranch): void;
 }

@@ -138,9 +138,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
     if (target.streaming || ambient?.sessions?.includes(`${target.service}/${key}`)) return;
-    if (target.session!.readOnly && transaction === undefined) return;
-    // No valid key has a lone surrogate.
-    return transaction === undefined ? key : `${key}\ud800${transaction}`;
+    // A transaction orders its own calls.
+    return target.session!.readOnly || transaction !== undefined ? undefined : key;
   }
 
   review(): void {
@@ -173,7 +172,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   sendAfter(previous: this): boolean {
     const link = previous.exchange?.link;
-    if (link === undefined || this.args.session!.transaction !== undefined) return false;
+    if (link === undefined) return false;
     if (this.exchange !== undefined) return this.exchange.link === link;
     const { sessions, parking } = this.deps;
     const { service, session } = this.plan.target;

@@ -9,7 +9,7 @@
  * call's nesting depth, which ends call cycles. Received metadata is untrusted: decoding validates
  * every part, and returns undefined instead of throwing.
  */
-import { decode, encode, encodeShared } from "@mycnet/protocols/codec";
+import { decode, encodeShared } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { CallError, type CallFailure, type Failure, maxBodyBytes } from "../../core/kit/failure.ts";
@@ -83,8 +83,8 @@ export function encodeMetadata(
   const map = depth === 0 ? metadata : { ...metadata, [depthKey]: String(depth) };
   if (sessions !== undefined && keys < maxMetadataKeys) {
     // A chain that does not fit is left out: a cycle then ends at the call's deadline.
-    const chained = encode({ ...map, [sessionsKey]: JSON.stringify(sessions) });
-    if (chained.length <= maxMetadataBytes) return chained;
+    const chained = encodeShared({ ...map, [sessionsKey]: JSON.stringify(sessions) });
+    if (chained.length <= maxMetadataBytes) return copyOf(chained);
   }
   const bytes = copyOf(encodeShared(map));
   if (bytes.length > maxMetadataBytes) {

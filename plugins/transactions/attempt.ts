@@ -9,7 +9,12 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { backgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
+import {
+  backgroundCall,
+  type NestedCall,
+  type ParentCall,
+  runIn,
+} from "../../core/kit/call_context.ts";
 import { orAborted } from "../../core/kit/timeout.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
@@ -47,6 +52,7 @@ export class Attempt implements RemoteBranchContext {
   /** The branches, by the names of their participants. */
   readonly branches: Map<string, Branch> = new Map();
   readonly sessions: Set<string> = new Set();
+  readonly inFlight: Set<NestedCall> = new Set();
   /** Why the attempt cannot commit. The first reason counts. */
   failure: { readonly reason: unknown; readonly isRetryable: boolean } | undefined;
   /** The number of database statements in flight. Their participants count them. */
@@ -133,7 +139,7 @@ export class Attempt implements RemoteBranchContext {
 
   /** Returns the context for the calls to the idempotency key's session, outside the body. */
   keyContext(session: string, outer: ParentCall | undefined): RemoteBranchContext {
-    const { id, attempt, deadline, signal, retry } = this;
+    const { id, attempt, deadline, signal, retry, inFlight } = this;
     this.#keySession = session;
     return {
       id,
@@ -141,6 +147,7 @@ export class Attempt implements RemoteBranchContext {
       deadline,
       signal,
       retry,
+      inFlight,
       sessions: new Set(),
       chain: () => outer?.sessions ?? [],
       checkActive: () => signal.throwIfAborted(),
@@ -247,5 +254,6 @@ export class Attempt implements RemoteBranchContext {
     this.failure = { reason, isRetryable };
     this.#failed.reject(reason);
     this.#controller.abort(reason);
+    for (const call of [...this.inFlight]) call.cancel();
   }
 }

@@ -160,7 +160,7 @@ export class TwoPhaseCommit implements CommitProtocol {
 
   /**
    * Aborts all branches. The decision to commit must not have been stored. Never throws.
-   * @returns false if a branch had lost its locks.
+   * @returns false if a branch had lost its locks, or has not confirmed what the body read.
    */
   async abort(): Promise<boolean> {
     const { host, records } = this.#setup;
@@ -189,7 +189,7 @@ export class TwoPhaseCommit implements CommitProtocol {
       records.put(history, id, abortedRecord({ ...record, participants: [...unconfirmed] }))
         .catch(() => {});
     }
-    return heldLocks;
+    return heldLocks && !unconfirmed.values().some((it) => branches.get(it)!.decider?.hasSucceeded);
   }
 
   /** Stores which participants have committed. After a failover, recovery could not verify that. */

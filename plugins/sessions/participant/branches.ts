@@ -13,16 +13,20 @@ import {
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import {
-  backgroundCall,
   currentCall,
+  type NestedCall,
   type ParentCall,
   runIn,
   withoutCallContext,
 } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { bindSession, checkSessionType, type KeyedClient } from "../../../core/kit/session_call.ts";
+import {
+  bindSession,
+  checkSessionType,
+  type KeyedClient,
+  type SessionAddress,
+} from "../../../core/kit/session_call.ts";
 import { defaultTimeoutMs } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
 import type { ProgramClientOptions } from "../../../core/node/program.ts";
 import {
   checkDurable,
@@ -60,7 +64,12 @@ interface BodyCall {
   readonly key: string;
   readonly input: unknown;
   readonly options: CallOptions | undefined;
-  readonly ambient: ParentCall;
+}
+
+/** A session as one attempt calls it. */
+interface Target extends SessionAddress {
+  readonly context: RemoteBranchContext;
+  readonly branches: Map<string, ShardBranch>;
 }
 
 /** Returns the function that creates `tx.session` for an attempt. */
@@ -68,42 +77,57 @@ export function transactionalSessions(
   dependencies: BranchDependencies,
 ): (context: RemoteBranchContext) => TransactionContext["session"] {
   const clients = new WeakMap<SessionDefinition, KeyedClient>();
+  /** The methods of each type's transactional client. Their `session` is a {@linkcode Target}. */
   const clientOf = (definition: SessionDefinition): KeyedClient => {
-    let client = clients.get(definition);
-    if (client !== undefined) return client;
+    const known = clients.get(definition);
+    if (known !== undefined) return known;
     checkSessionType("tx.session", definition);
     checkDurable(definition);
-    client = dependencies.services.client(withControlMethod(definition), keyed) as KeyedClient;
-    clients.set(definition, client);
-    return client;
+    const client = dependencies.services.client(
+      withControlMethod(definition),
+      keyed,
+    ) as KeyedClient;
+    const methods: Record<string, KeyedClient[string]> = {};
+    for (const method of Object.keys(definition.methods)) {
+      if (method === "subscribe") continue;
+      methods[method] = (input, options, target) => {
+        const { key, context } = target as Target;
+        const call = { definition, client, method, key, input, options };
+        return context.track(callBranch(dependencies, target as Target, call));
+      };
+    }
+    clients.set(definition, methods);
+    return methods;
   };
   return (context) => {
     const branches = new Map<string, ShardBranch>();
     return (definition, key) => {
-      const client = clientOf(definition);
-      const methods: Record<string, KeyedClient[string]> = {};
-      for (const method of Object.keys(definition.methods)) {
-        if (method === "subscribe") continue;
-        const run = async (input: unknown, options: CallOptions | undefined) => {
-          const ambient = admit(context, `${definition.name}/${key}`, options);
-          const routes = dependencies.log.routes(definition.name);
-          const shard = routes.shardOf(key) ??
-            await shardOf(dependencies.host, routes, definition, key);
-          context.checkActive();
-          const call = { definition, client, method, key, input, options, ambient };
-          const name = participantName(definition.name, shard);
-          if (!branches.has(name)) {
-            const term = (routes.format ?? 0) >= decisionsFormat ? routes.term?.(shard) : undefined;
-            branches.set(name, new ShardBranch(context, call, term && termId(term)));
-            context.enlist(name, branches.get(name)!);
-          }
-          return await branches.get(name)!.call(call);
-        };
-        methods[method] = (input, options) => context.track(run(input, options));
-      }
-      return bindSession(methods, { key }) as never;
+      const target: Target = { key, context, branches };
+      return bindSession(clientOf(definition), target) as never;
     };
   };
+}
+
+/** Runs a call of the body on its shard's branch, which it starts if it is the first. */
+async function callBranch(
+  { host, log }: BranchDependencies,
+  { context, branches }: Target,
+  call: BodyCall,
+): Promise<unknown> {
+  const { definition, key, options } = call;
+  const ambient = admit(context, `${definition.name}/${key}`, options);
+  const routes = log.routes(definition.name);
+  const shard = routes.shardOf(key) ?? await shardOf(host, routes, definition, key);
+  context.checkActive();
+  const name = participantName(definition.name, shard);
+  let branch = branches.get(name);
+  if (branch === undefined) {
+    const term = (routes.format ?? 0) >= decisionsFormat ? routes.term?.(shard) : undefined;
+    branch = new ShardBranch(context, call, ambient, term && termId(term));
+    branches.set(name, branch);
+    context.enlist(name, branch);
+  }
+  return await branch.call(call, ambient);
 }
 
 /** Counts a call's key towards the limit, and returns the ambient call to make it in. */
@@ -136,7 +160,41 @@ function admit(
     });
   }
   context.sessions.add(session);
-  return { ...backgroundCall(currentCall()), sessions, deadline: context.deadline };
+  return new AttemptCall(context, currentCall(), sessions.length === 0 ? undefined : sessions);
+}
+
+/** An attempt as the parent of one of its calls. It inherits as `detached` does. */
+class AttemptCall implements ParentCall {
+  readonly finished = false;
+  readonly metadata: ParentCall["metadata"];
+  readonly priority: ParentCall["priority"];
+  readonly depth: number;
+  readonly sessions: readonly string[] | undefined;
+  readonly deadline: () => number;
+  retriesLeft = Infinity;
+  readonly #context: RemoteBranchContext;
+
+  constructor(
+    context: RemoteBranchContext,
+    outer: ParentCall | undefined,
+    sessions: readonly string[] | undefined,
+  ) {
+    this.metadata = outer?.metadata ?? {};
+    this.priority = outer?.priority ?? "normal";
+    this.depth = outer?.depth ?? 0;
+    this.sessions = sessions;
+    this.deadline = context.deadline;
+    this.#context = context;
+  }
+
+  adopt(nested: NestedCall): void {
+    if (this.#context.signal.aborted) nested.cancel();
+    else this.#context.inFlight?.add(nested);
+  }
+
+  release(nested: NestedCall): void {
+    this.#context.inFlight?.delete(nested);
+  }
 }
 
 /** Waits until this node knows how many shards a type has. */
@@ -160,19 +218,27 @@ async function shardOf(
 /** An attempt's calls to one shard. */
 class ShardBranch implements RemoteBranch, DecidingBranch {
   readonly #context: RemoteBranchContext;
-  /** Its key routes the control calls, and its metadata takes them through middleware. */
+  /** Its key routes the control calls. */
   readonly #first: BodyCall;
+  /** The first call's metadata, which takes the control calls through middleware. */
+  readonly #metadata: ParentCall["metadata"];
   /** Settles when all calls so far have ended. */
-  #queue: Promise<unknown> | undefined;
+  #latest: Promise<unknown> | undefined;
   #number = 0;
   #previous = 0;
   #succeeded = 0;
   #term: string | undefined;
 
   /** @param term the shard's term as this node knows it, or undefined in an older format. */
-  constructor(context: RemoteBranchContext, first: BodyCall, term: string | undefined) {
+  constructor(
+    context: RemoteBranchContext,
+    first: BodyCall,
+    ambient: ParentCall,
+    term: string | undefined,
+  ) {
     this.#context = context;
     this.#first = first;
+    this.#metadata = { ...ambient.metadata, ...first.options?.metadata };
     this.#term = term;
   }
 
@@ -188,16 +254,13 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     return this.#succeeded > 0;
   }
 
-  call(call: BodyCall): Promise<unknown> {
-    const result = this.#queue?.then(() => this.#send(call)) ?? this.#send(call);
-    this.#queue = result.catch(() => {});
-    return result;
+  call(call: BodyCall, ambient: ParentCall): Promise<unknown> {
+    const send = () => this.#send(call, ambient);
+    return this.#latest = this.#latest?.then(send, send) ?? send();
   }
 
   async prepare(xid: string): Promise<void> {
-    await this.#queue;
     try {
-      this.#context.signal.throwIfAborted();
       await this.#control(["prepare", xid], Math.max(1, this.#context.deadline()));
     } catch (error) {
       if (isBranchLost(error) || codeOf(error) === "link_lost") this.#context.retry(error);
@@ -231,17 +294,17 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     await this.#control(["forget", "", ids as string[]], defaultTimeoutMs);
   }
 
-  async #send(call: BodyCall, restarts = 0): Promise<unknown> {
+  async #send(call: BodyCall, ambient: ParentCall, restarts = 0): Promise<unknown> {
     const { definition, client, method, key, input, options } = call;
     const context = this.#context;
     const number = ++this.#number;
     // The wait for the lock is part of the call, so by default it may last the whole transaction.
     const timeout = options?.timeout ?? definition.methods[method].timeout ??
       Math.max(1, context.deadline());
-    const own = { ...options, timeout, signal: anySignal(context.signal, options?.signal) };
+    const own = options === undefined ? { timeout } : { ...options, timeout };
     try {
       const session = { key, transaction: this.#header() };
-      const result = await runIn(call.ambient, () => client[method](input, own, session));
+      const result = await runIn(ambient, () => client[method](input, own, session));
       this.#previous = number;
       this.#succeeded++;
       return result;
@@ -249,7 +312,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       // The body has seen nothing of the earlier term, so it need not run again.
       if (termOf(error) !== undefined && this.#previous === 0 && restarts < maxRestarts) {
         this.#term = termOf(error);
-        return await this.#send(call, restarts + 1);
+        return await this.#send(call, ambient, restarts + 1);
       }
       if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#previous = number;
       if (isBranchLost(error)) context.retry(error);
@@ -258,8 +321,8 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   #control(control: Control, timeout: number): Promise<boolean> {
-    const { client, key, options, ambient } = this.#first;
-    const own = { timeout, metadata: { ...ambient.metadata, ...options?.metadata } };
+    const { client, key } = this.#first;
+    const own = { timeout, metadata: this.#metadata };
     const session = { key, transaction: this.#header() };
     return withoutCallContext(() =>
       client[controlMethod](control, own, session) as Promise<boolean>

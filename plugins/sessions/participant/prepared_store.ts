@@ -48,6 +48,7 @@ export class PreparedStore {
   #slotCount = 0;
   #commits = 0;
   #hasHeader = false;
+  #isCreating = false;
 
   constructor(term: Term, host: Pick<Host, "wallTime">) {
     this.#term = term;
@@ -108,14 +109,20 @@ export class PreparedStore {
     for (const id of known) this.decisions.delete(id);
   }
 
+  /** True while the header is not committed for the first time. */
+  get isCreating(): boolean {
+    return this.#isCreating;
+  }
+
   /** Stores the header, if the shard has none, so that later terms take part in recovery. */
   create(): void {
     if (this.#hasHeader) return;
     this.#term.append({
       time: this.#host.wallTime(),
       rows: [header(this.#slotCount, this.#commits)],
+      onCommit: () => this.#isCreating = false,
     });
-    this.#hasHeader = true;
+    this.#hasHeader = this.#isCreating = true;
   }
 
   /** Applies prepared work and frees its slot, in one entry. */

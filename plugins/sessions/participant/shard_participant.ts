@@ -144,7 +144,10 @@ export class ShardParticipant {
     const result = this.#run(branch, method, input, context);
     const ended = () => branch.running = undefined;
     branch.running = result.then(ended, ended);
-    return await result.then((it) => term.answer(it), (error) => term.fail(error));
+    const value = await result.catch((error) => term.fail(error));
+    // The commit or abort confirms the term, so only uncommitted changes are waited for.
+    const isCommitted = !term.isChanging(context.sessionCall.key) && !this.#store.isCreating;
+    return header.term !== undefined && isCommitted ? value : await term.answer(value);
   }
 
   /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */

@@ -139,6 +139,19 @@ scenario("a late duplicate does not bring back a lock in a later term", once, as
   assert.equal(seen, 6);
 });
 
+scenario("an error that a deposed primary has caused is not reported", once, async (sim) => {
+  const { nodes: [w, ...hosts], keys: [x], ownerOf } = await start(sim);
+  await w.value.transaction((tx) => tx.session(account, x).add(0));
+  const old = ownerOf(x);
+  const others = hosts.filter((it) => it !== old);
+  sim.partition(["w", old.name], others.map((it) => it.name));
+  await others[0].value.session(account, x).add(5, patient);
+  const result = w.value.transaction(async (tx) => {
+    assert.equal(await tx.session(account, x).add(0), 5);
+  }, patient);
+  await Promise.all([result, sim.run(5000).then(() => sim.heal())]);
+});
+
 scenario("a first call follows its shard without another attempt", once, async (sim) => {
   const { nodes: [w], keys, keys: [x], ownerOf } = await start(sim);
   ownerOf(x).crash({ connections: "silent" });
