@@ -1,5 +1,5 @@
 /**
- * Sessions beside Restate's virtual objects and Redis: three hosts and a client, on one machine.
+ * Sessions beside Restate's virtual objects, Redis and PostgreSQL: three hosts and a client.
  *
  *     deno run -A bench/sessions.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
  *
@@ -8,6 +8,7 @@
  * PATH. `--runs` is the number of hosts killed, and of hosts stopped with SIGSTOP.
  */
 import { freePorts } from "../tests/harness/ports.ts";
+import { postgresMissing } from "../tests/harness/postgres.ts";
 import { tempFolder } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
 import type { Round } from "./lib/load.ts";
@@ -27,7 +28,8 @@ const comparisons = [
   ["durable updates/s, to writes of the coordination store", "durable", "store", "1"],
   ["durable updates/s, to Redis with a replica", "durable", "redis", "1.6"],
   ["memory-only updates/s, to plain typed calls", "memory", "call", "0.25"],
-  ["transfers/s, to durable updates", "transfer", "durable", "0.1"],
+  ["transfers/s, to durable updates", "transfer", "durable", "0.28"],
+  ["transfers/s, to PostgreSQL with a synchronous standby", "transfer", "postgres", "1.5"],
   ["durable updates/s of one hot key, to random keys", "hot", "durable", "1"],
   ["the same with an async handler", "hotAsync", "durable", ""],
   ["the same if one call in ten changes nothing", "hotMixed", "durable", ""],
@@ -71,7 +73,7 @@ async function compare(
   options: BenchOptions,
 ): Promise<Row> {
   await using stack = new AsyncDisposableStack();
-  const isPeer = baseline === "restate" || baseline === "redis";
+  const isPeer = baseline === "restate" || baseline === "redis" || baseline === "postgres";
   const other = isPeer ? await startPeer(stack, baseline, options) : client;
   const ms = options.seconds * 1000;
   const side = (program: Program | undefined, what: string) => async () =>
@@ -85,11 +87,14 @@ async function compare(
 
 async function startPeer(
   stack: AsyncDisposableStack,
-  name: "restate" | "redis",
+  name: "restate" | "redis" | "postgres",
   { install }: BenchOptions,
 ): Promise<Program | undefined> {
   try {
     if (name === "redis") await need(["redis-server", "--version"], "apt-get install redis-server");
+    if (name === "postgres" && postgresMissing !== undefined) {
+      throw new PeerMissing(postgresMissing);
+    }
     const command = await peerCommand(stack, `${name}.mjs`, install);
     const { path: folder } = stack.use(await tempFolder());
     const argument = JSON.stringify({ folder, ports: freePorts(10) });

@@ -1,0 +1,67 @@
+/**
+ * PostgreSQL: a primary and a synchronous standby. A transfer is a serializable transaction of two
+ * prepared `UPDATE` statements, which is repeated after a serialization failure or a deadlock.
+ * The callers share 16 connections.
+ */
+import { execFileSync, spawn } from "node:child_process";
+import { chownSync, readdirSync } from "node:fs";
+import process from "node:process";
+import { setTimeout } from "node:timers/promises";
+import pg from "pg";
+import { argument, fail, serve } from "./serve.mjs";
+
+const { folder, ports: [primary, standby] } = argument;
+const root = "/usr/lib/postgresql";
+const programs = `${root}/${readdirSync(root).sort().at(-1)}/bin`;
+/** PostgreSQL refuses to run as root. */
+const nobody = process.getuid() === 0 ? ["--reuid=65534", "--regid=65534", "--clear-groups"] : [];
+if (nobody.length > 0) chownSync(folder, 65534, 65534);
+const command = (program, ...args) => [
+  "setpriv",
+  [...nobody, "--pdeathsig", "KILL", `${programs}/${program}`, ...args],
+  { cwd: folder, stdio: "ignore" },
+];
+const start = (data, port) =>
+  spawn(...command(
+    "postgres",
+    ...["-D", data, "-p", port, "-h", "127.0.0.1", "-k", "", "-c", "synchronous_standby_names=*"],
+  )).on("error", fail);
+
+execFileSync(...command("initdb", "-D", "primary", "-U", "bench", "-A", "trust", "--no-locale"));
+const servers = [start("primary", primary)];
+const url = `postgres://bench@127.0.0.1:${primary}/postgres`;
+const pool = new pg.Pool({ connectionString: url, max: 16 }).on(
+  "error",
+  () => {},
+);
+while (!await pool.query("SELECT").catch(() => false)) await setTimeout(100);
+execFileSync(...command("pg_basebackup", "-d", url, "-D", "standby", "-c", "fast", "-R"));
+servers.push(start("standby", standby));
+await pool.query(`
+  CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 70);
+  INSERT INTO accounts SELECT generate_series(0, 9999), 0;
+  ANALYZE accounts`);
+
+const text = "UPDATE accounts SET balance = balance + $2 WHERE id = $1 RETURNING balance";
+
+async function transfer() {
+  const [from, to] = [0, 1].map(() => Math.floor(Math.random() * 10_000));
+  const client = await pool.connect();
+  while (true) {
+    try {
+      await client.query("BEGIN ISOLATION LEVEL SERIALIZABLE");
+      await client.query({ name: "add", text, values: [from, -1] });
+      await client.query({ name: "add", text, values: [to, 1] });
+      await client.query("COMMIT");
+      return client.release();
+    } catch (error) {
+      if (!["40001", "40P01"].includes(error.code)) throw error;
+      await client.query("ROLLBACK");
+    }
+  }
+}
+
+await serve(
+  { postgres: (done) => void transfer().then(done, fail) },
+  () => servers.forEach((it) => it.kill("SIGQUIT")),
+);
