@@ -25,6 +25,8 @@ export interface SessionCall {
   readonly version?: number | undefined;
   /** The number of the client's previous call to the key, if that is unfinished. */
   readonly after?: number | undefined;
+  /** True if the client's next call to the key may be sent before this one is answered. */
+  readonly isPipelined?: boolean | undefined;
 }
 
 /** The hidden method of every session type: for prepare, commit and abort, and to move a shard. */

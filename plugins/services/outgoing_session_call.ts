@@ -185,14 +185,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return this.exchange !== undefined;
   }
 
-  #attempt(link: PeerLink, { offer }: KnownHost): void {
+  #attempt(link: PeerLink, { offer, pipelines }: KnownHost): void {
     this.#isAhead = false;
     const body = this.body();
     if (body === undefined) return;
     const { method, session } = this.plan.target;
     const { version, minVersion, schemas } = session!;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
-      return this.#send(link, body);
+      const isFollowed = pipelines && this.#type.lane(this.#lane)?.isOpen;
+      return this.#send(link, isFollowed ? withPredecessor(body, 0) : body);
     }
     // The body has the input as it was when the call was made.
     const { call, input } = decodeSessionCall(body)!;

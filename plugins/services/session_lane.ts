@@ -41,6 +41,11 @@ export class Lane {
     this.calls = [first];
   }
 
+  /** True if the second call may be sent ahead of its turn. */
+  get isOpen(): boolean {
+    return Math.min(this.calls.length, this.#window) > 1;
+  }
+
   /** Sends as many calls ahead of their turn as the window allows. */
   fill(): void {
     const { calls } = this;

@@ -6,6 +6,7 @@
  * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack
  * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
  * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
+ * The first call of a pipeline has 0 there.
  */
 import { keyProblem, type SessionCall } from "../../core/kit/session_call.ts";
 import { encodeBody, encodeInput } from "./wire.ts";
@@ -48,7 +49,7 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   }
 }
 
-/** Returns a copy of an encoded call with `SessionCall.after` set. */
+/** Returns a copy of an encoded call with `SessionCall.isPipelined`, and `after` unless 0. */
 export function withPredecessor(body: Uint8Array, after: number): Uint8Array {
   const longer = new Uint8Array(9 + body.length);
   longer.set(body, 9);
@@ -90,8 +91,8 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     idempotencyKey: extras?.[1] ?? undefined,
     transaction: extras?.[2] ?? undefined,
     ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
-    ...(after !== undefined && { after }),
   };
+  if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });
   return { call, input };
 }
 

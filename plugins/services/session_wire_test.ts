@@ -29,7 +29,7 @@ Deno.test("a session call and its input survive encoding", () => {
 
 Deno.test("a call names an earlier one as its predecessor", () => {
   const body = encodeSessionCall(call, 1);
-  const expected = { call: { ...call, after: 6 }, input: 1 };
+  const expected = { call: { ...call, after: 6, isPipelined: true }, input: 1 };
   assert.deepEqual(decodeSessionCall(withPredecessor(body, 6)), expected);
   for (const after of [7, 1.5, NaN]) {
     assert.equal(decodeSessionCall(withPredecessor(body, after)), undefined);

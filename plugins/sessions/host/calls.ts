@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { idempotencyRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
+import { type Change, idempotencyRow, type Receipt } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { backgroundCall, runIn } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
@@ -14,6 +14,7 @@ import {
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
 import type { Eventual, Invocation, Outcome, SessionMethod, SessionType } from "./session_type.ts";
+import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
 
@@ -76,8 +77,8 @@ export class Calls {
    * True if a call that is sent ahead of its turn may run now.
    *
    * Its predecessor must have a stored result. That is earlier in the log, so no owner can run the
-   * predecessor again behind this call. One that failed or changed nothing has no stored result, and
-   * must reach its caller first. The call does not queue for the key either, so that one node's
+   * predecessor again behind this call. One without a stored outcome must reach its caller
+   * first. The call does not queue for the key either, so that one node's
    * calls cannot crowd out those of others.
    */
   mayRunAhead({ key, client, after }: SessionCall): boolean {
@@ -121,7 +122,7 @@ export class Calls {
     if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return;
     const time = this.#type.host.wallTime();
     const rows = this.#type.touchOf(key, term.recordOf(key), time);
-    if (rows.length > 0) this.#touch(time, rows);
+    if (rows.length > 0) this.#tryAppend({ time, rows });
   }
 
   /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
@@ -129,8 +130,8 @@ export class Calls {
     const time = this.#type.host.wallTime();
     const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
     if (rows.length === 0) return;
-    if (outcome.state === undefined) return this.#touch(time, rows);
-    const receipt = context && receiptOf(context, outcome.result, time);
+    if (outcome.state === undefined) return this.#tryAppend({ time, rows });
+    const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
     const idempotencyKey = context?.sessionCall.idempotencyKey;
     if (idempotencyKey !== undefined) {
@@ -209,18 +210,36 @@ export class Calls {
     const earlier = this.#earlierResult(method, input, context);
     if (earlier !== undefined) {
       this.#counters.duplicates++;
-      return decode(earlier);
+      return decodeOutcome(this.#type.name, earlier);
     }
     const { key } = context.sessionCall;
     const record = this.#term.recordOf(key);
     const effects = new Effects(record?.timers ?? []);
     const invocation = { key, method, input, call: context, record, effects };
-    const outcome = this.run(invocation, context);
+    const keepsOutcome = context.sessionCall.isPipelined && this.#type.format() >= outcomesFormat;
+    let outcome: Eventual<Outcome>;
+    try {
+      outcome = this.run(invocation, context);
+    } catch (error) {
+      if (keepsOutcome) this.#keep(encodeError(this.#type.name, error), context);
+      throw error;
+    }
     if (outcome instanceof Promise) {
       return outcome.then((it) => (this.store(invocation, it, context), it.result));
     }
     this.store(invocation, outcome, context);
+    if (keepsOutcome && outcome.state === undefined) {
+      this.#keep(encodeResult(outcome.result), context);
+    }
     return outcome.result;
+  }
+
+  /** Stores the outcome of a call that changed nothing, so that the next one may run ahead. */
+  #keep(outcome: Uint8Array | undefined, context: SessionCallContext): void {
+    const time = this.#type.host.wallTime();
+    if (outcome !== undefined) {
+      this.#tryAppend({ time, rows: [], receipt: receiptOf(context, outcome, time) });
+    }
   }
 
   /** Returns the result of an earlier attempt, or of a call with the same idempotency key. */
@@ -246,12 +265,12 @@ export class Calls {
     throw new CallError("invalid_argument", message, { remedy: "Use a new key for a new call." });
   }
 
-  /** Defers a session's expiry after a read. A full disk must not fail the read. */
-  #touch(time: number, rows: readonly Row[]): void {
+  /** Appends an entry for a call that changed nothing. A full disk must not fail such a call. */
+  #tryAppend(change: Change): void {
     try {
-      this.#term.append({ time, rows });
+      this.#term.append(change);
     } catch {
-      // The next call tries again.
+      // The next call defers the expiry, or waits for its turn.
     }
   }
 
@@ -265,9 +284,8 @@ export class Calls {
 }
 
 /** Returns the receipt by which a retry of a call gets its result. */
-export function receiptOf(context: SessionCallContext, value: unknown, time: number): Receipt {
+export function receiptOf(context: SessionCallContext, result: Uint8Array, time: number): Receipt {
   const { client, sequence, acknowledged } = context.sessionCall;
-  const result = encode(value, "result");
   checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");
   const expires = time + Math.ceil(Math.min(context.deadline(), maxRetentionMs)) + graceMs;
   return { client, sequence, acknowledged, expires, result };

@@ -8,6 +8,7 @@
  * A branch starts at most once, or a late duplicate of its first call could start it again and read
  * other data. So a branch that has ended without a decision can never commit.
  */
+import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, ReceiptTable, recordRow, type Row } from "@mycnet/protocols/sessions";
 import {
   deciderOf,
@@ -49,6 +50,7 @@ const maxBranchBytes = 3 * 1024 * 1024;
 /** How long the mark of a branch's first call outlives the transaction's deadline, in ms. */
 const markGraceMs = 10_000;
 const noResult = new Uint8Array();
+const committed = encode(true);
 
 /** The dependencies that shards need to take part in transactions. */
 export interface TransactionDependencies {
@@ -348,7 +350,7 @@ export class ShardParticipant {
       this.#checkXid(xid, id);
       decision = { id, xid, coordinator, keys: [], rows: [], notices: [], others };
     }
-    const receipt = receiptOf(context, true, type.host.wallTime());
+    const receipt = receiptOf(context, committed, type.host.wallTime());
     this.#store.decide([...rows.values()], decision, receipt, () => this.#notify(notices));
     if (rows.size > 0) counters.changes++;
   }

@@ -1,7 +1,7 @@
 // Many calls of one node to one key, in flight together and still in order.
 import assert from "node:assert/strict";
 import { services } from "../../../core/contracts/services.ts";
-import { serviceError } from "../../../mod.ts";
+import { CallError, serviceError } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { list, once, patient, SessionWorld } from "./fixture.ts";
@@ -21,6 +21,20 @@ scenario("calls to one key do not wait for each other's answers", once, async (s
   assert.deepEqual(lengths, range(500));
   // One at a time, they would need 500 round trips of 20 ms.
   assert.ok(sim.now - sinceMs < 1000, `${sim.now - sinceMs} ms`);
+});
+
+scenario("nor do calls that fail or change nothing", once, async (sim) => {
+  const world = await slowNetwork(sim);
+  const session = world.session("k");
+  const sinceMs = sim.now;
+  await Promise.all(
+    range(1000).map((it) =>
+      it % 2 === 0
+        ? session.read(undefined, patient)
+        : assert.rejects(session.push(-it, patient), { errorName: "refused", data: -it })
+    ),
+  );
+  assert.ok(sim.now - sinceMs < 2000, `${sim.now - sinceMs} ms`);
 });
 
 scenario("calls that come too early are not counted as failures", once, async (sim) => {
@@ -61,6 +75,29 @@ scenario("a refusal whose answer is lost is not decided again later", once, asyn
   assert.equal(await deposit, 1);
 });
 
+scenario("a pipelined refusal is repeated as it was after a failover", once, async (sim) => {
+  const world = await slowNetwork(sim);
+  const session = world.session("k");
+  const owner = world.ownerOf("k");
+  await world.run("k", () => {}); // Shows the owner that the handler is synchronous.
+  world.script = ({ state }) => {
+    if (state.items.length > 1) return;
+    throw new CallError("conflict", "too few", { details: [1], remedy: "Add one." });
+  };
+  await session.read(undefined, patient);
+  sim.partitionOneWay([owner.name], ["user"]);
+  const refusal = { code: "conflict", message: /too few/, details: [1], remedy: "Add one." };
+  const calls = Promise.all([
+    session.push(1, patient),
+    assert.rejects(session.script(undefined, patient), refusal),
+    session.push(2, patient),
+  ]);
+  await sim.run(200);
+  assert.deepEqual(await world.session("k", owner).read(), [1, 2]);
+  owner.crash();
+  assert.deepEqual(await calls, [1, undefined, 2]);
+});
+
 scenario("the owner's middleware runs once for each call", once, async (sim) => {
   const world = await slowNetwork(sim);
   let runs = 0;
@@ -96,14 +133,14 @@ scenario("calls in flight keep their order and outcome through faults", often, a
       const before = pushed.length;
       const session = world.session("k");
       const kind = sim.random.float();
-      if (kind < 0.01) {
+      if (kind < 0.1) {
         lengthsSeen.push(await session.script(undefined, patient));
         assert.equal(lengthsSeen.at(-1), before, "a call without a change ran out of order");
-      } else if (kind < 0.02) {
-        await assert.rejects(session.push(-1, patient), { code: "application" });
+      } else if (kind < 0.2) {
+        await assert.rejects(session.push(-1, patient), { errorName: "refused", data: -1 });
       } else {
         const item = pushed.push(before + 1);
-        const call = kind < 0.03
+        const call = kind < 0.21
           ? session.slowPush({ item, ms: 5 }, patient)
           : session.push(item, patient);
         assert.equal(await call, item);

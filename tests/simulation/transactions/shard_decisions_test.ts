@@ -22,6 +22,18 @@ import {
 } from "./accounts.ts";
 import { coordinationState, pending, untilFinished } from "./ledger.ts";
 
+const wallet = { ...account, name: "wallet" };
+
+/** Adds a node that is no voter, as the only host of wallets. */
+function hostWallets(sim: Simulation): Promise<SimNode<Node>> {
+  const startNode = simulatedNode({ plugins: { static: { seeds: ["a:7000"] }, raft: true } });
+  return sim.node("only", async (host, context) => {
+    const node = await startNode(host, context);
+    node.host(wallet, accountHandlers(node));
+    return node;
+  });
+}
+
 /** Records the verbs of a node's control calls. */
 function recordVerbs(node: SimNode<Node>): string[] {
   const verbs: string[] = [];
@@ -65,6 +77,19 @@ scenario("one shard takes one entry, two take four, and Raft takes none", once, 
   assert.deepEqual(await cost(() => transfer(w, keys)), [4, 0]);
   assert.deepEqual(verbs, ["decide", "decide", "prepare", "decide", "commit", "forget"]);
   assert.equal(recoveries(nodes), 0);
+});
+
+scenario("transactions go on without a Raft quorum", once, async (sim) => {
+  const { nodes: [w, ...voters], keys: [x, y] } = await start(sim);
+  await hostWallets(sim);
+  const run = () =>
+    w.value.transaction(async (
+      tx,
+    ) => [await tx.session(wallet, x).add(-1), await tx.session(wallet, y).add(1)]);
+  await run();
+  for (const voter of voters) voter.crash();
+  await sim.run(20_000);
+  assert.deepEqual([await run(), await run()], [[-2, 2], [-3, 3]]);
 });
 
 scenario("Raft decides until the upgrade is finalized", once, async (sim) => {
@@ -225,14 +250,7 @@ scenario("a full disk fails a commit with a certain outcome", once, async (sim) 
 
 scenario("work is in doubt if its deciding shard has lost its data", once, async (sim) => {
   const { nodes: [w, a], keys: [x] } = await start(sim);
-  const wallet = { ...account, name: "wallet" };
-  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
-  const startNode = simulatedNode({ plugins });
-  const only = await sim.node("only", async (host, context) => {
-    const node = await startNode(host, context);
-    node.host(wallet, accountHandlers(node));
-    return node;
-  });
+  const only = await hostWallets(sim);
   holdControl(w, (verb) => verb === "commit");
   await w.value.transaction(async (tx) => {
     await tx.session(wallet, x).add(-1);
@@ -242,8 +260,8 @@ scenario("work is in doubt if its deciding shard has lost its data", once, async
   const loop = { enter: (run) => run() };
   const store = only.disk.open("file", loop as never, new AbortController().signal);
   for (const file of await store.list()) {
- if (/^(shards-|sessions)/.test(file)) await store.remove(file);
-}
+    if (/^(shards-|sessions)/.test(file)) await store.remove(file);
+  }
   await only.start();
   await sim.run(5000);
   assert.equal((await a.value.get(replicationLog).acceptLoss("wallet")).length, 3);
