@@ -51,6 +51,8 @@ export function isDamage(error: unknown): boolean {
 export class SessionDatabase implements AsyncDisposable {
   readonly file: BackgroundDatabase;
   readonly sealer: Sealer | undefined;
+  /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
+  readonly diverged: Set<string> = new Set();
   readonly #statements = new Map<string, SqlStatement>();
   readonly #damage = new AbortController();
   /** Aborts with the first damage that is found. */

@@ -104,7 +104,7 @@ Deno.test("a copy that lacks the base of a difference fails instead of diverging
   const copy = await open(database, 0);
   const change = { time: 0, rows: [{ key, value: new Uint8Array(5000), due: 0 }] };
   const entry = encodeWithDifferences(change, () => new Uint8Array(5001));
-  assert.throws(() => copy.defer(entry, 1), { code: "corrupted" });
+  assert.throws(() => copy.defer(entry, 1), { message: /lacks the state/ });
 });
 
 Deno.test("a large row that keeps changing is stored, so that a restart replays little", async () => {

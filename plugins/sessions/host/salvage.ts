@@ -22,6 +22,7 @@ export async function salvage(
 ): Promise<string[]> {
   const damaged: string[] = [];
   for (const source of tablesOf(from)) {
+    const name = `${source.type}/${source.shard}`;
     const target = new ShardTable(to, source.type, source.shard);
     const copy = async (rows: Iterable<StoredRow>): Promise<void> => {
       for (const group of groupRows(rows, writeBytes)) {
@@ -30,6 +31,7 @@ export async function salvage(
       }
     };
     try {
+      if (from.diverged.has(name)) throw from.damaged(`${name} has diverged`);
       const checkpoint = source.checkpoint();
       await copy(source.rows());
       if (checkpoint) await to.write(target.putCheckpoint(checkpoint, `${checkpoint.key_id}`));
@@ -39,7 +41,7 @@ export async function salvage(
       // Rows without a sequence number are the remains of a snapshot, and must stay so.
       const due = unlessDamaged(() => source.checkpoint())?.due === 0 ? 0 : firstEntry.due;
       await to.write(target.putCheckpoint({ ...firstEntry, due }, ""));
-      damaged.push(`${source.type}/${source.shard}`);
+      damaged.push(name);
     }
   }
   return damaged;

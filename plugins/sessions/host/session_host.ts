@@ -13,6 +13,7 @@ import type { TransactionDependencies } from "../participant/shard_participant.t
 import { openInMemory, type SessionDatabase } from "./database.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
 import { RowBudget } from "./row_budget.ts";
+import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
 
@@ -51,10 +52,12 @@ export class SessionHost implements AsyncDisposable {
     }
     const format = (): number => this.#node.log.routes(definition.name).format ?? Infinity;
     const type = new SessionType(definition, handlers, this.#node.host, format);
-    const own = definition.session.durability === "memory" ? openInMemory() : undefined;
+    const own = definition.session.durability === "memory"
+      ? new MemoryFile(() => hosted.reopen())
+      : undefined;
     let hosted: HostedType;
     try {
-      const database = own ? () => own : this.#openDurable();
+      const database = own ? () => own.current() : this.#openDurable();
       const dependencies = { ...this.#node, database, budget: this.#budget };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options));
     } catch (error) {

@@ -161,7 +161,7 @@ export class ShardCopy implements Disposable {
     this.#budget.grew(this.#deferred.bytes - before);
   }
 
-  /** Decodes the next entry into whole rows. @throws `corrupted` if the copy has diverged. */
+  /** Decodes the next entry into whole rows. @throws if the copy has diverged, which has it rebuilt. */
   decode(entry: Uint8Array, sequence: number): Change {
     if (!hasDifferences(entry)) return decodeChange(entry);
     this.catchUp();
@@ -169,11 +169,9 @@ export class ShardCopy implements Disposable {
     if (change.unmatched === undefined) return change;
     const snapshotEnd = this.get(snapshotEndRow);
     if (snapshotEnd !== undefined && sequence <= (decode(snapshotEnd) as number)) return change;
-    const message =
-      `this copy lacks the state of ${change.unmatched} that entry ${sequence} changes`;
-    throw new MycnetError("corrupted", message, {
-      remedy: "Stop the node, move its sessions.db away and start it again.",
-    });
+    throw this.#stored.diverged(
+      `it lacks the state of ${change.unmatched} that entry ${sequence} changes`,
+    );
   }
 
   /** Applies the deferred entries. */

@@ -51,6 +51,13 @@ export class StoredShard {
     return found && this.#unseal(found);
   }
 
+  /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
+  diverged(why: string): Error {
+    const { type, shard } = this.#table;
+    this.#database.diverged.add(`${type}/${shard}`);
+    return this.#database.damaged(`${why} (shard ${shard} of "${type}")`);
+  }
+
   /** Reads all rows, page by page. Writes may happen in between. */
   *rows(): Generator<Row> {
     for (const it of this.#table.rows()) {

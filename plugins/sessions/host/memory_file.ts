@@ -1,0 +1,36 @@
+/** The database of a memory-only session type, which starts again empty if a copy has diverged. */
+import { openInMemory, type SessionDatabase } from "./database.ts";
+
+/** An in-memory database that is replaced when it is damaged. */
+export class MemoryFile implements AsyncDisposable {
+  readonly #release: () => Promise<unknown>;
+  #database: SessionDatabase;
+
+  /** @param release resolves once no shard uses the previous database any more. */
+  constructor(release: () => Promise<unknown>) {
+    this.#release = release;
+    this.#database = this.#open();
+  }
+
+  /** Returns the database. */
+  current(): SessionDatabase {
+    return this.#database;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#database[Symbol.asyncDispose]();
+  }
+
+  #open(): SessionDatabase {
+    const database = openInMemory();
+    const replace = async (): Promise<void> => {
+      await using _previous = database;
+      this.#database = this.#open();
+      await this.#release();
+    };
+    // Not at once: the shard that has found the damage is still on the stack.
+    const replaceSoon = (): void => void Promise.resolve().then(replace).catch(() => {});
+    database.damage.addEventListener("abort", replaceSoon, { once: true });
+    return database;
+  }
+}

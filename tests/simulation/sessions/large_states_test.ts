@@ -1,0 +1,58 @@
+// Large sessions, of which only the changed bytes are replicated.
+import assert from "node:assert/strict";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { defineSession } from "../../../mod.ts";
+import { hasDifferences } from "../../../plugins/sessions/host/differences.ts";
+import { ShardCopy } from "../../../plugins/sessions/host/shard_copy.ts";
+import { formatRecord, upgrade } from "../../../plugins/shared/cluster_format.ts";
+import type { Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+import { assertHeals } from "../liveness.ts";
+import { listParts, once, patient, SessionWorld } from "./fixture.ts";
+
+async function start(sim: Simulation, durability = "disk"): Promise<SessionWorld> {
+  const definition = defineSession("list", { ...listParts, durability });
+  const world = await SessionWorld.start(sim, "abc", definition);
+  await world.run("k", ({ state }) => void (state.padding = "0123456789".repeat(10_000)));
+  return world;
+}
+
+/** Shows each entry that a backup applies to `see`, which returns false to lose it. */
+function watchBackups(see: (entry: Uint8Array) => unknown): Disposable {
+  const { defer } = ShardCopy.prototype;
+  ShardCopy.prototype.defer = function (entry, sequence) {
+    if (see(entry) !== false) defer.call(this, entry, sequence);
+  };
+  return { [Symbol.dispose]: () => void (ShardCopy.prototype.defer = defer) };
+}
+
+scenario("large states are replicated whole until the upgrade is finalized", once, async (sim) => {
+  const world = await start(sim);
+  const { value: node } = world.hosts[0];
+  await node.get(coordination).commit({ then: [formatRecord] });
+  await sim.run(2000);
+  const kibs: number[] = [];
+  using _watch = watchBackups((entry) => kibs.push(entry.length >> 10));
+  await world.session("k").push(1).then(() => sim.run(2000));
+  await node.get(upgrade).finalize().then(() => sim.run(2000));
+  await world.session("k").push(2).then(() => sim.run(2000));
+  assert.deepEqual(kibs, [97, 97, 0, 0]);
+});
+
+for (const durability of ["disk", "memory"]) {
+  scenario(`a ${durability} copy that lacks a difference's base is rebuilt`, once, async (sim) => {
+    const world = await start(sim, durability);
+    let lost = 0;
+    using _watch = watchBackups((entry) => !hasDifferences(entry) || lost++ > 0);
+    for (const item of [1, 2, 3]) await world.session("k").push(item, patient);
+    await sim.run(2000);
+    assert.ok(sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
+    await assertHeals(sim, world.hosts);
+    for (let crashes = 0; crashes < 3; crashes++) {
+      const owner = world.ownerOf("k");
+      owner.crash();
+      assert.deepEqual(await world.session("k").read(undefined, patient), [1, 2, 3]);
+      await owner.start().then(() => assertHeals(sim, world.hosts));
+    }
+  });
+}
