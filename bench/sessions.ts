@@ -44,6 +44,11 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
   for (const [what, subject, baseline, target] of comparisons) {
     rows.push({ what, ...await compare(ours.client, subject, baseline, options), target });
   }
+  for (const what of ["durable", "read", "transfer"]) {
+    const load = { what, inFlight: 1, ms: options.seconds * 1000 };
+    const { p50Us } = await ours.client.ask<Round>("load", load);
+    rows.push({ what: `median ms with one caller: ${what}`, ours: p50Us / 1000 });
+  }
   for (const [how, target] of [["kill -9", "1,000"], ["SIGSTOP", "3,000"]] as const) {
     const took = await failovers(ours, how, options.runs);
     for (const percent of [50, 99]) {
@@ -51,6 +56,7 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
       rows.push({ what, ours: quantile(took, percent / 100), target: percent > 50 ? target : "" });
     }
   }
+  rows.push(...await largeStates(ours, options));
   return {
     bench: "sessions",
     what: "three hosts and a client on one machine and disk, 10,000 keys, 256 callers; rates are " +
@@ -126,6 +132,22 @@ async function failovers(
     await client.ask("settled");
   }
   return took;
+}
+
+/** The bytes are all that the hosts send, including acknowledgements and answers. */
+async function largeStates({ client, voters }: Cluster, options: BenchOptions): Promise<Row[]> {
+  await Promise.all(voters.map((it) => it.ask("hostLarge")));
+  await client.ask("settled");
+  const load = { what: "large", inFlight: 16, ms: options.seconds * 1000 };
+  const sent = async () =>
+    (await Promise.all(voters.map((it) => it.ask<number>("sent")))).reduce((a, b) => a + b);
+  await client.ask("load", { ...load, inFlight: 256 }); // Creates the sessions.
+  const before = await sent();
+  const { calls, perSecond } = await client.ask<Round>("load", load);
+  return [
+    { what: "changes/s of one field in 100 KiB, by 16 callers", ours: perSecond },
+    { what: "bytes sent for each", ours: (await sent() - before) / calls, target: "1,024" },
+  ];
 }
 
 if (import.meta.main) await runBenches([benchSessions]);

@@ -22,6 +22,11 @@ const parts = {
 } as const;
 const durable = defineSession("durable", parts);
 const volatile = defineSession("volatile", { ...parts, durability: "memory" });
+const large = defineSession("large", {
+  version: 1,
+  state: z.object({ balance: z.int(), notes: z.array(z.string()) }),
+  methods,
+});
 const plain = defineService("plain", { version: 1, methods });
 
 function host(node: Node): void {
@@ -34,6 +39,15 @@ function host(node: Node): void {
     });
   }
   node.serve(plain, { add: (amount) => amount });
+}
+
+/** Hosts states of 100 KiB that do not compress. */
+function hostLarge(node: Node): Promise<void> {
+  const note = () => crypto.getRandomValues(new Uint8Array(768)).toBase64();
+  return node.host(large, {
+    create: () => ({ balance: 0, notes: Array.from({ length: 100 }, note) }),
+    add: (amount, { state }) => state.balance += amount,
+  }).whenReady();
 }
 
 function clientCommands(node: Node): Commands {
@@ -54,6 +68,7 @@ function clientCommands(node: Node): Commands {
     hotMixed: (done) =>
       void node.session(durable, "hot").add(Math.random() < 0.1 ? 0 : 1).then(done),
     read: (done) => void node.session(durable, key()).read().then(done),
+    large: (done) => void node.session(large, key(32)).add(1, timeout).then(done),
     call: (done) => void add(1).then(done),
     store: (done) => void values.set(key(), 1).then(done),
     transfer: (done) => void transfer().then(done),
@@ -88,7 +103,7 @@ function clientCommands(node: Node): Commands {
       for (let before = "";; await delay(1000)) {
         const logs = await node.get(replicationLog).status().catch(() => []);
         const shards = logs.flatMap((it) => it.shards);
-        const isWhole = logs.length === 2 && shards.every((it) => it.copies.length === 3);
+        const isWhole = logs.length >= 2 && shards.every((it) => it.copies.length === 3);
         if (isWhole && before === JSON.stringify(shards)) return;
         before = JSON.stringify(shards);
       }
@@ -107,6 +122,11 @@ if (import.meta.main) {
     plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false },
   });
   if (bindAddress) host(node);
-  const memory = { resident: () => Deno.memoryUsage().rss, peak: peakMemory };
-  await serveCommands("", bindAddress ? memory : clientCommands(node));
+  const hostCommands = {
+    resident: () => Deno.memoryUsage().rss,
+    peak: peakMemory,
+    hostLarge: () => hostLarge(node),
+    sent: () => node.metrics().communication.bytes_sent,
+  };
+  await serveCommands("", bindAddress ? hostCommands : clientCommands(node));
 }
