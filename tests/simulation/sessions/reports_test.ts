@@ -100,14 +100,14 @@ scenario(
     const committed: number[] = [];
     for (let item = 0; item < 10; item++) {
       const outcome = world.caller.value.transaction(async (tx) => {
-        for (const key of keys(4)) await tx.session(list, key).push(item);
+        for (const key of keys(6)) await tx.session(list, key).push(item);
         sim.run(item * 2).then(() => sim.pause("user", 4000));
       }, { timeout: "2s" }).then(() => committed.push(item), () => {});
       await sim.run(5000);
       await outcome;
     }
     const [first, ...others] = await Promise.all(
-      keys(4).map((key) => world.session(key).read(undefined, patient)),
+      keys(6).map((key) => world.session(key).read(undefined, patient)),
     );
     for (const it of others) assert.deepEqual(it, first);
     assert.ok(committed.every((it) => first.includes(it)));
