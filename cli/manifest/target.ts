@@ -45,7 +45,7 @@ export const manifestOptions = {
   memory: {
     type: "string",
     value: "BYTES",
-    description: "Each pod's memory request. Default: 256Mi.",
+    description: "Each pod's memory request. Default: 512Mi.",
   },
   storage: {
     type: "string",

@@ -78,7 +78,7 @@ export function installationOf({ options, ...request }: ManifestRequest): Instal
       /^(?=.*[1-9])\d{1,6}(m|\.\d{1,3})?$/,
       "a number of cores such as 2 or 500m",
     ),
-    memory: bytes("memory", options.memory ?? "256Mi"),
+    memory: bytes("memory", options.memory ?? "512Mi"),
     storage: bytes("storage", options.storage ?? "1Gi"),
     storageClass: storageClass === undefined ? undefined : matching(
       "storage-class",
