@@ -67,8 +67,10 @@ export function cliRuntime(
     app,
     invocation,
     program: async () => (await import("./program.ts")).nodeProgram(invocation, denoIo()),
-    startNode: ({ config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over }) =>
-      createNodeWith(catalog, {
+    startNode: async (options) => {
+      const { config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over } = options;
+      await import("../plugins/preload.ts");
+      return await createNodeWith(catalog, {
         cwd,
         log,
         logLevel,
@@ -79,7 +81,8 @@ export function cliRuntime(
         ...(signal === undefined ? {} : { signal }),
         ...(config === undefined ? {} : { config }),
         ...(node === undefined ? {} : { node }),
-      }),
+      });
+    },
     schema: (config) => schemaOf(catalog, config),
     permissions: async (path, module) => ({
       ...await permissionsOf({ catalog }, path, module),
