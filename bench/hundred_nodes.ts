@@ -1,11 +1,15 @@
 /**
  * A hundred real nodes on one machine, with default settings: three sclerotia and workers.
  *
- *     deno run -A bench/hundred_nodes.ts [--live 100] [--minutes 10] [--seconds 60] [--json]
+ *     deno run -A bench/hundred_nodes.ts [--live 100] [--seeds 1] [--busy 0] [--start-only]
+ *       [--installed] [--minutes 10] [--seconds 60] [--json]
  *
- * One `mycnet node` starts every 1.2 s. The cluster then idles for `--minutes`, one worker calls
- * every node, and one is killed. Last, 50 busy loops take the CPU for `--seconds`. It needs Linux and
- * about 100 MiB of memory per node. Each node has its own loopback address, with the default ports.
+ * One `mycnet node` starts every 1.2 s, beside `--busy` busy loops. Unless `--start-only` is given,
+ * the cluster then idles for `--minutes`, one worker calls every node, and one is killed. Last, 50
+ * busy loops take the CPU for `--seconds`. It needs Linux and about 100 MiB of memory per node. Each
+ * node has its own loopback address, with the default ports.
+ *
+ * With `--installed`, Deno runs the npm package, without the launcher. Its start costs less CPU time.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
@@ -17,6 +21,8 @@ import {
   startDeno,
   unstableFlags,
 } from "../tests/harness/processes.ts";
+import { packageEntry } from "../cli/project.ts";
+import { install } from "./installed.ts";
 import { makeCluster } from "./lib/cluster.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
@@ -25,7 +31,7 @@ import { runBenches } from "./lib/run.ts";
 
 const startGapMs = 1200;
 const patienceMs = 180_000;
-const busyLoops = 50;
+const overloadLoops = 50;
 const app = fileURLToPath(new URL("./programs/member_app.ts", import.meta.url));
 const hostOf = (at: number) => `127.0.${1 + (at >> 7)}.${1 + (at & 127)}`;
 
@@ -100,18 +106,31 @@ async function callAll(nodes: readonly Child[], caller: Child): Promise<string> 
   return `${answered} of ${nodes.length}`;
 }
 
+function busyLoops(count: number): AsyncDisposable {
+  const loops = new AsyncDisposableStack();
+  for (let at = 0; at < count; at++) loops.use(new Child("sh", ["-c", "while :; do :; done"]));
+  return loops;
+}
+
 async function overload(note: Note, nodes: readonly Child[], seconds: number): Promise<void> {
   const sinceMs = Date.now();
   {
-    await using loops = new AsyncDisposableStack();
-    for (let at = 0; at < busyLoops; at++) {
-      loops.use(new Child("sh", ["-c", "while :; do :; done"]));
-    }
+    await using _loops = busyLoops(overloadLoops);
     await delay(seconds * 1000);
   }
   note("overload: s until all agree afterwards", await untilAllAgree(nodes, Date.now()));
   noteTrouble(note, `${seconds} s of overload`, nodes, sinceMs);
   note("overload: calls answered afterwards", await callAll(nodes, nodes[3]));
+}
+
+/** Returns Deno's arguments for a node that runs the application, after installing it if asked. */
+async function nodeCommand(project: string, isInstalled: boolean): Promise<string[]> {
+  if (!isInstalled) return [`${rootPath}mod.ts`, ...nodeArguments, app];
+  await install(project);
+  const source = readFileSync(app, "utf8").replace("../../mod.ts", "@mycnet/runtime");
+  await Deno.writeTextFile(`${project}/app.ts`, source);
+  const entry = `${project}/node_modules/@mycnet/runtime/${packageEntry}`;
+  return ["--config", `${project}/deno.json`, entry, ...nodeArguments, `${project}/app.ts`];
 }
 
 /** Runs the cluster. */
@@ -127,31 +146,41 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
   await using cluster = await makeCluster(members);
   await using running = new AsyncDisposableStack();
   const config = `${cluster.stateDir}/bench.json`;
-  const plugins = { static: { seeds: [0, 1, 2].map((at) => `${hostOf(at)}:7000`) } };
+  const seeds = Array.from({ length: options.seeds }, (_, at) => `${hostOf(at)}:7000`);
+  const plugins = { static: { seeds } };
   const mycnet = { node: { stateDir: cluster.stateDir }, plugins };
   await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
+  const command = await nodeCommand(cluster.stateDir, options.installed);
   const nodes: Child[] = [];
+  await using loops = busyLoops(options.busy);
   const beganMs = Date.now();
   for (const [at, { id }] of members.entries()) {
     await delay(Math.max(0, beganMs + at * startGapMs - Date.now()));
     const own = ["--id", id, "--bind", `${hostOf(at)}:7000`, "--admin", `${hostOf(at)}:7080`];
-    const args = [`${rootPath}mod.ts`, ...nodeArguments, app, "--config", config, ...own];
+    const args = [...command, "--config", config, ...own];
     nodes.push(running.use(startDeno(["run", "-A", ...unstableFlags, ...args], { patienceMs })));
   }
   note("s from the last start until all see all", await untilAllAgree(nodes, Date.now()));
   noteTrouble(note, "start", nodes, beganMs);
+  note("start: CPU seconds, first seed", cpuMsOf(nodes[0]) / 1000);
+  note("start: CPU seconds, median worker", median(nodes.slice(3).map(cpuMsOf)) / 1000);
+  await loops[Symbol.asyncDispose]();
+  const report: Report = {
+    bench: "hundred_nodes",
+    what: `${members.length} real nodes with default settings, ` +
+      `${options.installed ? "as installed" : "from source"}; seeds: ${options.seeds}, ` +
+      `busy loops during the start: ${options.busy}`,
+    columns: [{ key: "what", title: "what" }, { key: "value", title: "result" }],
+    rows,
+  };
+  if (options.startOnly) return report;
   await idle(note, nodes, given("minutes", 10));
   note("calls answered", await callAll(nodes, nodes.at(-1)!));
   const killedMs = Date.now();
   await nodes.splice(nodes.length >> 1, 1)[0].kill();
   note("s until all know of a killed node", await untilAllAgree(nodes, killedMs));
   await overload(note, nodes, given("seconds", 60));
-  return {
-    bench: "hundred_nodes",
-    what: `${members.length} real nodes with default settings`,
-    columns: [{ key: "what", title: "what" }, { key: "value", title: "result" }],
-    rows,
-  };
+  return report;
 }
 
 if (import.meta.main) await runBenches([benchHundredNodes]);

@@ -45,6 +45,14 @@ export interface BenchOptions {
   readonly runs: number;
   /** How many real members a live cluster has. Default 32. */
   readonly live: number;
+  /** How many of a live cluster's three sclerotia are its seeds. Default 1. */
+  readonly seeds: number;
+  /** How many busy loops run while a live cluster starts. Default 0. */
+  readonly busy: number;
+  /** Run a live cluster from the npm package instead of the sources. Default false. */
+  readonly installed: boolean;
+  /** End once a live cluster has started. Default false. */
+  readonly startOnly: boolean;
   /** Print JSON instead of a table. Default false. */
   readonly json: boolean;
 }
@@ -66,6 +74,10 @@ export const defaultOptions: BenchOptions = {
   slow: [1, 2, 4, 8, 16, 32],
   runs: 10,
   live: 32,
+  seeds: 1,
+  busy: 0,
+  installed: false,
+  startOnly: false,
   json: false,
 };
 
@@ -90,6 +102,10 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       slow: { type: "string" },
       runs: { type: "string" },
       live: { type: "string" },
+      seeds: { type: "string" },
+      busy: { type: "string" },
+      installed: { type: "boolean" },
+      "start-only": { type: "boolean" },
       json: { type: "boolean" },
     },
   });
@@ -107,7 +123,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       throw new Error(`--${name}: some of ${known.join(",")} expected, not "${it}"`);
     });
   const { seconds, rounds, inflight, links, starts, json } = values;
-  const { members, crashes, slow, runs, live } = values;
+  const { members, crashes, slow, runs, live, seeds, busy } = values;
   return {
     ...defaultOptions,
     ...(seconds !== undefined && { seconds: number("seconds", seconds, 0.01, 600, false) }),
@@ -120,6 +136,10 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(slow !== undefined && { slow: numbers("slow", slow, 1, 90) }),
     ...(runs !== undefined && { runs: number("runs", runs, 1, 1000) }),
     ...(live !== undefined && { live: number("live", live, 8, 128) }),
+    ...(seeds !== undefined && { seeds: number("seeds", seeds, 1, 3) }),
+    ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
+    ...(values.installed && { installed: true }),
+    ...(values["start-only"] && { startOnly: true }),
     ...(values.transports !== undefined && {
       transports: choices("transports", values.transports, transports),
     }),
