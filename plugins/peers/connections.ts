@@ -34,6 +34,7 @@ import type { Connection, NetworkFault } from "../../core/contracts/transport.ts
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { hasIp, holderOf } from "../../core/kit/address.ts";
+import { HandshakeTimeout } from "../shared/handshake_timeout.ts";
 import { InputBudget } from "../shared/input_budget.ts";
 import {
   type PendingHandshake,
@@ -116,6 +117,7 @@ export class Connections {
   /** The completed health checks over all links. */
   readonly checks = { made: 0, failed: 0 };
   readonly #setup: ConnectionsSetup;
+  readonly #acceptTimeout: HandshakeTimeout;
   readonly #budget: InputBudget;
   readonly #links = new Set<Link>();
   readonly #past: Traffic = {
@@ -139,6 +141,7 @@ export class Connections {
   constructor(setup: ConnectionsSetup) {
     this.#setup = setup;
     this.#budget = new InputBudget(setup.host);
+    this.#acceptTimeout = new HandshakeTimeout(setup.host);
     const { host } = setup;
     const maxHandshakes = () => setup.maxHandshakes;
     const strangers = this.#strangers = new PendingHandshakes(host, maxHandshakes);
@@ -199,7 +202,8 @@ export class Connections {
         void link.destroy("too many concurrent handshakes; dropped the slowest");
       },
     };
-    const link = this.#start(connection, "acceptor", undefined, 0, () => {
+    const timeoutMs = this.#acceptTimeout.of(this.#setup.bounds.limits.handshakeTimeoutMs!);
+    const link = this.#start(connection, "acceptor", undefined, 0, timeoutMs, () => {
       this.#strangers.delete(stranger);
     });
     if (link.ended === undefined) this.#strangers.enter(stranger);
@@ -218,6 +222,7 @@ export class Connections {
     to: string,
     expected: string | undefined,
     slot: number,
+    handshakeMs: number,
   ): Promise<Link> {
     const { maxConnections, maxHandshakes } = this.#setup;
     const checkRoom = () => {
@@ -253,7 +258,7 @@ export class Connections {
       connection?.destroy();
       throw overtaken.signal.aborted ? overtaken.signal.reason : error;
     }
-    return link = this.#start(connection, "dialer", expected, slot, () => {
+    return link = this.#start(connection, "dialer", expected, slot, handshakeMs, () => {
       this.#dials.delete(dial);
     });
   }
@@ -296,6 +301,7 @@ export class Connections {
     role: "dialer" | "acceptor",
     expected: string | undefined,
     slot: number,
+    handshakeTimeoutMs: number,
     known: () => void,
   ): Link {
     const { host, self, capabilities, profiles, bounds, handlers, paths } = this.#setup;
@@ -335,7 +341,7 @@ export class Connections {
         extensions: { ...resumable && paths.extensions, release: `${currentRelease}` },
         nonce,
         digest: sha256,
-        limits,
+        limits: { ...limits, handshakeTimeoutMs },
         admit: (hello) => this.#admit(hello, connection),
       },
       events: this.#events(known, resumable, nonce),
@@ -379,6 +385,8 @@ export class Connections {
       ack: events.ack,
       down: (link, reason) => {
         known();
+        const isPending = link.direction === "accepted" && link.upAtMs === undefined;
+        if (isPending && reason.code === "timeout") this.#acceptTimeout.expired();
         if (!resumable?.diverted) events.down(link, reason);
       },
       gone: (link) => {

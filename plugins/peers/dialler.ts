@@ -15,6 +15,7 @@ import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { hasIp, hostOf, parseAddress, transportsFor } from "../../core/kit/address.ts";
 import { firstOf } from "../shared/first_of.ts";
+import { SlowHandshakeError, slowHandshakeFactor } from "../shared/handshake_timeout.ts";
 import type { Link } from "./links/link.ts";
 import type { AddressBook } from "./book.ts";
 import { ErrorCounts } from "./metrics.ts";
@@ -41,6 +42,7 @@ interface DiallerSetup {
     address: string,
     expected: string | undefined,
     slot: number,
+    handshakeMs: number,
   ): Promise<Link>;
 }
 
@@ -86,7 +88,20 @@ export class Dialler {
    * addresses.
    */
   round(addresses: readonly string[], id: string | undefined, slot?: number): Promise<Link> {
-    const { timeoutMs } = this.#setup;
+    return this.#round(addresses, id, this.#setup.timeoutMs, slot);
+  }
+
+  /** Like {@linkcode round}, with a longer timeout, for a node that is slow to answer. */
+  slowRound(addresses: readonly string[], id: string | undefined): Promise<Link> {
+    return this.#round(addresses, id, slowHandshakeFactor * this.#setup.timeoutMs, undefined);
+  }
+
+  #round(
+    addresses: readonly string[],
+    id: string | undefined,
+    timeoutMs: number,
+    slot: number | undefined,
+  ): Promise<Link> {
     const paths = [...addresses, ...id !== undefined && slot === undefined ? this.detours(id) : []];
     if (paths.length === 0) {
       return Promise.reject(new MycnetError("unreachable", "no address is known for the node"));
@@ -248,7 +263,8 @@ export class Dialler {
     const { target } = parseAddress(address);
     const connect = (overtaken: AbortSignal) =>
       transport.dial(target, { signal: AbortSignal.any([signal, overtaken]), timeoutMs });
-    const link = await start(connect, address, id, slot);
+    const handshakeMs = Math.max(timeoutMs, this.#setup.timeoutMs);
+    const link = await start(connect, address, id, slot, handshakeMs);
     if (link.upAtMs === undefined) await this.#handshake(link, address);
     return link;
   }
@@ -288,7 +304,7 @@ function errorOf(reason: LinkCloseReason, address: string): MycnetError {
         reason.by,
       );
     case "timeout":
-      return new MycnetError("timeout", `the handshake with ${address} timed out`);
+      return new SlowHandshakeError(`the handshake with ${address} timed out`);
     default:
       return new MycnetError("unreachable", `the link to ${address} failed: ${reason.message}`);
   }

@@ -14,6 +14,7 @@ import type { AddressBook, BookEntry } from "./book.ts";
 import type { PeersConfig } from "./config.ts";
 import { type Dialler, isPermanent, refusalOf } from "./dialler.ts";
 import type { RemovedSeeds } from "./removed_seeds.ts";
+import { isSlowHandshake } from "../shared/handshake_timeout.ts";
 import { smallClusterNodes } from "../shared/cluster_size.ts";
 
 interface PendingDialsSetup {
@@ -233,6 +234,8 @@ interface Seed {
   trouble: string | undefined;
   /** True if the last dial reached only this node itself. */
   leadsHere: boolean;
+  /** True if the last dial was accepted, but its handshake timed out. */
+  isSlow: boolean;
 }
 
 /**
@@ -253,6 +256,7 @@ const stalledCheckMs = 500;
  *   two halves of a cluster.
  * - Otherwise it dials all addresses of the hint, with exponential backoff and full jitter. After a
  *   permanent refusal it waits for the maximum delay.
+ * - A seed that accepts a connection but is too slow for the handshake gets more time for the next.
  * - The backoff is reset only after a link has lasted as long as that maximum, so a seed that
  *   accepts and then disconnects is not flooded.
  * - A name that leads to this node itself is redialled at a steady rate, because it may resolve
@@ -286,6 +290,7 @@ export class SeedReconnector {
       waits: 0,
       trouble: undefined,
       leadsHere: false,
+      isSlow: false,
     };
     this.#kept.add(kept);
     const stop = () => {
@@ -390,11 +395,15 @@ export class SeedReconnector {
       return false;
     }
     try {
-      await dialler.round(addresses, kept.hint.id);
+      const { isSlow, hint } = kept;
+      await (isSlow ? dialler.slowRound(addresses, hint.id) : dialler.round(addresses, hint.id));
       return true;
     } catch (error) {
       if (signal.aborted) return false;
       const refusal = refusalOf(error);
+      // If the seed's own timeout came first, the dial just sees the connection end.
+      kept.isSlow = isSlowHandshake(error) || refusal === "timeout" ||
+        kept.isSlow && codeOf(error) !== "timeout";
       kept.leadsHere = refusal === "self";
       if (kept.leadsHere) {
         kept.trouble = undefined;
@@ -422,7 +431,7 @@ export class SeedReconnector {
   }
 
   #reached(kept: Seed): void {
-    kept.leadsHere = false;
+    kept.leadsHere = kept.isSlow = false;
     this.#setup.removedSeeds.set(kept.hint.addresses[0], false);
     if (kept.trouble === undefined) return;
     kept.trouble = undefined;

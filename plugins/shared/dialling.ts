@@ -8,6 +8,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { formatHostPort, parseHostPort } from "../../core/kit/address.ts";
+import { SlowHandshakeError } from "./handshake_timeout.ts";
 import { isResourceExhausted } from "./listening.ts";
 
 /** The address and limits of an attempt. */
@@ -29,6 +30,8 @@ export interface Attempt<T> {
    * value.
    */
   succeed(value: T): boolean;
+  /** Reports that the peer has accepted the connection, and only a handshake remains. */
+  connected(): void;
   /** Reports failure. */
   fail(error: unknown): void;
 }
@@ -68,19 +71,17 @@ export function attempt<T>(
   };
   const aborted = (): void =>
     fail(new MycnetError("aborted", `Dialling ${address} was aborted`, { cause: signal.reason }));
-  const timer = host.after(timeoutMs, () =>
-    fail(
-      new MycnetError(
-        "timeout",
-        `${address} did not respond within ${Math.round(timeoutMs)} ms: check that the node is ` +
-          "running, its address and any firewall, or raise node.connectionTimeout",
-      ),
-    ));
+  let isConnected = false;
+  const timer = host.after(timeoutMs, () => {
+    const message = `${address} did not respond within ${Math.round(timeoutMs)} ms: check that ` +
+      "the node is running, its address and any firewall, or raise node.connectionTimeout";
+    fail(isConnected ? new SlowHandshakeError(message) : new MycnetError("timeout", message));
+  });
   signal.addEventListener("abort", aborted, { once: true });
   if (signal.aborted) aborted();
   else {
     try {
-      begin({ signal: failed.signal, succeed, fail });
+      begin({ signal: failed.signal, succeed, fail, connected: () => void (isConnected = true) });
     } catch (error) {
       fail(error);
     }

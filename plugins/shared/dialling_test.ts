@@ -3,6 +3,7 @@ import { createHost } from "../../core/kernel/real_host.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { type Attempt, attempt } from "./dialling.ts";
+import { isSlowHandshake } from "./handshake_timeout.ts";
 
 /** A host with one timer, which the test fires. */
 function oneTimer() {
@@ -46,6 +47,16 @@ Deno.test("an attempt times out, tells its beginner, and takes no late success",
   });
   assert.equal(it.attempt.signal.aborted, true);
   assert.equal(it.attempt.succeed("late"), false);
+});
+
+Deno.test("a timeout tells whether the connection was accepted", async () => {
+  for (const isConnected of [false, true]) {
+    const it = begin();
+    if (isConnected) it.attempt.connected();
+    it.fire();
+    await assert.rejects(it.result, { code: "timeout" });
+    assert.equal(await it.result.catch(isSlowHandshake), isConnected);
+  }
 });
 
 Deno.test("an attempt ends with the caller's signal", async () => {

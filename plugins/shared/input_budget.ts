@@ -30,7 +30,7 @@ const roundMs = 20;
  * the runtime (tokio, under Deno 2.9) polls them in only one turn of 61: a chain of single barriers
  * of 4 ms each left a connection 8 of 10,000 round trips. 61 empty turns take 0.1 ms.
  */
-const socketTurns = 61;
+export const socketTurns = 61;
 /** The maximum pause between rounds if other work fills those turns, in ms. */
 const maxYieldMs = 20;
 /**

@@ -254,6 +254,11 @@ export class Context {
   lagMs = 0;
   /** True if this node may have missed gossip, such as after a silence. Triggers a push/pull. */
   missedNews = false;
+  /**
+   * True from this node's first join until a push/pull succeeds. An overloaded seed may announce
+   * this node without answering in time, and gossip then brings only some of the members.
+   */
+  isViewPartial = false;
   status: "active" | "leaving" | "left" | "stopped" = "active";
   readonly #keyring: GossipKeyring | undefined;
 

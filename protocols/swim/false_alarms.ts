@@ -17,10 +17,21 @@ export class FalseAlarms {
   readonly #max: number;
   /** The time of each member's last refutation, the oldest first. */
   readonly #refutedMs = new Map<number, number>();
+  #informedMs = -Infinity;
 
   /** Takes the highest value of {@linkcode FalseAlarms.extraPeriods}. */
   constructor(max: number) {
     this.#max = max;
+  }
+
+  /** Records that this node has just joined, and so has missed the recent refutations. */
+  joined(nowMs: number): void {
+    this.#informedMs = nowMs + windowMs;
+  }
+
+  /** False until this node has been a member for as long as a refutation counts. */
+  isInformed(nowMs: number): boolean {
+    return nowMs >= this.#informedMs;
   }
 
   /** Records that a member has refuted a suspicion. */

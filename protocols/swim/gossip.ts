@@ -143,6 +143,8 @@ export class PacketSender {
 
 /** After a pause of this many probe intervals, other members may have declared this node dead. */
 const missedAfterProbes = 2;
+/** Probe intervals between the push/pulls of a node that knows only some members. */
+const partialViewProbes = 3;
 /** Rounds are this many times the event loop lag apart, and at most one probe interval. */
 const gapPerLag = 20;
 
@@ -167,6 +169,7 @@ export class Gossip {
   #gossipMs = Infinity;
   #lastRoundMs = -Infinity;
   #pushPullMs: number;
+  #lastPushPullMs = -Infinity;
   #spread = false;
 
   /** @param sync starts a push/pull. */
@@ -196,6 +199,10 @@ export class Gossip {
     if (this.#c.missedNews) {
       this.#c.missedNews = false;
       if (this.#pushPullMs !== Infinity) this.#pushPullMs = this.#c.nowMs;
+    }
+    if (this.#c.isViewPartial && this.#c.table.size > 1 && this.#pushPullMs !== Infinity) {
+      const retryMs = this.#lastPushPullMs + partialViewProbes * this.#c.config.probeIntervalMs;
+      this.#pushPullMs = Math.min(this.#pushPullMs, Math.max(this.#c.nowMs, retryMs));
     }
     if (this.#gossipMs !== Infinity || !this.#sender.pending) return;
     const { config: { gossipIntervalMs, probeIntervalMs }, nowMs, lagMs, backsOff } = this.#c;
@@ -244,7 +251,8 @@ export class Gossip {
   #exchange(): void {
     const { table, config, selfId, nowMs, status, random } = this.#c;
     const intervalMs = pushPullMs(config.pushPullIntervalMs, table.size);
-    if (!this.#spread) {
+    this.#lastPushPullMs = nowMs;
+    if (!this.#spread && !this.#c.isViewPartial) {
       // The first push/pull was staggered over the unscaled interval. In a large cluster, stagger
       // it over the scaled one.
       this.#spread = true;

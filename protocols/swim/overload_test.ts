@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { alive, Bench, carry, verdict } from "./testing.ts";
+import { ack, alive, Bench, carry, verdict } from "./testing.ts";
 
 function clusterOf(size: number, config = {}): Bench {
   const bench = new Bench({ streamFallback: false, deafPeriods: 0, ...config });
@@ -29,21 +29,23 @@ Deno.test("a member of a large cluster gossips less while its timers are late", 
   assert.ok(gossipPackets(clusterOf(40, { falseAlarmPeriods: 0 }), 60) >= 120, "turned off");
 });
 
-/** Returns how long a fully confirmed suspicion lasts after so many members have refuted one. */
-function suspicionSeconds(size: number, refuters: number): number {
-  const bench = clusterOf(size);
+/** Has so many members refute a suspicion. */
+function refute(bench: Bench, refuters: number): void {
   for (let host = 2; host < 2 + refuters; host++) {
     bench.hear(verdict("suspect", `m${host}`, "m20"));
     bench.hear(alive(`m${host}`, host, 2));
   }
-  const sinceMs = bench.nowMs;
-  for (const accuser of ["m2", "m3", "m4", "m5"]) bench.hear(verdict("suspect", "m20", accuser));
-  while (bench.state("m20") === "suspect") bench.run(100);
-  return Math.round((bench.nowMs - sinceMs) / 1000);
+}
+
+/** Returns how long a fully confirmed suspicion lasts after so many members have refuted one. */
+function suspicionSeconds(size: number, refuters: number): number {
+  const bench = clusterOf(size);
+  refute(bench, refuters);
+  return secondsToVerdict(bench);
 }
 
 Deno.test("in a large cluster, false alarms lengthen suspicions up to a bound", () => {
-  assert.deepEqual([0, 2, 4, 9, 15].map((it) => suspicionSeconds(100, it)), [8, 8, 16, 36, 36]);
+  assert.deepEqual([0, 2, 4, 9, 15].map((it) => suspicionSeconds(100, it)), [8, 8, 24, 48, 48]);
   assert.equal(suspicionSeconds(20, 9), suspicionSeconds(20, 0));
 });
 
@@ -59,4 +61,78 @@ Deno.test("a newcomer does not repeat a large cluster's members, but a member of
   assert.equal(queuedAfterJoin(100, false), 1);
   assert.equal(queuedAfterJoin(100, true), 102);
   assert.equal(queuedAfterJoin(10, false), 11);
+});
+
+/** Has four members accuse `m20`, and returns the seconds until it is declared dead. */
+function secondsToVerdict(bench: Bench, meanwhile: () => void = () => {}): number {
+  const sinceMs = bench.nowMs;
+  for (const accuser of ["m2", "m3", "m4", "m5"]) bench.hear(verdict("suspect", "m20", accuser));
+  meanwhile();
+  while (bench.state("m20") === "suspect") runAnswered(bench, 100);
+  return Math.round((bench.nowMs - sinceMs) / 1000);
+}
+
+/** Advances the clock and answers the probes, so that local health stays good. */
+function runAnswered(bench: Bench, ms: number): void {
+  bench.run(ms);
+  for (const { to, messages } of bench.packets.splice(0)) {
+    for (const { type, sequence } of messages) {
+      if (type === "ping") bench.machine.handlePacket(ack(sequence), to, bench.nowMs);
+    }
+  }
+}
+
+Deno.test("false alarms that arrive during a suspicion lengthen it", () => {
+  const bench = clusterOf(100);
+  assert.equal(secondsToVerdict(bench, () => refute(bench, 4)), 24);
+});
+
+function newcomer(): Bench {
+  const self = { name: "new", ip: Uint8Array.of(10, 0, 0, 200), port: 7946 };
+  const bench = new Bench({ streamFallback: false, deafPeriods: 0 }, { self });
+  bench.machine.join(["10.0.0.1:7946"], bench.nowMs);
+  return bench;
+}
+
+Deno.test("for its first 30 s in a large cluster, a member leaves early verdicts to the others", () => {
+  const secondsAfter = (ms: number) => {
+    const bench = newcomer();
+    carry(bench.streams[0], clusterOf(100));
+    for (let at = 0; at < ms; at += 100) runAnswered(bench, 100);
+    return secondsToVerdict(bench);
+  };
+  assert.deepEqual([0, 30_000].map(secondsAfter), [48, 8]);
+});
+
+Deno.test("a newcomer that knows members only by gossip asks one of them, and is slow to judge", () => {
+  const bench = newcomer();
+  for (const host of [2, 3, 4, 5, 20]) bench.hear(alive(`m${host}`, host));
+  runAnswered(bench, 100);
+  assert.equal(bench.streams.length, 2);
+  assert.equal(secondsToVerdict(bench), 19);
+  carry(bench.streams.at(-1)!, clusterOf(10));
+  const { length } = bench.streams;
+  for (let at = 0; at < 200; at++) runAnswered(bench, 100);
+  assert.ok(bench.streams.length <= length + 1, "only the periodic push/pull remains");
+});
+
+Deno.test("a join gets more time only after the seed has accepted one and not answered it", () => {
+  const nextTimeoutMs = (isAccepted: boolean) => {
+    const { machine, streams, nowMs } = newcomer();
+    const [{ to, deadlineMs }] = streams;
+    if (isAccepted) streams[0].handleConnected(nowMs);
+    streams[0].handleClosed("timed out", deadlineMs);
+    machine.join([to], deadlineMs);
+    return streams[1].deadlineMs - deadlineMs;
+  };
+  assert.deepEqual([false, true].map(nextTimeoutMs), [10_000, 40_000]);
+});
+
+Deno.test("inbound streams get more time for a minute after one has timed out", () => {
+  const { machine, nowMs } = clusterOf(10);
+  const timeoutAt = (ms: number) => machine.accept("10.0.0.9:1", ms)!.deadlineMs - ms;
+  const stream = machine.accept("10.0.0.9:1", nowMs)!;
+  const endMs = stream.deadlineMs;
+  stream.handleClosed("timed out", endMs);
+  assert.deepEqual([endMs, endMs + 60_000].map(timeoutAt), [40_000, 10_000]);
 });

@@ -205,7 +205,20 @@ export class StateUpdater {
       // A leaving node no longer receives refutations, so it declares no member dead.
       if (status !== "active" || table.state(id) !== stateOf.suspect) return;
       this.#applyDead(id, table.incarnation(id), stateOf.dead, store.nameBytes(selfId));
-    });
+    }, this.#overloadStretch());
+  }
+
+  /**
+   * Returns the factor for the minimum suspicion timeout. Under overload every member confirms the
+   * suspicion of a slow one, and refutations travel slowly. The signs of overload are read when a
+   * suspicion would end, because the first ones arrive while it lasts.
+   */
+  #overloadStretch(): number {
+    const { backsOff, falseAlarms, nowMs } = this.#c;
+    if (!backsOff) return 1;
+    // One verdict is enough for the whole cluster, so it is left to members that can see the signs.
+    if (!falseAlarms.isInformed(nowMs)) return Infinity;
+    return 1 + falseAlarms.extraPeriods(nowMs);
   }
 
   /** Removes members that have been dead or left for long enough. */
@@ -318,13 +331,12 @@ export class StateUpdater {
   }
 
   #beginSuspicion(id: number, source: number): void {
-    const { config, table, suspicions, nowMs, falseAlarms, backsOff } = this.#c;
+    const { config, table, suspicions, nowMs, isViewPartial } = this.#c;
     const members = table.size;
     const wanted = this.#enoughOthers(members) ? config.suspicionConfirmations : 0;
-    const maxMs = suspicionMaxMs(config, members);
-    // Under overload every member confirms the suspicion of a slow one, and refutations travel slowly.
-    const stretch = backsOff ? 1 + falseAlarms.extraPeriods(nowMs) / 2 : 1;
-    const minMs = Math.min(maxMs, stretch * suspicionMinMs(config, members));
+    // The cluster may be much larger than a partial view, and its timeouts much longer.
+    const minMs = suspicionMinMs(config, members) * (isViewPartial ? config.suspicionMaxMult : 1);
+    const maxMs = Math.max(minMs, suspicionMaxMs(config, members));
     suspicions.begin(id, source, wanted, minMs, maxMs, nowMs);
     if (wanted === 0) table.settle(id);
     else if (source >= 0) table.countAccuser(id, source);

@@ -39,6 +39,14 @@ import {
 /** A newcomer broadcasts the members of its first push/pull only if there are at most this many. */
 const maxRepeatedMembers = 32;
 
+/** The factor for the timeout of a join, at both ends, after one was too slow for it. */
+const slowJoinFactor = 4;
+/** How long inbound streams get the longer timeout, in ms. */
+const slowForMs = 60_000;
+
+/** A driver's timer may fire this much before the deadline, in ms. */
+const timerSlackMs = 2;
+
 /** The purpose of an outbound stream. */
 export type Purpose =
   | { readonly kind: "push_pull"; readonly join: boolean }
@@ -68,6 +76,9 @@ export class StreamExchanges {
   readonly #settle: () => void;
   #inbound = 0;
   #held = 0;
+  /** The address that was last too slow for a join, until a push/pull succeeds. */
+  #slowSeed: string | undefined;
+  #slowUntilMs = -Infinity;
 
   constructor(context: Context, updater: StateUpdater, settle: () => void) {
     this.#c = context;
@@ -77,10 +88,23 @@ export class StreamExchanges {
 
   /** Asks the driver to connect. */
   open(to: string, purpose: Purpose, deadlineMs?: number): void {
-    const { config, nowMs, handler } = this.#c;
-    handler.open(
-      new Stream(this.#c, this, to, purpose, deadlineMs ?? nowMs + config.streamTimeoutMs),
-    );
+    const { config, nowMs, handler, counters, table } = this.#c;
+    const isJoin = purpose.kind === "push_pull" && purpose.join;
+    if (isJoin && counters.syncs === 0 && table.size === 1) this.#c.isViewPartial = true;
+    const factor = isJoin && to === this.#slowSeed ? slowJoinFactor : 1;
+    deadlineMs ??= nowMs + factor * config.streamTimeoutMs;
+    handler.open(new Stream(this.#c, this, to, purpose, deadlineMs));
+  }
+
+  /**
+   * Records that a connected stream has reached its deadline. If it is inbound, this node may be an
+   * overloaded seed that did not read it in time.
+   */
+  timedOut(address: string, purpose: Purpose | undefined): void {
+    if (purpose === undefined) this.#slowUntilMs = this.#c.nowMs + slowForMs;
+    else if (purpose.kind === "push_pull" && purpose.join && this.#c.isViewPartial) {
+      this.#slowSeed = address;
+    }
   }
 
   /**
@@ -93,7 +117,8 @@ export class StreamExchanges {
       counters.limited++;
       return undefined;
     }
-    return new Stream(this.#c, this, from, undefined, nowMs + config.streamTimeoutMs);
+    const factor = nowMs < this.#slowUntilMs ? slowJoinFactor : 1;
+    return new Stream(this.#c, this, from, undefined, nowMs + factor * config.streamTimeoutMs);
   }
 
   /**
@@ -166,6 +191,9 @@ export class StreamExchanges {
       return refusal;
     }
     const wasAlone = table.size === 1;
+    if (this.#c.isViewPartial) this.#c.falseAlarms.joined(nowMs);
+    this.#c.isViewPartial = false;
+    this.#slowSeed = undefined;
     this.#eachNewState(message, (fields, bytes) => this.#updater.hearState(fields, bytes));
     // The others know each other. Telling them would cost each newcomer O(n log n) broadcasts.
     if (wasAlone && table.size > maxRepeatedMembers) {
@@ -239,6 +267,7 @@ class Stream implements SwimStream {
   readonly #purpose: Purpose | undefined;
   readonly #reader: StreamReader;
   #output: Uint8Array | undefined;
+  #isConnected: boolean;
   /** The bytes that an inbound stream has received. */
   #held = 0;
 
@@ -254,6 +283,7 @@ class Stream implements SwimStream {
     this.#exchanges = exchanges;
     this.to = to;
     this.#purpose = purpose;
+    this.#isConnected = purpose === undefined;
     this.deadlineMs = deadlineMs;
     this.#reader = new StreamReader(
       keyring,
@@ -271,6 +301,7 @@ class Stream implements SwimStream {
     const purpose = this.#purpose;
     if (this.done || purpose === undefined) return;
     this.#exchanges.enter(nowMs);
+    this.#isConnected = true;
     const writer = new MsgpackWriter();
     switch (purpose.kind) {
       case "push_pull":
@@ -321,6 +352,9 @@ class Stream implements SwimStream {
   handleClosed(error: string | undefined, nowMs: number): void {
     if (this.done) return;
     this.#exchanges.enter(nowMs);
+    if (this.#isConnected && nowMs + timerSlackMs >= this.deadlineMs) {
+      this.#exchanges.timedOut(this.to, this.#purpose);
+    }
     this.#finish(error ?? "the connection ended early");
     this.#exchanges.settle();
   }

@@ -134,13 +134,21 @@ export class Suspicions {
     this.#times.copyWithin(row * timeColumns, last * timeColumns, (last + 1) * timeColumns);
   }
 
-  /** Removes the suspicions that have timed out, and calls `expired` for each. */
-  expire(nowMs: number, expired: (id: number) => void): void {
+  /**
+   * Removes the suspicions that have timed out, and calls `expired` for each.
+   * @param stretch multiplies their minimum duration, up to the maximum.
+   */
+  expire(nowMs: number, expired: (id: number) => void, stretch = 1): void {
     if (nowMs < this.#earliestMs) return;
     const due: number[] = [];
     this.#earliestMs = Infinity;
     for (let row = 0; row < this.#size; row++) {
-      const deadlineMs = this.#times[row * timeColumns + deadline]!;
+      const [times, time] = [this.#times, row * timeColumns];
+      if (stretch > 1 && times[time + deadline]! <= nowMs) {
+        const lastsMs = Math.min(stretch * times[time + shortest]!, times[time + longest]!);
+        times[time + deadline] = times[time + start]! + lastsMs;
+      }
+      const deadlineMs = times[time + deadline]!;
       if (deadlineMs <= nowMs) due.push(this.#rows.numbers[row * this.#rows.each + about]!);
       else this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     }

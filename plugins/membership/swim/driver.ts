@@ -8,6 +8,10 @@
  * The lag meter is a separate timer that measures how late it fires. The result feeds the machine's
  * local health, because a slow process must not be quick to declare others dead. The meter runs
  * only for a while after the main timer was late, so it does not wake an idle process.
+ *
+ * A process that is short of CPU always has a timer due, and the runtime then rarely polls its
+ * sockets. It would be deaf for seconds while its timers look almost punctual. So a late timer also
+ * starts enough empty event loop turns for a poll.
  */
 import { SerfError } from "@mycnet/protocols/serf";
 import type { SwimStream } from "@mycnet/protocols/swim";
@@ -16,6 +20,7 @@ import type { Connection, Port } from "../../../core/contracts/transport.ts";
 import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Timer } from "../../../core/kernel/host.ts";
 import { holderOf } from "../../../core/kit/address.ts";
+import { socketTurns } from "../../shared/input_budget.ts";
 import { PendingHandshakes, resourcesExhausted } from "../../shared/listening.ts";
 import { LoopStalls } from "../../shared/loop_stalls.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
@@ -57,6 +62,7 @@ export class GossipDriver implements Disposable {
   readonly #timer: LazyTimer;
   #lagTimer: Timer | undefined;
   #lagRoundsLeft = lagMeterRounds;
+  #isPolling = false;
   #ended = false;
 
   constructor({ host, port, lagEveryMs }: DriverDependencies) {
@@ -159,7 +165,14 @@ export class GossipDriver implements Disposable {
     if (lateMs < lagOnsetShare * this.#lagEveryMs) return false;
     this.#lagRoundsLeft = lagMeterRounds;
     this.enter((nowMs) => this.#layer!.swim.noteLag(lateMs, nowMs));
+    if (!this.#isPolling) void this.#pollSockets();
     return true;
+  }
+
+  async #pollSockets(): Promise<void> {
+    this.#isPolling = true;
+    for (let turn = 0; turn < socketTurns && !this.#ended; turn++) await this.#host.barrier();
+    this.#isPolling = false;
   }
 
   #meterLag(): void {

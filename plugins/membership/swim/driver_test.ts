@@ -2,7 +2,10 @@ import assert from "node:assert/strict";
 import type { SwimStream } from "@mycnet/protocols/swim";
 import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
 import { FakeHost } from "../../../core/kernel/fakes.ts";
-import { StreamDriver } from "./driver.ts";
+import { socketTurns } from "../../shared/input_budget.ts";
+import { GossipDriver, StreamDriver } from "./driver.ts";
+import type { GossipPort } from "./failover_port.ts";
+import type { Layer } from "./layer.ts";
 
 /** A stream of the machine's that writes down what it is told. */
 class FakeStream implements SwimStream {
@@ -180,4 +183,19 @@ Deno.test("a stream that says something is served beside hundreds that say nothi
   await host.advance(100);
   assert.deepEqual(member.stream.heard, ["bytes 1"]);
   assert.equal(silent.filter(({ connection }) => connection.told.includes("destroy")).length, 37);
+});
+
+Deno.test("a late timer yields until the sockets are polled, and a punctual one does not", async () => {
+  const host = new FakeHost();
+  let turns = 0;
+  const barrier = () => Promise.resolve(void turns++);
+  const listen = () => new DisposableStack();
+  const port = { receive: listen, accept: listen } as unknown as GossipPort;
+  using driver = new GossipDriver({ host: { ...host, barrier }, port, lagEveryMs: 250 });
+  driver.start({ tick() {}, protocol: {}, swim: { noteLag() {} } } as unknown as Layer);
+  await host.advance(1000);
+  assert.equal(turns, 0);
+  host.spend(400);
+  await host.advance(0);
+  assert.equal(turns, socketTurns);
 });

@@ -42,6 +42,7 @@ export function dialTls<C>(options: DialOptions<C>): Promise<C> {
     attempt.signal.addEventListener("abort", () => raw.destroy(), { once: true });
     stopping.addEventListener("abort", stop, { once: true });
     raw.once("close", () => stopping.removeEventListener("abort", stop));
+    raw.once("connect", () => attempt.connected());
     raw.on("error", (error) => attempt.fail(error));
     const socket = connectTls({
       socket: raw,

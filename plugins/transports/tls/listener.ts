@@ -2,7 +2,7 @@
  * The listening side of `tls`.
  *
  * A plain TCP server (acceptor.ts) passes each socket to the TLS server, because only then can
- * unfinished handshakes be counted and ended. Each has `handshakeTimeoutMs`, and above
+ * unfinished handshakes be counted and ended. Each has a timeout, and above
  * `maxHandshakes` those with the least progress are evicted. A failed handshake only closes its
  * socket and logs a debug line. New credentials replace the server's context; existing connections
  * keep theirs.
@@ -21,6 +21,7 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../shared/listening.ts";
+import { HandshakeTimeout, slowHandshakeFactor } from "../../shared/handshake_timeout.ts";
 import { protocolNames, type TlsContext } from "./context.ts";
 import { TcpAcceptor } from "./acceptor.ts";
 
@@ -50,10 +51,12 @@ export class TlsListener implements AsyncDisposable {
   /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
   readonly #unauthenticated: PendingHandshakes;
+  readonly #timeout: HandshakeTimeout;
   readonly #shortage: Disposable;
 
   constructor(options: TlsListenerOptions) {
     this.#options = options;
+    this.#timeout = new HandshakeTimeout(options.host);
     this.#tls = createTlsServer({
       ...options.context.options,
       requestCert: true,
@@ -61,7 +64,7 @@ export class TlsListener implements AsyncDisposable {
       rejectUnauthorized: false,
       ALPNProtocols: [...protocolNames],
       // Longer than this class's own timeout, which also closes the socket.
-      handshakeTimeout: options.handshakeTimeoutMs + 1000,
+      handshakeTimeout: slowHandshakeFactor * options.handshakeTimeoutMs + 1000,
     });
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error) => {
@@ -101,9 +104,13 @@ export class TlsListener implements AsyncDisposable {
     socket.on("error", () => {}); // The TLS socket reports the error too.
     const key = endsOf(socket);
     const end = () => void socket.destroy();
+    const { host, handshakeTimeoutMs } = this.#options;
     const handshake: Handshake = {
       socket,
-      timer: this.#options.host.after(this.#options.handshakeTimeoutMs, end),
+      timer: host.after(this.#timeout.of(handshakeTimeoutMs), () => {
+        this.#timeout.expired();
+        end();
+      }),
       from: networkOf(socket.remoteAddress ?? ""),
       progress: () => socket.bytesRead,
       leave: end,
