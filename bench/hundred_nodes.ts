@@ -2,14 +2,12 @@
  * A hundred real nodes on one machine, with default settings: three sclerotia and workers.
  *
  *     deno run -A bench/hundred_nodes.ts [--live 100] [--seeds 1] [--busy 0] [--start-only]
- *       [--installed] [--minutes 10] [--seconds 60] [--json]
+ *       [--minutes 10] [--seconds 60] [--json]
  *
  * One `mycnet node` starts every 1.2 s, beside `--busy` busy loops. Unless `--start-only` is given,
  * the cluster then idles for `--minutes`, one worker calls every node, and one is killed. Last, 50
  * busy loops take the CPU for `--seconds`. It needs Linux and about 100 MiB of memory per node. Each
  * node has its own loopback address, with the default ports.
- *
- * With `--installed`, Deno runs the npm package, without the launcher. Its start costs less CPU time.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
@@ -21,8 +19,6 @@ import {
   startDeno,
   unstableFlags,
 } from "../tests/harness/processes.ts";
-import { packageEntry } from "../cli/project.ts";
-import { install } from "./installed.ts";
 import { makeCluster } from "./lib/cluster.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
@@ -123,16 +119,6 @@ async function overload(note: Note, nodes: readonly Child[], seconds: number): P
   note("overload: calls answered afterwards", await callAll(nodes, nodes[3]));
 }
 
-/** Returns Deno's arguments for a node that runs the application, after installing it if asked. */
-async function nodeCommand(project: string, isInstalled: boolean): Promise<string[]> {
-  if (!isInstalled) return [`${rootPath}mod.ts`, ...nodeArguments, app];
-  await install(project);
-  const source = readFileSync(app, "utf8").replace("../../mod.ts", "@mycnet/runtime");
-  await Deno.writeTextFile(`${project}/app.ts`, source);
-  const entry = `${project}/node_modules/@mycnet/runtime/${packageEntry}`;
-  return ["--config", `${project}/deno.json`, entry, ...nodeArguments, `${project}/app.ts`];
-}
-
 /** Runs the cluster. */
 export async function benchHundredNodes(options: BenchOptions): Promise<Report> {
   const given = (key: "live" | "minutes" | "seconds", usual: number) =>
@@ -150,7 +136,7 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
   const plugins = { static: { seeds } };
   const mycnet = { node: { stateDir: cluster.stateDir }, plugins };
   await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
-  const command = await nodeCommand(cluster.stateDir, options.installed);
+  const command = [`${rootPath}mod.ts`, ...nodeArguments, app];
   const nodes: Child[] = [];
   await using loops = busyLoops(options.busy);
   const beganMs = Date.now();
@@ -167,8 +153,8 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
   await loops[Symbol.asyncDispose]();
   const report: Report = {
     bench: "hundred_nodes",
-    what: `${members.length} real nodes with default settings, ` +
-      `${options.installed ? "as installed" : "from source"}; seeds: ${options.seeds}, ` +
+    what: `${members.length} real nodes with default settings; ` +
+      `seeds: ${options.seeds}, ` +
       `busy loops during the start: ${options.busy}`,
     columns: [{ key: "what", title: "what" }, { key: "value", title: "result" }],
     rows,

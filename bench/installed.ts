@@ -28,7 +28,7 @@ const emptyProgram = `console.log('{"event":"started"}');
 for await (const _ of globalThis.Deno?.stdin.readable ?? process.stdin);`;
 
 /** Builds the package, and installs it in `project` with zod and this Deno. */
-export async function install(project: string): Promise<void> {
+async function install(project: string): Promise<void> {
   await run([Deno.execPath(), "run", "--allow-all", "packaging/build.ts", "runtime"], {
     cwd: rootPath,
   });

@@ -49,8 +49,6 @@ export interface BenchOptions {
   readonly seeds: number;
   /** How many busy loops run while a live cluster starts. Default 0. */
   readonly busy: number;
-  /** Run a live cluster from the npm package instead of the sources. Default false. */
-  readonly installed: boolean;
   /** End once a live cluster has started. Default false. */
   readonly startOnly: boolean;
   /** Print JSON instead of a table. Default false. */
@@ -76,7 +74,6 @@ export const defaultOptions: BenchOptions = {
   live: 32,
   seeds: 1,
   busy: 0,
-  installed: false,
   startOnly: false,
   json: false,
 };
@@ -104,7 +101,6 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       live: { type: "string" },
       seeds: { type: "string" },
       busy: { type: "string" },
-      installed: { type: "boolean" },
       "start-only": { type: "boolean" },
       json: { type: "boolean" },
     },
@@ -138,7 +134,6 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(live !== undefined && { live: number("live", live, 8, 128) }),
     ...(seeds !== undefined && { seeds: number("seeds", seeds, 1, 3) }),
     ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
-    ...(values.installed && { installed: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values.transports !== undefined && {
       transports: choices("transports", values.transports, transports),
