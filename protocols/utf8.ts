@@ -8,6 +8,9 @@
  */
 
 const { charCodeAt } = String.prototype;
+const maxShortBytes = 200;
+/** A reused array for each length, so that a short ASCII string is decoded without garbage. */
+const shortUnits: (number[] | undefined)[] = Array.from({ length: maxShortBytes + 1 });
 
 /** Returns the UTF-8 length of `text`, in bytes. */
 export function utf8Length(text: string): number {
@@ -75,6 +78,17 @@ export function encodeUtf8(text: string): Uint8Array<ArrayBuffer> {
  * @throws {TypeError} if they are not well-formed UTF-8.
  */
 export function decodeUtf8(bytes: Uint8Array, start = 0, end: number = bytes.length): string {
+  const length = end - start;
+  if (!(length >= 0 && length <= maxShortBytes && end <= bytes.length)) {
+    return decodeAny(bytes, start, end);
+  }
+  const units = shortUnits[length] ??= Array.from({ length }, () => 0);
+  let all = 0;
+  for (let at = 0; at < length; at++) all |= units[at] = bytes[start + at]!;
+  return all < 0x80 ? String.fromCharCode.apply(null, units) : decodeAny(bytes, start, end);
+}
+
+function decodeAny(bytes: Uint8Array, start: number, end: number): string {
   let text = "";
   // Chunks keep the argument list of fromCharCode short and the rope shallow.
   const units: number[] = [];

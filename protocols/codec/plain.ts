@@ -513,6 +513,8 @@ function slotOf(bytes: Uint8Array, start: number, length: number): number {
 /** Decodes a short string. Throws on invalid UTF-8, so that the more lenient library decides. */
 function textOf(bytes: Uint8Array, start: number, length: number): string {
   const end = start + length;
+  // V8 would concatenate a longer one into a rope, which its first use has to flatten.
+  if (length > 12) return decodeUtf8(bytes, start, end);
   let text = "";
   let at = start;
   // Four characters at a time, since each concatenation allocates.
