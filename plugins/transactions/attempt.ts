@@ -162,16 +162,7 @@ export class Attempt implements RemoteBranchContext {
     outer: ParentCall | undefined,
   ): Promise<Awaited<T>> {
     this.#outer = outer;
-    const chain = () => this.chain();
-    const ambient = {
-      ...backgroundCall(outer),
-      get sessions() {
-        const sessions = chain();
-        return sessions.length === 0 ? undefined : sessions;
-      },
-      retriesLeft: outer?.retriesLeft ?? Infinity,
-      deadline: this.deadline,
-    };
+    const ambient = new BodyRun(this, outer);
     let result: Awaited<T>;
     try {
       result = await runIn(ambient, () => body(this.#context()));
@@ -256,4 +247,33 @@ export class Attempt implements RemoteBranchContext {
     this.#controller.abort(reason);
     for (const call of [...this.inFlight]) call.cancel();
   }
+}
+
+/** A run of the body, as the parent of its calls. It inherits as `detached` does. */
+class BodyRun implements ParentCall {
+  finished = false;
+  readonly metadata: ParentCall["metadata"];
+  readonly priority: ParentCall["priority"];
+  readonly depth: number;
+  readonly deadline: () => number;
+  retriesLeft: number;
+  readonly #attempt: Attempt;
+
+  constructor(attempt: Attempt, outer: ParentCall | undefined) {
+    this.metadata = outer?.metadata ?? {};
+    this.priority = outer?.priority ?? "normal";
+    this.depth = outer?.depth ?? 0;
+    this.deadline = attempt.deadline;
+    this.retriesLeft = outer?.retriesLeft ?? Infinity;
+    this.#attempt = attempt;
+  }
+
+  get sessions(): readonly string[] | undefined {
+    const sessions = this.#attempt.chain();
+    return sessions.length === 0 ? undefined : sessions;
+  }
+
+  adopt(): void {}
+
+  release(): void {}
 }

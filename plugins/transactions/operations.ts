@@ -2,6 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import {
   deciderOf,
+  hasDecider,
   isTransactionId,
   parseGlobalXid,
   type TransactionRecord,
@@ -92,14 +93,13 @@ export async function resolvePending(
   const decided = outcome === "commit" ? "committed" : "aborted";
   const { participants, lost = [] } = stored.record;
   if (stored.record.state === decided && lost.length === 0) return;
-  const hasDecider = deciderOf(parseGlobalXid(stored.record.xid)!.history) !== undefined;
   let record: TransactionRecord | undefined;
   if (lost.length > 0 && outcome === "commit") {
     const left = participants.filter((it) => !lost.includes(it));
     record = { ...stored.record, participants: left, lost: undefined };
   } else if (state === "in doubt" && lost.length === 0) {
     record = { ...stored.record, state: decided, resolvedAt: host.wallTime() };
-  } else if (state === "preparing" && outcome === "abort" && !hasDecider) {
+  } else if (state === "preparing" && outcome === "abort" && !hasDecider(stored.record.xid)) {
     record = abortedRecord(stored.record);
   } else {
     const why = lost.length > 0 ? "it has committed" : `it is ${state}, not in doubt`;

@@ -7,7 +7,7 @@
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
-import { deciderOf, parseGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
+import { hasDecider, parseGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
 import { z } from "zod";
 import type {
   Coordination,
@@ -173,8 +173,7 @@ export class TransactionRecords {
 function writeOf(key: string, record: TransactionRecord | undefined): TableWrite {
   if (record === undefined) return { table, key, value: undefined };
   // Workers of release 3 recover the other transactions, also after the upgrade is finalized.
-  const hasDecider = deciderOf(parseGlobalXid(record.xid)!.history) !== undefined;
-  const version = hasDecider ? formatVersions["transaction record"] : 1;
+  const version = hasDecider(record.xid) ? formatVersions["transaction record"] : 1;
   return { table, key, value: encode(defined({ version, ...record })) };
 }
 

@@ -11,6 +11,7 @@ import {
   deciderOf,
   type GlobalXid,
   globalXidOf,
+  hasDecider,
   parseGlobalXid,
   type RecoveryStep,
   recoveryStep,
@@ -245,7 +246,7 @@ export class Recovery implements Disposable {
       const isCurrent = history === view.history.id;
       const { firstMs, revisionMs } = this.#sighting(id, view);
       const needsEvidence = record?.state === "doubt" ||
-        !isCurrent && deciderOf(history) === undefined &&
+        !isCurrent && !hasDecider(xid) &&
           (record === undefined || record.state === "open");
       let { finish, write, outcome } = await nextStep(found, sweep, {
         xid,

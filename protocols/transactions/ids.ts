@@ -77,7 +77,7 @@ export function parseGlobalXid(text: string): GlobalXid | undefined {
   if (text.length > maxShardXidLength || !/^mycnet(:[\w.,=-]*){5}$/.test(text)) return undefined;
   const [, cluster, id, history, coordinator, list] = text.split(":");
   if (!isTransactionId(id)) return undefined;
-  if (text.length > maxXidLength && deciderOf(history) === undefined) return undefined;
+  if (text.length > maxXidLength && !hasDecider(text)) return undefined;
   const pairs = list === "" ? [] : list.split(",").map((it) => it.split("=") as [string, string]);
   return { cluster, id, history, coordinator, receipts: new Map(pairs) };
 }
@@ -99,6 +99,11 @@ export function formatDecider({ name, lineage }: Decider): string {
 export function deciderOf(history: string): Decider | undefined {
   const [lineage, name] = history.split("=");
   return name === undefined ? undefined : { name: name.replaceAll(",", "/"), lineage };
+}
+
+/** Checks whether a shard holds the decision for a global or branch xid. */
+export function hasDecider(xid: string): boolean {
+  return /^([^:]*:){3}[^:]*=/.test(xid);
 }
 
 /** Returns the xid of one participant's branch. */

@@ -6,6 +6,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Receipt, Row } from "@mycnet/protocols/sessions";
+import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
 import type { PendingChange, Term } from "../host/term.ts";
@@ -126,7 +127,9 @@ export class PreparedStore {
   }
 
   /** Applies prepared work and frees its slot, in one entry. */
-  commit({ id, rows }: PreparedWork, onCommit: (() => void) | undefined): void {
+  commit({ id, xid, rows }: PreparedWork, onCommit: (() => void) | undefined): void {
+    // No restore can lose the decision of a shard, so its commits need no evidence.
+    if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit);
     const writes = [
       ...this.#applicable(rows),
       { key: commitRow(this.#commits), value: encode(id), due: 0 },
