@@ -228,7 +228,9 @@ export class Recovery implements Disposable {
 
   #add({ found }: Sweep, xid: string): Found | undefined {
     const fields = parseGlobalXid(xid);
-    if (fields?.cluster !== this.#setup.cluster || this.#setup.isActive(fields.id)) return;
+    if (fields?.cluster !== this.#setup.cluster) return;
+    // A deciding shard on the coordinator's node must answer, or its silence would count as doubt.
+    if (this.#setup.isActive(fields.id) && !hasDecider(xid)) return;
     if (!found.has(fields.id)) {
       found.set(fields.id, { xid, fields, prepared: [], finished: new Set() });
     }

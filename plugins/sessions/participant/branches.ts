@@ -261,7 +261,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   async prepare(xid: string): Promise<void> {
     try {
-      await this.#control(["prepare", xid], Math.max(1, this.#context.deadline()));
+      await this.#confirmed(["prepare", xid], Math.max(1, this.#context.deadline()));
     } catch (error) {
       if (isBranchLost(error) || codeOf(error) === "link_lost") this.#context.retry(error);
       throw error;
@@ -269,7 +269,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   async commit(xid: string): Promise<void> {
-    await this.#control(["commit", xid], defaultTimeoutMs);
+    await this.#confirmed(["commit", xid], defaultTimeoutMs);
   }
 
   abort(): Promise<boolean> {
@@ -278,8 +278,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   async decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void> {
     try {
-      if (await this.#control(["decide", xid, others as string[]], timeoutMs) === true) return;
-      throw new CallError("internal", "a middleware replaced the answer to the commit");
+      await this.#confirmed(["decide", xid, others as string[]], timeoutMs);
     } catch (error) {
       if (isBranchLost(error)) this.#context.retry(error);
       // A branch that is still there to be aborted has not committed.
@@ -318,6 +317,14 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       if (isBranchLost(error)) context.retry(error);
       throw error;
     }
+  }
+
+  /** Middleware may have turned a failure into a fallback value. */
+  async #confirmed(control: Control, timeout: number): Promise<void> {
+    if (await this.#control(control, timeout) === true) return;
+    const message = `a middleware replaced the answer to the transaction's ${control[0]}`;
+    const remedy = `Let the results and errors of the method ${controlMethod} pass unchanged.`;
+    throw new CallError("internal", message, { remedy });
   }
 
   #control(control: Control, timeout: number): Promise<boolean> {

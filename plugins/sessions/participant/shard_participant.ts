@@ -298,8 +298,11 @@ export class ShardParticipant {
   #prepare(branch: Branch | undefined, header: CallHeader, xid: string): void {
     const { id } = header;
     this.#checkXid(xid, id);
-    // All its calls were refused before they ran.
-    if (branch === undefined && header.previous === 0) return;
+    // All its calls were refused before they ran. Recovery will still wait for this shard.
+    if (branch === undefined && header.previous === 0) {
+      this.#store.create();
+      return this.#startRecovery();
+    }
     if (branch === undefined) throw branchLost("an older one needed them, or the shard has moved");
     this.#checkCalls(branch, header);
     const { coordinator, notices } = branch;

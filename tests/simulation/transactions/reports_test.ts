@@ -389,3 +389,62 @@ scenario("a former primary applies no difference to a state that diverged", once
   assert.ok(readers.has(old));
   assert.ok(!sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
 });
+
+// Further faults of the same kinds.
+
+scenario("a shard whose only call was refused does not hold up recovery", once, async (sim) => {
+  const { w, hosts, keys } = await start(sim);
+  holdControl(w, (verb) => verb === "commit");
+  await w.value.transaction(async (tx) => {
+    await tx.session(...keys[0]).push(1);
+    await tx.session(...keys[1]).push("invalid" as never).catch(() => {});
+  });
+  w.crash();
+  await sim.run(5000);
+  await assertHeals(sim, hosts, { limitMs: 60_000 });
+});
+
+for (const verb of ["prepare", "commit"]) {
+  scenario(`client middleware with a fallback cannot hide a failed ${verb}`, once, async (sim) => {
+    const { nodes, w, keys, ownerOf } = await start(sim);
+    w.value.use(async (_call, next) => {
+      try {
+        return await next();
+      } catch {
+        return undefined;
+      }
+    });
+    let fails = 1;
+    ownerOf(keys[1]).value.use((call, next) => {
+      if (
+        call.method === controlMethod && call.input[0] === verb && call.key === keys[1][1] &&
+        fails-- > 0
+      ) {
+        throw new CallError("overloaded", "busy");
+      }
+      return next();
+    });
+    const result = pushAll(w, keys, 1);
+    await (verb === "commit" ? result : assert.rejects(result, /replaced the answer/));
+    await assertHeals(sim, nodes);
+    const found = await lists(w, keys);
+    assert.deepEqual(found, keys.map(() => verb === "commit" ? [1] : []));
+  });
+}
+
+scenario("no doubt while the coordinator leads the deciding shard", once, async (sim) => {
+  const { w, keys, ownerOf } = await start(sim);
+  const owner = ownerOf(keys[0]);
+  const other = keys.find((it) => ownerOf(it) !== owner)!;
+  const remote = defineSession("remote", parts);
+  await hostAlone(sim, remote);
+  const all = [keys[0], other, [remote, "key"] as const];
+  await lists(owner, all);
+  await sim.run(2000);
+  before(owner, "prepare", () => sim.run(50_000), "key");
+  const result = pushAll(owner, all, 1, { timeout: "120s" });
+  await sim.run(45_000);
+  assert.deepEqual((await pending(w)).filter((it) => it.state === "in doubt"), []);
+  await result;
+  assert.deepEqual(await lists(w, all), [[1], [1], [1]]);
+});
