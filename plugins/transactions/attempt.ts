@@ -9,12 +9,7 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import {
-  backgroundCall,
-  type NestedCall,
-  type ParentCall,
-  runIn,
-} from "../../core/kit/call_context.ts";
+import { type NestedCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
 import { orAborted } from "../../core/kit/timeout.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
