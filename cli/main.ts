@@ -67,10 +67,8 @@ export function cliRuntime(
     app,
     invocation,
     program: async () => (await import("./program.ts")).nodeProgram(invocation, denoIo()),
-    startNode: async (options) => {
-      const { config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over } = options;
-      await import("../plugins/preload.ts");
-      return await createNodeWith(catalog, {
+    startNode: ({ config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over }) =>
+      createNodeWith(catalog, {
         cwd,
         log,
         logLevel,
@@ -81,8 +79,7 @@ export function cliRuntime(
         ...(signal === undefined ? {} : { signal }),
         ...(config === undefined ? {} : { config }),
         ...(node === undefined ? {} : { node }),
-      });
-    },
+      }),
     schema: (config) => schemaOf(catalog, config),
     permissions: async (path, module) => ({
       ...await permissionsOf({ catalog }, path, module),

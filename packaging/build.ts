@@ -6,10 +6,8 @@
  * node_modules, so the sources themselves cannot be the package. `client` writes client/dist.
  */
 import { basename, join } from "node:path";
-import { builtInCommands } from "../cli/commands/mod.ts";
 import { writeDeclarations } from "./declarations.ts";
 import { thirdPartyLicenses } from "./licenses.ts";
-import { mergeChunks } from "./merge_chunks.ts";
 import { nodeStub } from "./node_stubs.ts";
 import { deno, entryPoints, readJson, root, write } from "./workspace.ts";
 
@@ -34,9 +32,10 @@ async function emptyFolder(path: string): Promise<string> {
 async function buildRuntime(): Promise<void> {
   const out = await emptyFolder("dist/npm");
   const runtime = Object.values(entryPoints(""));
-  const protocols = Object.values(entryPoints("protocols/"));
-  const entries = [...runtime, ...protocols];
-  await bundleRuntime(entries, protocols, out);
+  const entries = [...runtime, ...Object.values(entryPoints("protocols/"))];
+  const external = shared.map((it) => `--external=${it}`);
+  await deno("bundle", "--code-splitting", ...external, "--outdir", out, ...entries);
+  await dropCreateRequire(out);
   await buildLauncher(join(out, "bin"));
   await writeDeclarations(entries, out, "", shared);
   for (const entry of runtime.filter((it) => it !== "service.ts")) {
@@ -44,40 +43,6 @@ async function buildRuntime(): Promise<void> {
   }
   await write(join(out, "protocols/package.json"), protocolsManifest());
   await write(join(out, "THIRD_PARTY_LICENSES.txt"), await thirdPartyLicenses("mod.ts", shared));
-}
-
-/** Returns the file that a command's loader names in its literal `import()`. */
-function commandFile(load: () => unknown): string {
-  return `cli/commands/${/import\("\.\/(.+?)"\)/.exec(String(load))![1]}`;
-}
-
-async function bundleRuntime(entries: string[], protocols: string[], out: string): Promise<void> {
-  const split = await emptyFolder("dist/split");
-  const started = ["mod.ts", "cli/start.ts", "cli/commands/node.ts", "plugins/preload.ts"];
-  const commands = Object.values(builtInCommands).map(commandFile)
-    .filter((it) => !started.includes(it));
-  const external = shared.map((it) => `--external=${it}`);
-  const all = new Set([...entries, ...started, ...commands]);
-  await deno("bundle", "--code-splitting", ...external, "--outdir", split, ...all);
-  await dropCreateRequire(split);
-  const built = (paths: string[]) => paths.map((it) => withExtension(it, ".js"));
-  await mergeChunks({
-    from: split,
-    to: out,
-    entries: built(entries),
-    started: built(started),
-    groups: {
-      library: ["mod.js"],
-      cli: ["cli/start.js", "cli/commands/status.js"],
-      commands: built(commands),
-      // These two also run in browsers, so they must not share a file with a `node:` import.
-      service: ["service.js"],
-      protocols: built(protocols),
-      // MessagePack throws and catches an error as it loads, which is slow in a large file.
-      codec: ["protocols/codec/mod.js"],
-    },
-  });
-  await Deno.remove(split, { recursive: true });
 }
 
 /**
