@@ -97,21 +97,32 @@ export function withoutCallContext<T>(work: () => T): T {
  */
 export function detached<T>(work: () => T): T {
   const call = currentCall();
-  return call === undefined ? work() : runIn(backgroundCall(call), work);
+  return call === undefined ? work() : runIn(new BackgroundCall(call), work);
 }
 
-/** Returns a parent call without a deadline, which inherits from `parent` as `detached` does. */
-export function backgroundCall(parent?: ParentCall): ParentCall {
-  return {
-    finished: false,
-    metadata: parent?.metadata ?? {},
-    priority: parent?.priority ?? "normal",
-    depth: parent?.depth ?? 0,
-    retriesLeft: Infinity,
-    deadline: () => Infinity,
-    adopt: () => {},
-    release: () => {},
-  };
+/** A parent call that inherits from another as `detached` does, and cancels nothing. */
+export class BackgroundCall implements ParentCall {
+  finished = false;
+  readonly metadata: Readonly<Record<string, string>>;
+  readonly priority: Priority;
+  readonly depth: number;
+  readonly deadline: () => number;
+  retriesLeft = Infinity;
+
+  constructor(parent: ParentCall | undefined, deadline: () => number = noDeadline) {
+    this.metadata = parent?.metadata ?? {};
+    this.priority = parent?.priority ?? "normal";
+    this.depth = parent?.depth ?? 0;
+    this.deadline = deadline;
+  }
+
+  adopt(_nested: NestedCall): void {}
+
+  release(_nested: NestedCall): void {}
+}
+
+function noDeadline(): number {
+  return Infinity;
 }
 
 /** Runs `work` with `call` as its parent call, replacing the current one. */

@@ -9,7 +9,12 @@ import {
 } from "../../core/contracts/transactions.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { type NestedCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
+import {
+  BackgroundCall,
+  type NestedCall,
+  type ParentCall,
+  runIn,
+} from "../../core/kit/call_context.ts";
 import { orAborted } from "../../core/kit/timeout.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
@@ -244,21 +249,12 @@ export class Attempt implements RemoteBranchContext {
   }
 }
 
-/** A run of the body, as the parent of its calls. It inherits as `detached` does. */
-class BodyRun implements ParentCall {
-  finished = false;
-  readonly metadata: ParentCall["metadata"];
-  readonly priority: ParentCall["priority"];
-  readonly depth: number;
-  readonly deadline: () => number;
-  retriesLeft: number;
+/** A run of the body, as the parent of its calls. */
+class BodyRun extends BackgroundCall {
   readonly #attempt: Attempt;
 
   constructor(attempt: Attempt, outer: ParentCall | undefined) {
-    this.metadata = outer?.metadata ?? {};
-    this.priority = outer?.priority ?? "normal";
-    this.depth = outer?.depth ?? 0;
-    this.deadline = attempt.deadline;
+    super(outer, attempt.deadline);
     this.retriesLeft = outer?.retriesLeft ?? Infinity;
     this.#attempt = attempt;
   }
@@ -267,8 +263,4 @@ class BodyRun implements ParentCall {
     const sessions = this.#attempt.chain();
     return sessions.length === 0 ? undefined : sessions;
   }
-
-  adopt(): void {}
-
-  release(): void {}
 }

@@ -8,7 +8,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import { backgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
+import { BackgroundCall, type ParentCall, runIn } from "../../core/kit/call_context.ts";
 import { backOff } from "../../core/kit/time.ts";
 import type { Attempt, AttemptSetup } from "./attempt.ts";
 import { type CommitSetup, repeatRemedy } from "./commit.ts";
@@ -60,7 +60,7 @@ export class KeyedRun {
   ): Promise<T> {
     const context = attempt.keyContext(`${keyTypeName}/${this.#key}`, outer);
     const client = keyClient(this.#setup.sessions(context), this.#key);
-    const ambient = backgroundCall(outer);
+    const ambient = new BackgroundCall(outer);
     const lock = () => runIn(ambient, () => client.lock());
     const row = await this.#whenEnabled(attempt, lock);
     attempt.checkActive();

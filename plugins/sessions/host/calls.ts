@@ -4,7 +4,7 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type Change, idempotencyRow, type Receipt } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
-import { backgroundCall, runIn } from "../../../core/kit/call_context.ts";
+import { BackgroundCall, runIn } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import {
   notOwner,
@@ -103,7 +103,8 @@ export class Calls {
     const holdsKey = !method.readOnly || context === undefined ||
       context.sessionCall.transaction !== undefined;
     const sessions = holdsKey ? [...chain, `${type.name}/${key}`] : chain;
-    const run = new HandlerRun(type.host, call, context?.ambient ?? backgroundCall(), sessions);
+    const parent = context?.ambient ?? new BackgroundCall(undefined);
+    const run = new HandlerRun(type.host, call, parent, sessions);
     let outcome: Eventual<Outcome> | undefined;
     try {
       outcome = runIn(run, () => type.run(invocation, run));

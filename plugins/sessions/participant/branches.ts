@@ -13,6 +13,7 @@ import {
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import {
+  BackgroundCall,
   currentCall,
   type NestedCall,
   type ParentCall,
@@ -160,39 +161,26 @@ function admit(
     });
   }
   context.sessions.add(session);
-  return new AttemptCall(context, currentCall(), sessions.length === 0 ? undefined : sessions);
+  return new AttemptCall(context, sessions);
 }
 
-/** An attempt as the parent of one of its calls. It inherits as `detached` does. */
-class AttemptCall implements ParentCall {
-  readonly finished = false;
-  readonly metadata: ParentCall["metadata"];
-  readonly priority: ParentCall["priority"];
-  readonly depth: number;
+/** An attempt as the parent of one of its calls, which it cancels when it fails. */
+class AttemptCall extends BackgroundCall {
   readonly sessions: readonly string[] | undefined;
-  readonly deadline: () => number;
-  retriesLeft = Infinity;
   readonly #context: RemoteBranchContext;
 
-  constructor(
-    context: RemoteBranchContext,
-    outer: ParentCall | undefined,
-    sessions: readonly string[] | undefined,
-  ) {
-    this.metadata = outer?.metadata ?? {};
-    this.priority = outer?.priority ?? "normal";
-    this.depth = outer?.depth ?? 0;
-    this.sessions = sessions;
-    this.deadline = context.deadline;
+  constructor(context: RemoteBranchContext, sessions: readonly string[]) {
+    super(currentCall(), context.deadline);
+    this.sessions = sessions.length === 0 ? undefined : sessions;
     this.#context = context;
   }
 
-  adopt(nested: NestedCall): void {
+  override adopt(nested: NestedCall): void {
     if (this.#context.signal.aborted) nested.cancel();
     else this.#context.inFlight?.add(nested);
   }
 
-  release(nested: NestedCall): void {
+  override release(nested: NestedCall): void {
     this.#context.inFlight?.delete(nested);
   }
 }
