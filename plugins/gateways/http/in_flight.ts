@@ -94,7 +94,8 @@ export class InFlightCall implements IntrusiveSetMember {
   /**
    * Like {@linkcode follow}, for a request that arrived in this turn of the event loop. Its signal is
    * costly, and cannot abort before the next turn, so a call that this node answers at once does
-   * without it, and without a timeout for its body. The signal must be read within this turn: Deno does not report an earlier HTTP/2 disconnect.
+   * without it, and without a timeout for its body. The signal must be read within this turn:
+   * Deno does not report an earlier HTTP/2 disconnect.
    */
   followSoon(request: Request): void {
     let left = localCallMicrotasks;

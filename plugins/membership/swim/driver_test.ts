@@ -190,8 +190,14 @@ Deno.test("a late timer yields until the sockets are polled, and a punctual one 
   let turns = 0;
   const barrier = () => Promise.resolve(void turns++);
   const listen = () => new DisposableStack();
-  const port = { receive: listen, accept: listen } as unknown as GossipPort;
+  const port: GossipPort = {
+    receive: listen,
+    accept: listen,
+    send: () => true,
+    dial: () => assert.fail("no stream is opened"),
+  };
   using driver = new GossipDriver({ host: { ...host, barrier }, port, lagEveryMs: 250 });
+  // A real layer has timers of its own, which would hide the lag meter's.
   driver.start({ tick() {}, protocol: {}, swim: { noteLag() {} } } as unknown as Layer);
   await host.advance(1000);
   assert.equal(turns, 0);

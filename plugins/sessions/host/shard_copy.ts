@@ -161,7 +161,7 @@ export class ShardCopy implements Disposable {
     this.#budget.grew(this.#deferred.bytes - before);
   }
 
-  /** Decodes the next entry into whole rows. @throws if the copy has diverged, which has it rebuilt. */
+  /** Decodes the next entry into whole rows. @throws if the copy has diverged and is rebuilt. */
   decode(entry: Uint8Array, sequence: number): Change {
     if (!hasDifferences(entry)) return decodeChange(entry);
     this.catchUp();

@@ -2,7 +2,8 @@
  * A shard's prepared transactions, as rows beside its sessions.
  *
  * Rows cannot be listed, so each transaction takes a numbered slot, and a header row holds the
- * number of slots. A decision that other shards may still need takes a slot too. A ring of rows holds the ids of the latest commits, as evidence after a restore.
+ * number of slots. A decision that other shards may still need takes a slot too. A ring of rows
+ * holds the ids of the latest commits that Raft has decided, as evidence after a restore.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Receipt, Row } from "@mycnet/protocols/sessions";

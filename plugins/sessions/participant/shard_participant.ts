@@ -358,7 +358,7 @@ export class ShardParticipant {
     if (rows.size > 0) counters.changes++;
   }
 
-  /** Returns if an earlier attempt of a `decide` call has committed, or there is nothing to commit. */
+  /** Throws unless an earlier attempt of this call has committed, or there is nothing to commit. */
   #checkDecided(header: CallHeader, others: readonly string[], context: SessionCallContext): void {
     const { client, sequence } = context.sessionCall;
     const result = this.#dependencies.term.resultOf(client, sequence);

@@ -2,7 +2,7 @@
  * The messages between a transaction's coordinator and a shard's primary.
  *
  * A transaction's calls to one shard are sent one at a time, each with a header in
- * `SessionCall.transaction`. Prepare, commit and abort are calls of one more method of the session
+ * `SessionCall.transaction`. The steps of the commit are calls of one more method of the session
  * type, so its routing, retries and access rules apply to them too.
  */
 import { isTransactionId, maxShardXidLength } from "@mycnet/protocols/transactions";
