@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { argument, serveCommands } from "./serve.mjs";
-import { steady } from "./steady.js";
+import { steady } from "./open_loop_load.js";
 
 const { role, addresses, timeoutMs } = argument;
 const { [role]: bind, ...others } = addresses;

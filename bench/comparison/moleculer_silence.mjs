@@ -1,7 +1,7 @@
 /** What programs/silence.ts is, of Moleculer: TCP transporter, everything else as it comes. */
 import { ServiceBroker } from "moleculer";
 import { argument, serveCommands } from "./serve.mjs";
-import { steady } from "./steady.js";
+import { steady } from "./open_loop_load.js";
 
 const { role, addresses, timeoutMs } = argument;
 const broker = new ServiceBroker({
