@@ -37,7 +37,15 @@ export interface ParentCall {
   release(nested: NestedCall): void;
 }
 
-const storage = new AsyncLocalStorage<ParentCall | undefined>();
+/**
+ * AsyncLocalStorage keeps its values in a WeakMap, which V8's young collections treat as strong. So
+ * it holds a call through a box, and an emptied box lets the call be collected early.
+ */
+export interface CallBox {
+  call: ParentCall | undefined;
+}
+
+const storage = new AsyncLocalStorage<CallBox | undefined>();
 /** The call whose handler is on the stack, if it runs outside AsyncLocalStorage. */
 let onStack: ParentCall | undefined;
 let callsAreMade = false;
@@ -49,7 +57,7 @@ export function makingCalls(): void {
 
 /** Returns the call being served, if any. */
 export function currentCall(): ParentCall | undefined {
-  const ambient = onStack ?? storage.getStore();
+  const ambient = onStack ?? storage.getStore()?.call;
   return ambient === undefined || ambient.finished ? undefined : ambient;
 }
 
@@ -62,10 +70,14 @@ export function serveWithin<T extends ParentCall>(
   serve: (call: T) => void,
   lasting: boolean,
 ): void {
-  if (lasting || callsAreMade) {
-    storage.run(call, serve, call);
-    return;
-  }
+  if (!lasting && !callsAreMade) return serveOnStack(call, serve);
+  const box: CallBox = { call };
+  storage.run(box, serve, call);
+  if (call.finished) box.call = undefined;
+}
+
+/** Like {@linkcode serveWithin}, but `call` is the parent only until `serve` returns. */
+export function serveOnStack<T extends ParentCall>(call: T, serve: (call: T) => void): void {
   onStack = call;
   try {
     serve(call);
@@ -127,10 +139,15 @@ function noDeadline(): number {
 
 /** Runs `work` with `call` as its parent call, replacing the current one. */
 export function runIn<T>(call: ParentCall | undefined, work: () => T): T {
+  return runInBox(call && { call }, work);
+}
+
+/** Like {@linkcode runIn}. Empty the box once its call has finished. */
+export function runInBox<T>(box: CallBox | undefined, work: () => T): T {
   const outer = onStack;
   onStack = undefined;
   try {
-    return storage.run(call, work);
+    return storage.run(box, work);
   } finally {
     onStack = outer;
   }

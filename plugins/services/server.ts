@@ -32,7 +32,7 @@ import type { Tracing } from "../shared/tracing.ts";
 import { ownedBytes } from "../../core/kit/slab.ts";
 import { mayBeLate } from "../shared/late_request.ts";
 import { Backlog } from "./backlog.ts";
-import { serveWithin } from "../../core/kit/call_context.ts";
+import { serveOnStack, serveWithin } from "../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../core/kit/define_service.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
@@ -388,11 +388,14 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   #begin(call: ServedCall, body: Uint8Array): void {
     const { method, trace, caller } = call;
     const tracing = this.#tracing;
-    const lasting = method.lasting || this.chain.wraps(method.service.name);
-    if (tracing.idle(trace)) return serveWithin(call, (it) => it.run(body), lasting);
+    const isWrapped = this.chain.wraps(method.service.name);
+    const lasting = method.lasting || isWrapped;
+    // A session's host gives each handler a parent call of its own.
+    const serve = method.isSession && !isWrapped ? serveOnStack : serveWithin;
+    if (tracing.idle(trace)) return serve(call, (it) => it.run(body), lasting);
     const work = { service: method.service.name, method: method.name, peer: caller.id };
     call.span = tracing.begin({ kind: "server", ...work }, trace);
-    tracing.run(call.span, trace, () => serveWithin(call, (it) => it.run(body), lasting));
+    tracing.run(call.span, trace, () => serve(call, (it) => it.run(body), lasting));
   }
 
   released(call: ServedCall, code: string | undefined): void {

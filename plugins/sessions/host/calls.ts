@@ -4,7 +4,7 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type Change, idempotencyRow, type Receipt } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
-import { BackgroundCall, runIn } from "../../../core/kit/call_context.ts";
+import { BackgroundCall, runInBox } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import {
   notOwner,
@@ -107,7 +107,7 @@ export class Calls {
     const run = new HandlerRun(type.host, call, parent, sessions);
     let outcome: Eventual<Outcome> | undefined;
     try {
-      outcome = runIn(run, () => type.run(invocation, run));
+      outcome = runInBox(run.box, () => type.run(invocation, run));
     } finally {
       if (!(outcome instanceof Promise)) run.finish();
     }

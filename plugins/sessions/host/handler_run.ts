@@ -4,7 +4,7 @@ import type { Principal } from "@mycnet/protocols/identity";
 import type { CallContext } from "../../../core/contracts/services.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import type { NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
+import type { CallBox, NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
 
 /**
  * The context of a call or timer while its handler runs.
@@ -14,6 +14,7 @@ import type { NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
  */
 export class HandlerRun implements CallContext, ParentCall, NestedCall {
   finished = false;
+  readonly box: CallBox = { call: this };
   readonly sessions: readonly string[];
   readonly #host: Pick<Host, "log">;
   readonly #call: CallContext;
@@ -118,6 +119,7 @@ export class HandlerRun implements CallContext, ParentCall, NestedCall {
   /** The handler has returned or thrown. Calls that it did not await go on. */
   finish(): void {
     this.finished = true;
+    this.box.call = undefined;
     this.#parent.release(this);
   }
 
