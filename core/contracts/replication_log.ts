@@ -105,6 +105,14 @@ export interface ShardPrimary {
    */
   append(entry: Uint8Array): number;
   /**
+   * Reserves room in an entry that is encoded only when the log needs it, so that many changes can
+   * share it. The log calls `encode` once for all reservations since its last call, unless the term
+   * ends first. `committed` waits for reserved entries too.
+   * @returns false if the change is too large to share an entry; `append` it instead.
+   * @throws as `append`.
+   */
+  reserve?(bytes: number, encode: (sequence: number) => Uint8Array): boolean;
+  /**
    * Resolves once all entries appended so far are committed and applied, and every in-sync backup
    * has confirmed this term since the call. Await it before every answer, reads included. Calls in
    * one turn of the event loop share one promise, and promises settle in order.

@@ -253,6 +253,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     if (this.#stopped.signal.aborted) return;
     const shards = this.#dirty;
     this.#dirty = new Set();
+    for (const shard of shards) shard.term?.appendReserved();
     if (this.#disk !== undefined) this.#write(this.#disk, shards);
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();

@@ -6,6 +6,8 @@ import { bindMethods } from "../../core/kit/bind_methods.ts";
 
 /** Beyond this many batches, waiters join the latest one. */
 const maxBatches = 1024;
+/** The most that may be reserved in one entry, in bytes. */
+const maxReservedBytes = 1024 * 1024;
 
 /** The callers of `committed` in one turn. */
 interface Batch extends PromiseWithResolvers<void> {
@@ -42,6 +44,8 @@ export class Term implements ShardPrimary {
   readonly #ended = new AbortController();
   readonly #batches: Batch[] = [];
   #open: Batch | undefined;
+  #encode: ((sequence: number) => Uint8Array) | undefined;
+  #reservedBytes = 0;
   #error: MycnetError | undefined;
 
   constructor(dependencies: TermDependencies) {
@@ -54,9 +58,7 @@ export class Term implements ShardPrimary {
   }
 
   append(entry: Uint8Array): number {
-    const { label, copy, leader } = this.#dependencies;
-    const error = this.#error ?? this.#dependencies.refusal();
-    if (error !== undefined) throw error;
+    this.#checkOpen();
     if (!(entry instanceof Uint8Array) || entry.length === 0) {
       throw new MycnetError("invalid_argument", "entry: must be a non-empty Uint8Array");
     }
@@ -64,12 +66,31 @@ export class Term implements ShardPrimary {
       const message = `the entry is ${entry.length} bytes; the limit is ${logLimits.entryBytes}`;
       throw new MycnetError("too_large", message);
     }
-    const pending = copy.log.bytesBetween(copy.commit, copy.log.last);
-    if (pending + entry.length > logLimits.pendingBytes) {
-      throw new MycnetError("overloaded", `${label} has ${pending} bytes waiting to be replicated`);
-    }
+    this.appendReserved();
+    this.#checkRoom(entry.length);
     this.#dependencies.changed();
-    return leader.append(entry);
+    return this.#dependencies.leader.append(entry);
+  }
+
+  reserve(bytes: number, encode: (sequence: number) => Uint8Array): boolean {
+    this.#checkOpen();
+    if (bytes > maxReservedBytes) return false;
+    const fits = encode === this.#encode && this.#reservedBytes + bytes <= maxReservedBytes;
+    if (!fits) this.appendReserved();
+    this.#checkRoom(bytes);
+    if (!fits) this.#dependencies.changed();
+    this.#encode = encode;
+    this.#reservedBytes += bytes;
+    return true;
+  }
+
+  /** Appends the reserved entry, if there is one. Call it before the turn's entries are written. */
+  appendReserved(): void {
+    const { copy, leader } = this.#dependencies;
+    const encode = this.#encode;
+    this.#encode = undefined;
+    this.#reservedBytes = 0;
+    if (encode !== undefined) leader.append(encode(copy.log.last + 1));
   }
 
   committed(): Promise<void> {
@@ -112,11 +133,23 @@ export class Term implements ShardPrimary {
       remedy: "Retry on the shard's current primary.",
     });
     const batches = [...this.#batches.splice(0), ...this.#open ? [this.#open] : []];
-    this.#open = undefined;
+    this.#open = this.#encode = undefined;
     this.#ended.abort(error);
     for (const batch of batches) {
       batch.promise.catch(() => {});
       batch.reject(error);
     }
+  }
+
+  #checkOpen(): void {
+    const error = this.#error ?? this.#dependencies.refusal();
+    if (error !== undefined) throw error;
+  }
+
+  #checkRoom(bytes: number): void {
+    const { label, copy } = this.#dependencies;
+    const pending = copy.log.bytesBetween(copy.commit, copy.log.last) + this.#reservedBytes;
+    if (pending + bytes <= logLimits.pendingBytes) return;
+    throw new MycnetError("overloaded", `${label} has ${pending} bytes waiting to be replicated`);
   }
 }

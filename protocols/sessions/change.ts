@@ -2,7 +2,7 @@
  * The entries of a shard's log. A shard is a table of rows, and an entry replaces some of them, so
  * applying an entry again is harmless and needs no knowledge of the session type.
  *
- *     entry   = version time count row* [receipt]
+ *     entry   = version time count row* receipt*
  *     row     = key (0 | 1 due value)
  *     receipt = client sequence acknowledged expires result
  */
@@ -43,23 +43,27 @@ export interface Change {
   readonly rows: readonly Row[];
   /** The result of the call that made the change, if it may be retried. */
   readonly receipt?: Receipt | undefined;
+  /** The results of later calls that share the entry. Release 3 cannot read them. */
+  readonly moreReceipts?: readonly Receipt[] | undefined;
 }
 
 const writer = new FieldWriter();
 
 /** Encodes a change as a log entry. The bytes are valid only until the next call. */
-export function encodeChange({ time, rows, receipt }: Change): Uint8Array {
+export function encodeChange({ time, rows, receipt, moreReceipts }: Change): Uint8Array {
   writer.start().count(changeVersion).number(time).count(rows.length);
   for (const { key, value, due } of rows) {
     writer.string(key);
     if (value === undefined) writer.count(0);
     else writer.count(1).number(due).bytes(value);
   }
-  if (receipt !== undefined) {
-    const { client, sequence, acknowledged, expires, result } = receipt;
-    writer.string(client).number(sequence).number(acknowledged).number(expires).bytes(result);
-  }
+  if (receipt !== undefined) writeReceipt(receipt);
+  moreReceipts?.forEach(writeReceipt);
   return writer.finish();
+}
+
+function writeReceipt({ client, sequence, acknowledged, expires, result }: Receipt): void {
+  writer.string(client).number(sequence).number(acknowledged).number(expires).bytes(result);
 }
 
 /** Decodes a log entry. @throws {TypeError} if it is malformed or has another version. */
@@ -71,8 +75,10 @@ export function decodeChange(entry: Uint8Array): Change {
   for (let left = reader.count(); left > 0; left--) rows.push(readRow(reader));
   if (reader.isAtEnd) return { time, rows, receipt: undefined };
   const receipt = readReceipt(reader);
-  if (!reader.isAtEnd) throw new TypeError("a session log entry has trailing bytes");
-  return { time, rows, receipt };
+  if (reader.isAtEnd) return { time, rows, receipt };
+  const moreReceipts: Receipt[] = [];
+  while (!reader.isAtEnd) moreReceipts.push(readReceipt(reader));
+  return { time, rows, receipt, moreReceipts };
 }
 
 /** @throws {TypeError} unless this release reads entries of that version. */

@@ -74,11 +74,12 @@ export class ChangeBuffer {
         rowStarts.set(reader.string(), start);
         if (reader.count() !== 0) reader.seek(reader.position + 8).skipBytes();
       }
-      const start = reader.position;
-      if (start === ends[at]) continue;
-      const client = reader.repeatedString();
-      calls.push({ client, sequence: reader.integer(), start });
-      acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
+      for (let start; (start = reader.position) < ends[at];) {
+        const client = reader.repeatedString();
+        calls.push({ client, sequence: reader.integer(), start });
+        acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
+        reader.seek(reader.position + 8).skipBytes();
+      }
     }
     return {
       time,

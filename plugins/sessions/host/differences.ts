@@ -17,7 +17,7 @@ import {
   type Row,
 } from "@mycnet/protocols/sessions";
 
-/** The cluster's format from which entries may hold differences. */
+/** The cluster's format from which entries may hold differences and several results. */
 export const differencesFormat = 4;
 
 const entryVersion = 2;
@@ -72,7 +72,8 @@ export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): Resolve
   return { ...change, rows, unmatched };
 }
 
-function isLargeRecord({ key, value }: Row): boolean {
+/** Returns true for a write that may be sent as a difference. */
+export function isLargeRecord({ key, value }: Row): boolean {
   return value !== undefined && value.length >= minRowBytes && key.startsWith('"');
 }
 

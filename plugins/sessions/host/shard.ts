@@ -10,6 +10,7 @@ import {
   type TransactionDependencies,
 } from "../participant/shard_participant.ts";
 import { Calls } from "./calls.ts";
+import type { PendingChange } from "./change_batch.ts";
 import { Reads } from "./reads.ts";
 import { Scheduler, type SchedulerDependencies } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -49,11 +50,14 @@ export class Shard implements ShardState {
 
   apply(entry: Uint8Array, sequence: number): void {
     if (this.primary === undefined) return this.copy.defer(entry, sequence);
-    const own = this.primary.term.take(sequence);
-    const change = own ?? this.copy.decode(entry, sequence);
-    this.copy.apply(change, sequence);
-    for (const row of change.rows) this.primary.scheduler.scanAt(row.due);
-    own?.onCommit?.();
+    const { term, scheduler } = this.primary;
+    const changes: readonly PendingChange[] = term.take(sequence) ??
+      [this.copy.decode(entry, sequence)];
+    this.copy.applyAll(changes, sequence);
+    for (const { rows, onCommit } of changes) {
+      for (const row of rows) scheduler.scanAt(row.due);
+      onCommit?.();
+    }
   }
 
   checkpoint(sequence: number): Promise<void> {

@@ -139,14 +139,22 @@ export class ShardCopy implements Disposable {
   }
 
   /** Applies a committed change. @throws `unavailable` if far too much is unwritten. */
-  apply({ time, rows, receipt }: Change, sequence: number): void {
+  apply(change: Change, sequence: number): void {
+    this.applyAll([change], sequence);
+  }
+
+  /** Like `apply`, for the changes that share one entry. */
+  applyAll(changes: readonly Change[], sequence: number): void {
     this.catchUp();
-    for (const row of rows) {
-      this.#put(row);
-      this.#replayBytes += row.value?.length ?? 0;
+    for (const { time, rows, receipt, moreReceipts } of changes) {
+      for (const row of rows) {
+        this.#put(row);
+        this.#replayBytes += row.value?.length ?? 0;
+      }
+      if (receipt !== undefined) this.receipts.add(receipt);
+      moreReceipts?.forEach((it) => this.receipts.add(it));
+      this.receipts.expire(time);
     }
-    if (receipt !== undefined) this.receipts.add(receipt);
-    this.receipts.expire(time);
     this.applied = sequence;
     this.#checkBacklog();
   }

@@ -20,17 +20,12 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { notOwner } from "../../../core/kit/session_call.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
+import { ChangeBatch, entryBytesOf, type PendingChange } from "./change_batch.ts";
 import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
 import type { ShardCopy } from "./shard_copy.ts";
-
-/** An appended change. */
-export interface PendingChange extends Change {
-  /** Called when the change is committed, unless the term ends first. */
-  readonly onCommit?: (() => void) | undefined;
-}
 
 /** The time that an answer gets to reach its caller before the deadline, in ms. */
 const answerMs = 100;
@@ -53,10 +48,12 @@ export class Term {
   pendingBytes = 0;
   readonly #type: string;
   readonly #format: () => number;
-  readonly #changes = new ChurnMap<number, PendingChange>();
+  readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
   readonly #rows = new ChurnMap<string, Row>();
   /** The uncommitted results, by call number. */
   readonly #receipts = new ChurnMap<number, Receipt[]>();
+  /** The changes that the log has not asked for yet. */
+  #batch = new ChangeBatch();
 
   constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
     this.#type = type.name;
@@ -104,13 +101,12 @@ export class Term {
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
     const isWhole = this.#format() < differencesFormat;
-    const entry = copyOf(isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read));
-    try {
-      this.#changes.set(this.primary.append(entry), change);
-    } catch (error) {
-      const failure = this.#callErrorOf(error);
-      if (failure.code === "unavailable") refusals.add(failure);
-      throw failure;
+    const { primary } = this;
+    if (!isWhole && this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
+      this.#batch.add(change, this.read);
+    } else {
+      const entry = isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read);
+      this.#changes.set(this.#toLog(() => primary.append(copyOf(entry))), [change]);
     }
     for (const row of change.rows) this.#rows.set(row.key, row);
     this.pendingBytes += bytes;
@@ -120,19 +116,21 @@ export class Term {
     else others.push(receipt);
   }
 
-  /** Removes and returns the change that has been committed under this number, if it is ours. */
-  take(sequence: number): PendingChange | undefined {
-    const change = this.#changes.get(sequence);
-    if (change === undefined) return undefined;
+  /** Removes and returns the changes that have been committed under this number, if they are ours. */
+  take(sequence: number): readonly PendingChange[] | undefined {
+    const changes = this.#changes.get(sequence);
+    if (changes === undefined) return undefined;
     this.#changes.delete(sequence);
-    this.pendingBytes -= sizeOf(change);
-    for (const row of change.rows) if (this.#rows.get(row.key) === row) this.#rows.delete(row.key);
-    if (change.receipt !== undefined) {
-      const receipts = this.#receipts.get(change.receipt.sequence)!;
-      if (receipts.length === 1) this.#receipts.delete(change.receipt.sequence);
+    for (const change of changes) {
+      const { rows, receipt } = change;
+      this.pendingBytes -= sizeOf(change);
+      for (const row of rows) if (this.#rows.get(row.key) === row) this.#rows.delete(row.key);
+      if (receipt === undefined) continue;
+      const receipts = this.#receipts.get(receipt.sequence)!;
+      if (receipts.length === 1) this.#receipts.delete(receipt.sequence);
       else receipts.shift();
     }
-    return change;
+    return changes;
   }
 
   /** Resolves with a result once everything that it may depend on is committed. */
@@ -170,6 +168,23 @@ export class Term {
   notOwner(mayHaveRun: boolean): CallError {
     const shard = `shard ${this.primary.shard} of ${this.#type}`;
     return notOwner(`this node is no longer the primary of ${shard}`, mayHaveRun);
+  }
+
+  readonly #takeBatch = (sequence: number): Uint8Array => {
+    const batch = this.#batch;
+    this.#batch = new ChangeBatch();
+    this.#changes.set(sequence, batch.changes);
+    return batch.encode();
+  };
+
+  #toLog<T>(append: () => T): T {
+    try {
+      return append();
+    } catch (error) {
+      const failure = this.#callErrorOf(error);
+      if (failure.code === "unavailable") refusals.add(failure);
+      throw failure;
+    }
   }
 
   readonly #lost = (error: unknown): never => {

@@ -10,7 +10,8 @@ import type { Receipt, Row } from "@mycnet/protocols/sessions";
 import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
-import type { PendingChange, Term } from "../host/term.ts";
+import type { PendingChange } from "../host/change_batch.ts";
+import type { Term } from "../host/term.ts";
 
 const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;

@@ -56,3 +56,20 @@ for (const durability of ["disk", "memory"]) {
     }
   });
 }
+
+for (const [format, entries] of [["finalized", 1], ["unfinalized", 8]]) {
+  scenario(`eight calls of one turn make ${entries} entries when ${format}`, once, async (sim) => {
+    const world = await start(sim);
+    const owner = world.ownerOf("k");
+    if (entries > 1) await owner.value.get(coordination).commit({ then: [formatRecord] });
+    await world.session("k").push(0).then(() => sim.run(2000));
+    let applied = 0;
+    using _watch = watchBackups(() => applied++);
+    const items = [1, 2, 3, 4, 5, 6, 7, 8];
+    await Promise.all(items.map((it) => world.session("k", owner).push(it)));
+    await sim.run(2000);
+    assert.equal(applied, 2 * entries);
+    owner.crash();
+    assert.deepEqual(await world.session("k").read(undefined, patient), [0, ...items]);
+  });
+}

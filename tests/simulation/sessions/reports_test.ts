@@ -118,11 +118,13 @@ scenario(
 // https://github.com/dapr/dapr/issues/4801
 scenario("expired sessions leave no events, timers or idempotency keys", once, async (sim) => {
   const rows = new Set<string>();
-  const { apply } = ShardCopy.prototype;
-  using _spy = { [Symbol.dispose]: () => void (ShardCopy.prototype.apply = apply) };
-  ShardCopy.prototype.apply = function (change, sequence) {
-    for (const { key, value } of change.rows) value ? rows.add(key) : rows.delete(key);
-    apply.call(this, change, sequence);
+  const { applyAll } = ShardCopy.prototype;
+  using _spy = { [Symbol.dispose]: () => void (ShardCopy.prototype.applyAll = applyAll) };
+  ShardCopy.prototype.applyAll = function (changes, sequence) {
+    for (const { key, value } of changes.flatMap((it) => it.rows)) {
+      value ? rows.add(key) : rows.delete(key);
+    }
+    applyAll.call(this, changes, sequence);
   };
   const definition = defineSession("list", { ...listParts, shards: 1, expireAfter: "1m" });
   const world = await SessionWorld.start(sim, "a", definition);

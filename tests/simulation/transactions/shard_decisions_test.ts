@@ -233,19 +233,21 @@ scenario("a coordinator that stops leaves nothing to recover", once, async (sim)
 });
 
 scenario("a full disk fails a commit with a certain outcome", once, async (sim) => {
-  const { nodes, nodes: [w, ...hosts], keys: [x] } = await start(sim);
+  const { nodes: [w], keys: [x] } = await start(sim);
+  // With more hosts, the shard would move away from the disk that is full first.
+  const only = await hostWallets(sim);
   const failed = w.value.transaction(async (tx) => {
-    await tx.session(account, x).add(1);
-    for (const host of hosts) host.disk.full = true;
-    // The journals have space in reserve.
-    const fill = (_, at) => w.value.session(account, `${at}`.padEnd(250)).add(1, { timeout: 500 });
+    await tx.session(wallet, x).add(1);
+    only.disk.full = true;
+    // The journal has space in reserve.
+    const fill = (_, at) => w.value.session(wallet, `${at}`.padEnd(250)).add(1, { timeout: 500 });
     while (await Promise.all(Array.from({ length: 500 }, fill)).catch(() => false));
     await sim.run(1000);
   }, patient);
   await assert.rejects(failed, { code: "unavailable" });
-  for (const host of hosts) host.disk.full = false;
-  await assertHeals(sim, nodes);
-  assert.deepEqual(await balances(w, [x]), [0]);
+  only.disk.full = false;
+  await sim.until(() => !/full/.test(`${only.value.health().reasons}`));
+  assert.equal(await w.value.session(wallet, x).add(0, patient), 0);
 });
 
 scenario("work is in doubt if its deciding shard has lost its data", once, async (sim) => {
