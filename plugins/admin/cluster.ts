@@ -28,24 +28,32 @@ const follow = z.stringbool().default(false).describe(
   "If true, streams new entries as server-sent events.",
 );
 const tail = count.default(100).describe("The number of past entries to send first.");
-const pageQuery = z.strictObject({
-  limit: count.min(1).default(100).describe("The maximum number of nodes in a page."),
-  after: z.string().default("").describe("The id of the last node on the previous page."),
-});
+const pageQuery = z.lazy(() =>
+  z.strictObject({
+    limit: count.min(1).default(100).describe("The maximum number of nodes in a page."),
+    after: z.string().default("").describe("The id of the last node on the previous page."),
+  })
+);
 const after = z.string().max(64).optional().describe("Only events after the one with this id.");
 const eventsQuery = z.strictObject({ tail, follow, after });
-const watchQuery = z.strictObject({
-  events: count.optional().describe(
-    "Also streams cluster events, named `event`, starting with this number of past events.",
-  ),
-  after,
-});
-const logsQuery = z.strictObject({
-  tail,
-  follow,
-  node: z.string().optional().describe("The id of the node whose log is read. Default: all nodes."),
-  level: z.enum(levels).optional().describe("The minimum log level."),
-});
+const watchQuery = z.lazy(() =>
+  z.strictObject({
+    events: count.optional().describe(
+      "Also streams cluster events, named `event`, starting with this number of past events.",
+    ),
+    after,
+  })
+);
+const logsQuery = z.lazy(() =>
+  z.strictObject({
+    tail,
+    follow,
+    node: z.string().optional().describe(
+      "The id of the node whose log is read. Default: all nodes.",
+    ),
+    level: z.enum(levels).optional().describe("The minimum log level."),
+  })
+);
 
 function requireViews(deps: ClusterRoutesDependencies): Views {
   const views = deps.views();

@@ -22,26 +22,36 @@ import { type AdminRoute, route } from "../shared/http/router.ts";
 /** The maximum number of dead letters in one response. */
 const maxLetters = 1000;
 
-const joinBody: z.ZodType<{ readonly seed_nodes: readonly string[] }> = z.strictObject({
-  seed_nodes: z.array(addressField()).min(1, "must list at least one seed").max(
-    64,
-    "must list at most 64 seeds",
-  ),
-});
-const leaveBody: z.ZodType<{ readonly reason: string }> = z.strictObject({
-  reason: z.string().max(200).default("leave requested through the admin API"),
-});
+const joinBody: z.ZodType<{ readonly seed_nodes: readonly string[] }> = z.lazy(() =>
+  z.strictObject({
+    seed_nodes: z.array(addressField()).min(1, "must list at least one seed").max(
+      64,
+      "must list at most 64 seeds",
+    ),
+  })
+);
+const leaveBody: z.ZodType<{ readonly reason: string }> = z.lazy(() =>
+  z.strictObject({
+    reason: z.string().max(200).default("leave requested through the admin API"),
+  })
+);
 
-const lettersBody: z.ZodType<{ readonly ids: readonly number[] }> = z.strictObject({
-  ids: z.array(z.int().min(1)).max(maxLetters),
-});
-const routeBody = z.strictObject({
-  balancer: z.string().min(1).max(63).optional(),
-  weights: z.record(z.string(), z.number().min(0).max(1000)).optional(),
-});
-const dropBody: z.ZodType<{ readonly node: string }> = z.strictObject({
-  node: z.string().min(1).max(63),
-});
+const lettersBody: z.ZodType<{ readonly ids: readonly number[] }> = z.lazy(() =>
+  z.strictObject({
+    ids: z.array(z.int().min(1)).max(maxLetters),
+  })
+);
+const routeBody = z.lazy(() =>
+  z.strictObject({
+    balancer: z.string().min(1).max(63).optional(),
+    weights: z.record(z.string(), z.number().min(0).max(1000)).optional(),
+  })
+);
+const dropBody: z.ZodType<{ readonly node: string }> = z.lazy(() =>
+  z.strictObject({
+    node: z.string().min(1).max(63),
+  })
+);
 
 /** @throws `unavailable` if the component is not running. */
 function running<T>(component: T | undefined, name: string): T {

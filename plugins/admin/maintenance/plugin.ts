@@ -59,28 +59,32 @@ const timeout = z.union([z.string().max(20), z.number()]).optional();
 const turn = z.string().min(1).max(64);
 const ms = z.int().min(0).max(longestTurnMs);
 /** A maintenance request between nodes. */
-const requestSchema = z.discriminatedUnion("do", [
-  z.object({ do: z.literal("report") }),
-  z.object({ do: z.literal("drain"), timeout }),
-  z.object({ do: z.literal("restart"), turn: turn.optional() }),
-  z.object({ do: z.literal("leave"), force: z.boolean() }),
-  z.object({ do: z.literal("hold"), turn, ms }),
-]);
+const requestSchema = z.lazy(() =>
+  z.discriminatedUnion("do", [
+    z.object({ do: z.literal("report") }),
+    z.object({ do: z.literal("drain"), timeout }),
+    z.object({ do: z.literal("restart"), turn: turn.optional() }),
+    z.object({ do: z.literal("leave"), force: z.boolean() }),
+    z.object({ do: z.literal("hold"), turn, ms }),
+  ])
+);
 type MaintenanceRequest = z.infer<typeof requestSchema>;
 
 const texts = z.array(z.string().max(4096)).max(1024);
-const reportSchema = z.object({
-  id: z.string().refine(isNodeId),
-  type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]),
-  generation: z.int().min(0),
-  state: z.enum(["starting", "ready", "draining", "drained"]),
-  supervised: z.boolean(),
-  status: z.enum(["healthy", "degraded", "unhealthy"]),
-  reasons: texts,
-  services: texts,
-  owes: z.string().max(4096).optional(),
-  stopBlocker: z.string().max(4096).optional(),
-});
+const reportSchema = z.lazy(() =>
+  z.object({
+    id: z.string().refine(isNodeId),
+    type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]),
+    generation: z.int().min(0),
+    state: z.enum(["starting", "ready", "draining", "drained"]),
+    supervised: z.boolean(),
+    status: z.enum(["healthy", "degraded", "unhealthy"]),
+    reasons: texts,
+    services: texts,
+    owes: z.string().max(4096).optional(),
+    stopBlocker: z.string().max(4096).optional(),
+  })
+);
 
 /** The plugin. It is always present. */
 const plugin: Plugin<Maintenance> = definePlugin({

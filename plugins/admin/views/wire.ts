@@ -27,43 +27,49 @@ const figure = z.number().min(-1e18).max(1e18);
  * node reports.
  */
 const label = truncatedString(255);
-const event = z.looseObject({
-  at: time,
-  type: label,
-  node: label.optional().catch(undefined),
-  reason: text.optional().catch(undefined),
-}).transform((it): typeof it =>
-  JSON.stringify(it).length <= 4096
-    ? it
-    : { at: it.at, type: it.type, node: it.node, reason: it.reason, cut: true }
+const event = z.lazy(() =>
+  z.looseObject({
+    at: time,
+    type: label,
+    node: label.optional().catch(undefined),
+    reason: text.optional().catch(undefined),
+  }).transform((it): typeof it =>
+    JSON.stringify(it).length <= 4096
+      ? it
+      : { at: it.at, type: it.type, node: it.node, reason: it.reason, cut: true }
+  )
 );
 
 /** See `NodeAction`. */
-export const actionSchema = z.discriminatedUnion("do", [
-  z.strictObject({ do: z.enum(["drain", "restart", "remove"]) }),
-  z.strictObject({
-    do: z.literal("strategy"),
-    balancer: name.optional(),
-    service: name.optional(),
-  }),
-  z.strictObject({ do: z.literal("logLevel"), level }),
-  z.strictObject({
-    do: z.literal("config"),
-    key: name.regex(
-      /^(node|plugins|profiles)(\.[\w-]+)+$/,
-      "must be a dotted key such as plugins.services.balancer",
-    ),
-    value: z.unknown().optional(),
-  }),
-]);
+export const actionSchema = z.lazy(() =>
+  z.discriminatedUnion("do", [
+    z.strictObject({ do: z.enum(["drain", "restart", "remove"]) }),
+    z.strictObject({
+      do: z.literal("strategy"),
+      balancer: name.optional(),
+      service: name.optional(),
+    }),
+    z.strictObject({ do: z.literal("logLevel"), level }),
+    z.strictObject({
+      do: z.literal("config"),
+      key: name.regex(
+        /^(node|plugins|profiles)(\.[\w-]+)+$/,
+        "must be a dotted key such as plugins.services.balancer",
+      ),
+      value: z.unknown().optional(),
+    }),
+  ])
+);
 
 /** The schema of a view request. */
-export const questionSchema = z.discriminatedUnion("ask", [
-  z.object({ ask: z.literal("digest"), after: name.optional() }),
-  z.object({ ask: z.literal("lines"), after: name.optional(), most: z.int().min(0), level }),
-  z.object({ ask: z.literal("view"), view: name }),
-  z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
-]);
+export const questionSchema = z.lazy(() =>
+  z.discriminatedUnion("ask", [
+    z.object({ ask: z.literal("digest"), after: name.optional() }),
+    z.object({ ask: z.literal("lines"), after: name.optional(), most: z.int().min(0), level }),
+    z.object({ ask: z.literal("view"), view: name }),
+    z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
+  ])
+);
 /** A view request. */
 export type Question = z.infer<typeof questionSchema>;
 
@@ -72,9 +78,11 @@ function historyPageOf<T>(item: z.ZodType<T>, most: number) {
 }
 
 /** The response to `lines`. */
-export const linesSchema = historyPageOf(
-  z.object({ at: time, level, message: text, fields: z.record(z.string(), z.unknown()) }),
-  historyLength,
+export const linesSchema = z.lazy(() =>
+  historyPageOf(
+    z.object({ at: time, level, message: text, fields: z.record(z.string(), z.unknown()) }),
+    historyLength,
+  )
 );
 
 /** The summary that a survey polls from each node. Counters start at zero when the node starts. */

@@ -24,28 +24,32 @@ const expect = z.string().regex(/^\d{1,15}$/, "must be a revision: 0 or a positi
 export const maxPageRecords = 10_000;
 
 /** The query for a page of records. */
-export const listQuery = z.strictObject({
-  store,
-  prefix,
-  after: z.string().default("").describe(
-    "Include only keys that sort after this one. Pass `next` from the previous page.",
-  ),
-  limit: z.coerce.number().int().min(1).max(maxPageRecords).default(100)
-    .describe("Maximum number of records in the page."),
-  values: flag.describe("Include the values. Requires the operate scope."),
-});
+export const listQuery = z.lazy(() =>
+  z.strictObject({
+    store,
+    prefix,
+    after: z.string().default("").describe(
+      "Include only keys that sort after this one. Pass `next` from the previous page.",
+    ),
+    limit: z.coerce.number().int().min(1).max(maxPageRecords).default(100)
+      .describe("Maximum number of records in the page."),
+    values: flag.describe("Include the values. Requires the operate scope."),
+  })
+);
 /** The query for one record. */
 export const recordQuery = z.strictObject({ store, key: storedKey });
 /** The query of a write. */
-export const setQuery = z.strictObject({
-  store,
-  key,
-  expect,
-  ttl: z.string().regex(durationPattern, 'must be a duration such as "30m"').optional().describe(
-    "Deletes the key after this time.",
-  ),
-  force: flag.describe("Skip the check against the store's schema."),
-});
+export const setQuery = z.lazy(() =>
+  z.strictObject({
+    store,
+    key,
+    expect,
+    ttl: z.string().regex(durationPattern, 'must be a duration such as "30m"').optional().describe(
+      "Deletes the key after this time.",
+    ),
+    force: flag.describe("Skip the check against the store's schema."),
+  })
+);
 /** The query of a deletion. */
 export const deleteQuery = z.strictObject({ store, key: storedKey, expect });
 /** The query of a watch. */
