@@ -39,6 +39,18 @@ export interface InFlightLimits {
   readonly drainTimeout: number;
 }
 
+/**
+ * A pending {@linkcode InFlightCall.atMost}. It is data rather than callbacks, because V8 allocates a
+ * function literal that is assigned to a property in the old generation, where it would keep the
+ * finished call alive until a full collection.
+ */
+interface Step {
+  readonly limitMs: number;
+  readonly late: string;
+  readonly reject: (reason: unknown) => void;
+  deadline: Deadline | undefined;
+}
+
 /** One in-flight call. */
 export class InFlightCall implements IntrusiveSetMember {
   setIndex = -1;
@@ -53,8 +65,7 @@ export class InFlightCall implements IntrusiveSetMember {
   /** True if the call has an upload, which may still be being read when the call finishes. */
   uploads = false;
   readonly #deadlines: Deadlines;
-  /** Rejects the pending {@linkcode raceTimeout}. */
-  #interrupt: ((reason: unknown) => void) | undefined;
+  #step: Step | undefined;
   readonly #abort = new AbortController();
   readonly #finished: (call: InFlightCall) => void;
   readonly #host: Host;
@@ -63,8 +74,6 @@ export class InFlightCall implements IntrusiveSetMember {
   #isFinished = false;
   /** True until the microtasks of {@linkcode followSoon} have passed. */
   #hasJustArrived = false;
-  /** Starts the timeout of the pending {@linkcode atMost}, if that was put off. */
-  #startLimit: (() => void) | undefined;
   readonly #clientGone = () => this.end("cancelled", "the client disconnected");
 
   constructor(
@@ -104,7 +113,7 @@ export class InFlightCall implements IntrusiveSetMember {
       if (--left > 0) resolved.then(check);
       else {
         this.#hasJustArrived = false;
-        this.#startLimit?.();
+        if (this.#step !== undefined) this.#startTimeout(this.#step);
         this.follow(request.signal);
       }
     };
@@ -115,25 +124,28 @@ export class InFlightCall implements IntrusiveSetMember {
   /** Waits for one step of the call. On timeout, ends the call with the message `late`. */
   atMost<T>(limitMs: number, late: string, part: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      let limit: Deadline | undefined;
-      const stop = () => {
-        limit?.cancel();
-        this.#startLimit = undefined;
-      };
-      this.#interrupt = (reason) => {
-        stop();
-        reject(reason);
-      };
+      const step: Step = { limitMs, late, reject, deadline: undefined };
       part.then((value) => {
-        stop();
+        this.#endStep(step);
         resolve(value);
-      }, this.#interrupt);
+      }, (reason) => {
+        this.#endStep(step);
+        reject(reason);
+      });
       this.signal.throwIfAborted();
-      this.#startLimit = () => {
-        limit = this.#deadlines.add(limitMs, () => this.end("deadline_exceeded", late));
-      };
-      if (!this.#hasJustArrived) this.#startLimit();
+      this.#step = step;
+      if (!this.#hasJustArrived) this.#startTimeout(step);
     });
+  }
+
+  #startTimeout(step: Step): void {
+    const expire = () => this.end("deadline_exceeded", step.late);
+    step.deadline = this.#deadlines.add(step.limitMs, expire);
+  }
+
+  #endStep(step: Step): void {
+    step.deadline?.cancel();
+    if (this.#step === step) this.#step = undefined;
   }
 
   /**
@@ -153,7 +165,9 @@ export class InFlightCall implements IntrusiveSetMember {
   end(code: "cancelled" | "closed" | "deadline_exceeded", message: string): void {
     this.#abort.abort(new MycnetError(code, message));
     this.#stopChecking();
-    this.#interrupt?.(this.signal.reason);
+    if (this.#step === undefined) return;
+    this.#step.reject(this.signal.reason);
+    this.#endStep(this.#step);
   }
 
   /** Returns the error to report: the abort reason if the call was aborted, otherwise `error`. */
