@@ -544,6 +544,12 @@ export class RaftMachine {
     // If several members time out together, all but one withdraw, to avoid a split vote.
     if (granted && this.#role === "precandidate" && (ahead > 0 || from > this.id)) this.#yield();
     this.#answer({ type: "vote_response", ...this.#header(from), pre, granted });
+    // The sender cannot win this vote, and ignored this member's request if it still had a leader
+    // then. Asking again now saves an election timeout.
+    if (pre && ahead < 0 && this.#role === "precandidate" && !this.#votes.has(from)) {
+      const { last } = this.#log;
+      this.#answer({ type: "vote_request", ...this.#header(from), pre, transfer: false, last });
+    }
   }
 
   /** Defers to another candidate for one election timeout. */

@@ -78,6 +78,22 @@ Deno.test("a member that is alone leads as soon as its vote is on disk", () => {
   assert.equal(alone.machine!.role, "leader");
 });
 
+Deno.test("an election needs no timeout, whichever follower first notices the leader's loss", () => {
+  for (const lagging of [2, 3, undefined]) {
+    for (const order of [[2, 3], [3, 2]]) {
+      const group = new Group([1, 2, 3]);
+      group.get(1).propose(bytes(1));
+      group.talk(({ to }) => to !== lagging);
+      for (const id of order) {
+        group.get(id).handleDisconnected(1, group.nowMs);
+        group.talk(({ to }) => to !== 1);
+      }
+      const hasLeader = order.some((id) => group.get(id).role === "leader");
+      assert(hasLeader, `no leader with order ${order} and lagging member ${lagging}`);
+    }
+  }
+});
+
 Deno.test("a member that belongs to no group yet waits without a timer", () => {
   const it = new TestMember(5, () => 0.5, {}, { send: () => assert.fail() }, { members: [] }, 0);
   it.machine!.handleTimer(10_000);

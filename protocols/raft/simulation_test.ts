@@ -58,9 +58,9 @@ for (const [first, property] of [[21, /election safety/], [1, /completeness/]] a
 // Each is looked for from a seed that finds it, so that this takes a moment; when the machine changes it
 // may take some more.
 const plants: readonly (readonly [Fault, number, RegExp])[] = [
-  ["unsynced vote", 12, /safety|completeness|matching/],
-  ["learner counted", 55, /completeness|safety/],
-  ["old term committed", 527, /completeness|safety/],
+  ["unsynced vote", 92, /safety|completeness|matching/],
+  ["learner counted", 56, /completeness|safety/],
+  ["old term committed", 695, /completeness|safety/],
   ["read without quorum", 1, /linearizable reads/],
 ];
 for (const [fault, first, property] of plants) {
