@@ -94,6 +94,7 @@ export {
   routeGroup,
 } from "./plugins/shared/http/router.ts";
 export * from "./core/contracts/admin.ts";
+export * from "./core/contracts/backups.ts";
 export * from "./core/contracts/bulk.ts";
 export * from "./core/contracts/coordination.ts";
 export * from "./core/contracts/discovery.ts";

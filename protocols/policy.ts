@@ -2,7 +2,7 @@
  * Authorization of nodes by identity.
  *
  * Rules cover four actions: *send* messages of a class, *serve* a named service, *hold* a
- * replicated memory, and *read* a node's log or configuration. Rules only allow; everything else is
+ * replicated memory, and *read* a node's log, configuration or sessions. Rules only allow; everything else is
  * denied. By default:
  *
  * - Full nodes may do everything.
@@ -60,13 +60,13 @@ export interface AllowRule extends Who {
   readonly serve?: readonly string[] | undefined;
   /** Names of regions and virtual machines that they may open, back, move and end; `*` for all. */
   readonly hold?: readonly string[] | undefined;
-  /** Which of the {@linkcode privateViews} they may read; `*` for all. */
+  /** Which of the {@linkcode privateViews} they may read, with `*` for all, and `sessions`. */
   readonly read?: readonly string[] | undefined;
 }
 
 /** The default rules. */
 export const usualRules: readonly AllowRule[] = [
-  { types: ["sclerotia"], hold: ["*"], read: ["*"] },
+  { types: ["sclerotia"], hold: ["*"], read: ["*", "sessions"] },
   { types: ["sclerotia", "rhizomorph"], send: ["*"], serve: ["*"] },
   { types: ["hyphae"], send: ["service", "health", "bulk"] },
 ];
@@ -93,9 +93,11 @@ export function refusalOf(
   if (type === "hyphae" && (act === "hold" || act === "read")) {
     return `"${id}" is a hyphae, and no rule allows it to ${act} "${what}"`;
   }
+  // Users' data is never granted by a wildcard.
+  const wildcard = act === "read" && what === "sessions" ? what : "*";
   for (const rule of rules) {
     const allowed: readonly string[] = rule[act] ?? [];
-    if (!allowed.includes(what) && !allowed.includes("*")) continue;
+    if (!allowed.includes(what) && !allowed.includes(wildcard)) continue;
     if (matchesNode(rule, { type, id })) return undefined;
   }
   const done = act === "send" ? `send messages of the class "${what}"` : `${act} "${what}"`;

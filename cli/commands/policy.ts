@@ -75,8 +75,8 @@ export const policy: Command = defineCommand({
       if (act === "send" && !(sendClasses as readonly string[]).includes(what)) {
         throw usage(`unknown message class "${what}"${didYouMean(what, sendClasses)}`);
       }
-      if (act === "read" && !privateViews.includes(what)) {
-        throw usage(`${what}: expected ${privateViews.join(", ")}`);
+      if (act === "read" && ![...privateViews, "sessions"].includes(what)) {
+        throw usage(`${what}: expected ${privateViews.join(", ")}, sessions`);
       }
       reason = refusalOf([...usualRules, ...allow], { type, id }, act, what);
     } else throw usage(`${act}: expected ${acts.join(", ")}`);

@@ -115,6 +115,16 @@ export interface Coordination {
   /** Reads a table, or the part of it that a query selects. @throws `no_quorum`, `aborted`. */
   read(table: string, options?: CoordinationOptions & TableQuery): Promise<TableView>;
   /**
+   * Reads all tables whose names start with one of the prefixes, at one revision. Backups need it.
+   * @param onPinned is called as soon as that revision is fixed.
+   * @throws `no_quorum`, `aborted`.
+   */
+  readTables?(
+    prefixes: readonly string[],
+    onPinned: () => void,
+    options?: CoordinationOptions,
+  ): Promise<TableView>;
+  /**
    * Watches a table until the signal aborts or the engine stops. Yields a snapshot, then every
    * change in order. A further snapshot means that changes were missed. Without a quorum it waits.
    * @param range limits snapshots and changes to a key or a prefix.

@@ -120,6 +120,11 @@ export interface ShardPrimary {
    */
   committed(): Promise<void>;
   /**
+   * Keeps this node from applying later entries until disposed, so that nothing can depend on them.
+   * They are still replicated. Only one hold may exist at a time.
+   */
+  hold?(): Disposable;
+  /**
    * Asks to move the shard to a host with a higher `version`, for work that this one cannot do.
    * @returns false if there is no such host, or a host of release 3 prevents the move.
    */
@@ -203,6 +208,8 @@ export interface ReplicationLog {
     definition: LogDefinition,
     open: (shard: number) => ShardState | Promise<ShardState>,
   ): HostedLog;
+  /** Returns true if this node hosts a log. */
+  hosts?(name: string): boolean;
   /** Returns the locations of a log's primaries. It works on any node. */
   routes(name: string): LogRoutes;
   /** Lists all logs of the cluster. @throws `no_quorum`. */

@@ -186,6 +186,52 @@ export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate"> & {
   readonly maxConcurrentTimers?: number | undefined;
 };
 
+/** The timeout and cancellation of a listing or count. */
+export interface SessionQueryOptions {
+  /** How long to wait for each answer of a shard: `"10s"`, or milliseconds. Default 30 s. */
+  readonly timeout?: number | string | undefined;
+  /** Cancels the wait. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of {@linkcode SessionCollection.list}. */
+export interface SessionListOptions extends SessionQueryOptions {
+  /** Only keys that start with this string. */
+  readonly prefix?: string | undefined;
+  /** Only keys that sort after this one, such as the last key of an earlier listing. */
+  readonly after?: string | undefined;
+  /** False leaves the states out. Default true. */
+  readonly states?: boolean | undefined;
+}
+
+/** A session in a listing. */
+export interface SessionEntry<State> {
+  /** The session's key. */
+  readonly key: string;
+  /** Its committed state. */
+  readonly state: State;
+  /** The size of its encoded state. */
+  readonly bytes: number;
+  /** Its last change. Undefined if that was before the upgrade from release 3 was finalized. */
+  readonly changedAt: Date | undefined;
+  /** The number of its timers. */
+  readonly timers: number;
+}
+
+/** All sessions of one type. Reading them needs the permission `read: ["sessions"]`. */
+export interface SessionCollection<State = unknown> {
+  /** Streams the sessions in key order. Each key that exists throughout appears exactly once. */
+  list(
+    options?: SessionListOptions & { readonly states?: true | undefined },
+  ): AsyncIterableIterator<SessionEntry<State>>;
+  /** Streams the sessions in key order, with their states unless `states` is false. */
+  list(options: SessionListOptions): AsyncIterableIterator<SessionEntry<State | undefined>>;
+  /** Counts the sessions. */
+  count(options?: SessionQueryOptions): Promise<number>;
+  /** Returns the stored size of one copy of all sessions, with their events and timers. */
+  bytes(options?: SessionQueryOptions): Promise<number>;
+}
+
 /** Hosts and calls sessions. */
 export interface Sessions {
   /**
@@ -200,6 +246,8 @@ export interface Sessions {
   ): AsyncDisposable & ReadinessProbe;
   /** Returns the client of one session. @throws `invalid_argument` for an invalid key. */
   session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
+  /** Returns all sessions of a type. */
+  collection?(definition: SessionDefinition): SessionCollection;
 }
 
 /** The capability token of {@linkcode Sessions}. */

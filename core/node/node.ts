@@ -31,6 +31,7 @@ import { replicationLog } from "../contracts/replication_log.ts";
 import {
   type HostSessionOptions,
   type SessionClient,
+  type SessionCollection,
   type SessionDefinition,
   type SessionHandlers,
   type Sessions,
@@ -63,7 +64,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
-import type { Schema } from "../kernel/schema.ts";
+import type { Schema, SchemaOutput } from "../kernel/schema.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { isSessionType } from "../kit/define_service.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../kit/session_call.ts";
@@ -351,6 +352,27 @@ export class Node extends NodeMessages implements AsyncDisposable {
       this.#sessionClients.set(definition, client);
     }
     return bindSession(client, { key }) as SessionClient<D>;
+  }
+
+  /**
+   * Returns all sessions of a type, to list or count them.
+   * @throws `plugin_missing` without the sessions plugin.
+   */
+  sessions<D extends SessionDefinition>(
+    definition: D,
+  ): SessionCollection<SchemaOutput<D["session"]["state"]>> {
+    checkSessionType("node.sessions", definition);
+    // Looked up for each use, because a reload replaces the plugin.
+    const current = (): SessionCollection => {
+      const collection = this.get(sessions).collection?.(definition);
+      if (collection !== undefined) return collection;
+      throw new MycnetError("plugin_missing", "node.sessions needs the built-in sessions plugin");
+    };
+    return {
+      list: (options = {}) => current().list(options) as never,
+      count: async (options) => await current().count(options),
+      bytes: async (options) => await current().bytes(options),
+    };
   }
 
   /** @throws `plugin_missing` if this node is running and no plugin provides the capability. */

@@ -189,6 +189,14 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     });
   }
 
+  readTables(
+    prefixes: readonly string[],
+    onPinned: () => void,
+    options: CoordinationOptions = {},
+  ): Promise<TableView> {
+    return this.#within(options, (signal) => this.#tables.readAll(prefixes, onPinned, signal));
+  }
+
   watch(table: string, signal: AbortSignal, range: TableRange = {}): AsyncIterable<TableChanges> {
     return this.#watches.watch(table, range, signal);
   }

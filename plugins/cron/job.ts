@@ -110,6 +110,8 @@ class Job implements CronJob, MonitoredJob {
   /** Times up to this one are known to be handled, even if a restored backup says otherwise. */
   #passed = 0;
   #known: JobState | undefined;
+  /** True while a restore keeps all jobs from starting. */
+  #isPaused = false;
   #wakeUp = Promise.withResolvers<void>();
   #run: Promise<void> | undefined;
   /** True while the handler runs; `#run` lasts until its end is recorded. */
@@ -145,7 +147,7 @@ class Job implements CronJob, MonitoredJob {
     }
     const { host, engine, monitor = new JobMonitor() } = setup;
     this.#monitor = monitor;
-    this.#subscriptions.use(watchJob(host, engine, name, (entries) => this.#update(entries)));
+    this.#subscriptions.use(watchJob(host, engine, name, (...news) => this.#update(...news)));
     this.#subscriptions.use(monitor.add(host, this));
     this.#work = this.#runScheduler();
   }
@@ -160,6 +162,7 @@ class Job implements CronJob, MonitoredJob {
     if (this.#schedule.isEmpty) {
       return { kind: "never", reason: `never runs: "${this.#pattern}" matches no date` };
     }
+    if (this.#isPaused) return { kind: "paused", reason: "is paused by `mycnet restore`" };
     const nowMs = this.#setup.host.wallTime();
     const { last = 0, runs: [run] = [] } = this.#known?.record ?? {};
     // It is unknown which clock is wrong, and going back would repeat runs.
@@ -234,7 +237,8 @@ class Job implements CronJob, MonitoredJob {
     return this.#options.timeZone ?? "UTC";
   }
 
-  #update(entries: JobEntries): void {
+  #update(entries: JobEntries, isPaused: boolean): void {
+    this.#isPaused = isPaused;
     const entry = entries.get(`job:${this.name}`);
     const mark = entries.get(`run:${this.name}`);
     this.#known = entry && {
@@ -275,7 +279,7 @@ class Job implements CronJob, MonitoredJob {
     const { record } = known;
     const [run] = record.runs;
     if (record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
-    if (this.#run !== undefined) return pollIntervalMs;
+    if (this.#run !== undefined || this.#isPaused) return pollIntervalMs;
     if (run?.state === "running") {
       if (known.runner !== undefined) {
         // This node claimed the run, but the response was lost, so it has not started.

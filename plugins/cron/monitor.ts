@@ -24,6 +24,10 @@ const logLines = {
     message: "A job is overdue: no node has started it",
     remedy: "Check `mycnet coordination`, and that a node with this job is not draining.",
   },
+  paused: {
+    message: "A job is paused by a restore",
+    remedy: "Let the restore finish. If it had --paused, run `mycnet restore --unpause`.",
+  },
   skipped: {
     message: "A job has not run since it skipped a scheduled time",
     remedy: 'Start it with `mycnet cron run`, or set `missed: "once"`.',

@@ -9,12 +9,12 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { backOff } from "../../core/kit/time.ts";
-import { cronTable } from "../shared/coordination/cron_records.ts";
+import { cronPaused, cronRestoring, cronTable } from "../shared/coordination/cron_records.ts";
 
 /** A job's entries in the table, by key: its record, its mark, and requests for manual runs. */
 export type JobEntries = ReadonlyMap<string, TableEntry>;
 
-type Listener = (entries: JobEntries) => void;
+type Listener = (entries: JobEntries, isPaused: boolean) => void;
 
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 const keyPrefix = /^(?:job|run|request:\d+):/;
@@ -39,6 +39,8 @@ class JobTableWatch {
   readonly #listeners = new Map<string, Set<Listener>>();
   /** The table by job name, bounded by the table's own limit. Undefined until it has been read. */
   #jobs: Map<string, Map<string, TableEntry>> | undefined;
+  /** The keys of the records that pause all jobs. */
+  readonly #pauses = new Set<string>();
 
   constructor(host: Host, engine: Coordination) {
     this.#host = host;
@@ -49,7 +51,7 @@ class JobTableWatch {
   subscribe(name: string, listener: Listener): Disposable {
     const listeners = this.#listeners.get(name) ?? new Set();
     this.#listeners.set(name, listeners.add(listener));
-    if (this.#jobs !== undefined) listener(this.#jobs.get(name) ?? new Map());
+    if (this.#jobs !== undefined) this.#notify(listener, name);
     return {
       [Symbol.dispose]: () => {
         if (!listeners.delete(listener)) return;
@@ -78,7 +80,12 @@ class JobTableWatch {
     if (kind === "view" || this.#jobs === undefined) this.#jobs = new Map();
     const jobs = this.#jobs;
     const changed = new Set(kind === "view" ? this.#listeners.keys() : []);
+    if (kind === "view") this.#pauses.clear();
     for (const entry of entries) {
+      if (entry.key === cronPaused.key || entry.key === cronRestoring.key) {
+        this.#pauses[entry.value === undefined ? "delete" : "add"](entry.key);
+        for (const name of this.#listeners.keys()) changed.add(name);
+      }
       if (!keyPrefix.test(entry.key)) continue;
       const name = entry.key.replace(keyPrefix, "");
       const own = jobs.get(name) ?? new Map<string, TableEntry>();
@@ -89,7 +96,11 @@ class JobTableWatch {
       changed.add(name);
     }
     for (const name of changed) {
-      for (const listener of this.#listeners.get(name) ?? []) listener(jobs.get(name) ?? new Map());
+      for (const listener of this.#listeners.get(name) ?? []) this.#notify(listener, name);
     }
+  }
+
+  #notify(listener: Listener, name: string): void {
+    listener(this.#jobs!.get(name) ?? new Map(), this.#pauses.size > 0);
   }
 }

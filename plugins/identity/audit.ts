@@ -1,29 +1,15 @@
 /**
- * The node's audit log of denied actions.
+ * The node's audit log of denied actions, and of access to sessions.
  *
  * Each line of `audit.log` in the node's folder is a JSON object with `at` (ISO 8601), `node`,
  * `type`, `act`, `what`, `reason` and `count`. Repeats within a few seconds share one line, so
  * every denial is counted but a flood adds few lines. A full file is rotated to `audit.log.1`,
  * replacing the previous one.
  */
-import type { Act } from "@mycnet/protocols/policy";
 import { textOf } from "@mycnet/protocols/text";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { type Slot, slot } from "../../core/kernel/plugin.ts";
+import type { AuditEntry } from "../shared/audit.ts";
 import { privateMode } from "../shared/state_files.ts";
-
-/** A denied action. */
-export interface Refusal {
-  /** The node's id. */
-  readonly node: string;
-  readonly type: string;
-  readonly act: Act | "join";
-  readonly what: string;
-  readonly reason: string;
-}
-
-/** The node's audit log, for the other identity plugins. Empty if the node has no folder. */
-export const auditLogs: Slot<Pick<AuditLog, "note">> = slot("policy.audit_logs");
 
 /** How long denials are batched before they are written. */
 const everyMs = 2000;
@@ -38,7 +24,7 @@ export class AuditLog implements AsyncDisposable {
   problem: string | undefined;
   readonly #path: string;
   readonly #host: Host;
-  #refusals = new Map<string, Refusal & { at: string; count: number }>();
+  #refusals = new Map<string, AuditEntry & { at: string; count: number }>();
   #timer: Timer | undefined;
   #writing: Promise<void> = Promise.resolve();
 
@@ -47,9 +33,10 @@ export class AuditLog implements AsyncDisposable {
     this.#host = host;
   }
 
-  /** Records a denial. */
-  note(refused: Refusal): void {
-    const { node, act, what } = refused;
+  /** Records an action. */
+  note(action: AuditEntry): void {
+    const { node, act, what, token = "" } = action;
+    const matter = `${node} ${act} ${what} ${token}`;
     const rest = {
       node: "",
       type: "",
@@ -57,10 +44,9 @@ export class AuditLog implements AsyncDisposable {
       what: "",
       reason: "too many denials to record individually",
     };
-    const [key, entry] =
-      this.#refusals.size < maxMatters || this.#refusals.has(`${node} ${act} ${what}`)
-        ? [`${node} ${act} ${what}`, refused]
-        : ["", rest];
+    const [key, entry] = this.#refusals.size < maxMatters || this.#refusals.has(matter)
+      ? [matter, action]
+      : ["", rest];
     const known = this.#refusals.get(key);
     if (known !== undefined) return void known.count++;
     const at = new Date(this.#host.wallTime()).toISOString();

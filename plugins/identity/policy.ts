@@ -34,7 +34,8 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { nodePathsIn } from "../shared/state_files.ts";
-import { AuditLog, auditLogs } from "./audit.ts";
+import { auditLogs } from "../shared/audit.ts";
+import { AuditLog } from "./audit.ts";
 import { serviceName } from "../../core/kit/define_service.ts";
 
 const maxItems = 1000;
@@ -56,9 +57,9 @@ const rule = z.strictObject({
       "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
         "for all.",
     ),
-  read: z.array(z.enum(["*", ...privateViews])).optional()
+  read: z.array(z.enum(["*", ...privateViews, "sessions"])).optional()
     .describe(
-      "Private views of this node (logs, config) that matching nodes may read; * for both.",
+      "What matching nodes may read on this node: logs, config (* for both), or sessions.",
     ),
 });
 

@@ -148,6 +148,10 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     };
   }
 
+  hosts(name: string): boolean {
+    return this.hosted.has(name);
+  }
+
   routes(name: string): LogRecords {
     const known = this.#records.get(name);
     if (known !== undefined) return known;

@@ -187,7 +187,8 @@ export class Shard {
     const { copy, leader } = this;
     const { log } = copy;
     leader?.advance();
-    for (const last = copy.applicable; this.#applied < last;) {
+    const last = Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
+    while (this.#applied < last) {
       const entry = log.entryAt(++this.#applied);
       if (entry.length > 0) this.state.apply(entry, this.#applied);
     }

@@ -40,6 +40,8 @@ export class Term implements ShardPrimary {
   readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
+  /** The last entry that may be applied, during a hold. */
+  heldAt: number | undefined;
   readonly #dependencies: TermDependencies;
   readonly #ended = new AbortController();
   readonly #batches: Batch[] = [];
@@ -101,6 +103,16 @@ export class Term implements ShardPrimary {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#open = { promise, resolve, reject, sequence: 0, round: 0 };
     return promise;
+  }
+
+  hold(): Disposable {
+    this.appendReserved();
+    this.heldAt = this.#dependencies.copy.log.last;
+    const release = (): void => {
+      this.heldAt = undefined;
+      this.#dependencies.changed();
+    };
+    return { [Symbol.dispose]: release };
   }
 
   requestNewerHost(): boolean {

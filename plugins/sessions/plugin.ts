@@ -1,7 +1,11 @@
 /** The `sessions` plugin: hosts and calls keyed state that has one owner at a time. */
+import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
-import { identity } from "../../core/contracts/identity.ts";
+import { coordination } from "../../core/contracts/coordination.ts";
+import { identity, policy } from "../../core/contracts/identity.ts";
+import { messenger } from "../../core/contracts/messenger.ts";
+import { peers } from "../../core/contracts/peers.ts";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { services } from "../../core/contracts/services.ts";
 import { type Sessions, sessions } from "../../core/contracts/sessions.ts";
@@ -9,7 +13,11 @@ import { databases } from "../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { sessionBranches, transactions } from "../../core/contracts/transactions.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { auditLogs } from "../shared/audit.ts";
+import { isRunning, type OpenShards, sessionShards } from "../shared/backup/shard_requests.ts";
 import { sessionClients } from "./client.ts";
+import { openShards } from "./data/client.ts";
+import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
 import { SessionHost } from "./host/session_host.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
 import { sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
@@ -20,7 +28,18 @@ const plugin: Plugin<Sessions> = definePlugin({
   name: "sessions",
   summary: "Keyed, replicated state with one owner at a time (virtual actors).",
   provides: sessions,
-  needs: { services, log: replicationLog, databases, identity, transactions: live(transactions) },
+  needs: {
+    services,
+    log: replicationLog,
+    databases,
+    identity,
+    policy,
+    peers,
+    messenger,
+    engines: live(coordination),
+    audits: live(auditLogs),
+    transactions: live(transactions),
+  },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ needs, host, signal, own, contribute }): Sessions {
     const { services, log, databases, identity, transactions } = needs;
@@ -29,8 +48,22 @@ const plugin: Plugin<Sessions> = definePlugin({
       return { cluster, type, id };
     };
     const hosting = own(
-      new SessionHost({ host, services, log, databases, self, transactions, signal }),
+      new SessionHost({
+        host,
+        services,
+        log,
+        databases,
+        self,
+        transactions,
+        signal,
+        isRunning: (run) => isRunning([...needs.engines][0], run),
+      }),
     );
+    const access = { ...needs, host, signal, hosting };
+    const open: OpenShards = (type, options) => openShards(access, type, options);
+    own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(access)));
+    contribute(sessionShards, open);
+    contribute(adminRoutes, dataRoutes(open, () => host.id()));
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const statistics = () => hosting.statistics();
     contribute(healthSources, () => hosting.health());
@@ -40,6 +73,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       host: (definition, handlers, options) =>
         hosting.host(definition, handlers as unknown as AnyHandlers, options),
       session: sessionClients(services),
+      collection: (definition) => collectionOf(open, definition),
     };
   },
 });

@@ -32,6 +32,7 @@ export const formatVersions = {
   "prepared sessions": 1,
   "encrypted data": 1,
   "routing rules": 1,
+  "cluster backup": 1,
 } as const;
 
 /** The name of a stored format. */

@@ -11,6 +11,7 @@ import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type LiveList, type Plugin } from "../../core/kernel/plugin.ts";
 import { LatentTables } from "../shared/coordination/latent_tables.ts";
 import { storeOpened, storeTable, TableStore } from "../shared/coordination/stores.ts";
+import { RestoreGate } from "./restore_gate.ts";
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
 const pollIntervalMs = 100;
@@ -21,19 +22,28 @@ const plugin: Plugin<SharedStores> = definePlugin({
   provides: sharedStores,
   needs: { engines: live(coordination) },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup: ({ host, needs }): SharedStores => ({
-    open(owner, name, schema, options) {
-      if (options.tier === "latent") {
-        host.emit(storeOpened, { name, tier: "latent", schema });
-        const engine = () => new LatentTables(host, owner.get(spores), options.bound === true);
-        return new TableStore(host, engine, name, schema);
-      }
-      host.emit(tableUsed, storeTable(name));
-      host.emit(storeOpened, { name, tier: "primary", schema });
-      const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);
-      return new TableStore(host, () => owner.get(coordination), name, schema, replaced);
-    },
-  }),
+  setup({ host, needs, own }): SharedStores {
+    let gate: RestoreGate | undefined;
+    own({ [Symbol.dispose]: () => gate?.[Symbol.dispose]() });
+    const gated = (engine: Coordination): RestoreGate => {
+      if (gate?.engine === engine) return gate;
+      gate?.[Symbol.dispose]();
+      return gate = new RestoreGate(host, engine);
+    };
+    return {
+      open(owner, name, schema, options) {
+        if (options.tier === "latent") {
+          host.emit(storeOpened, { name, tier: "latent", schema });
+          const engine = () => new LatentTables(host, owner.get(spores), options.bound === true);
+          return new TableStore(host, engine, name, schema);
+        }
+        host.emit(tableUsed, storeTable(name));
+        host.emit(storeOpened, { name, tier: "primary", schema });
+        const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);
+        return new TableStore(host, () => gated(owner.get(coordination)), name, schema, replaced);
+      },
+    };
+  },
 });
 export default plugin;
 

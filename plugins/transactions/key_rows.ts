@@ -12,14 +12,12 @@ import { type TransactionContext, transactionLimits } from "../../core/contracts
 import type { Host } from "../../core/kernel/host.ts";
 import { defineSession } from "../../core/kit/define_session.ts";
 import { backOff } from "../../core/kit/time.ts";
+import { keysEnabled as marker, keyTypeName } from "../shared/backup/records.ts";
 import type { Upgrade } from "../shared/cluster_format.ts";
 
-/** The name of the session type. */
-export const keyTypeName = "mycnet.idempotency";
 /** The maximum size of an encoded result, in bytes. */
 export const maxResultBytes: number = 256 * 1024;
 
-const marker = { table: "mycnet.transactions.keys", key: "enabled" } as const;
 /** The first release whose full nodes host the type. */
 const firstRelease = 4;
 const retries = { initial: 500, cap: 10_000, least: 0.5 };

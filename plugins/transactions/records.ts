@@ -18,9 +18,9 @@ import type {
 } from "../../core/contracts/coordination.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
+import { transactionsTable as table } from "../shared/backup/records.ts";
 import { checkFormat, formatVersions } from "../shared/formats.ts";
 
-const table = "mycnet.transactions";
 const storeId = { table: "mycnet.transactions.store", key: "id" } as const;
 /** The number of writes in one batch. etcd allows 128 operations by default. */
 const batchSize = 48;

@@ -56,6 +56,7 @@ export const messageTypes = {
   "node.removals": 0x0307,
   "node.upkeep": 0x0308,
   "node.views": 0x0310,
+  "sessions.data": 0x0311,
   "custom": 0x03ff,
   "resource.allocation": 0x0401,
   "memory.control": 0x0402,

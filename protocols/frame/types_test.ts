@@ -54,6 +54,7 @@ b link.join
 307 node.removals
 308 node.upkeep
 310 node.views
+311 sessions.data
 3ff custom
 401 resource.allocation
 402 memory.control

@@ -4,7 +4,7 @@
  * Events are numbered consecutively. A new session continues after the highest number that any
  * deleted session of its shard has used, so that a key never uses a number twice.
  */
-import { decode, encode } from "../codec/mod.ts";
+import { decode, decodeViews, encode, encodeShared } from "../codec/mod.ts";
 import type { Row } from "./change.ts";
 import { copyRange } from "./fields.ts";
 
@@ -35,6 +35,8 @@ export interface SessionRecord {
   readonly timers: readonly StoredTimer[];
   /** The position of the events. Undefined until the first one is published. */
   readonly events: EventRange | undefined;
+  /** The wall-clock time of the last change, if it is recorded. Release 3 cannot read it. */
+  readonly changedAt?: number | undefined;
 }
 
 /** The event numbers of a session. Those above `dropped`, up to `last`, are retained. */
@@ -51,14 +53,20 @@ export interface Retention {
 /** Returns the value of a row, or undefined if it does not exist. */
 export type ReadRow = (key: string) => Uint8Array | undefined;
 
+type LongForm = [number, Uint8Array, number, StoredTimer[], EventRange?];
+
 const noTimers: readonly StoredTimer[] = Object.freeze([]);
 /**
  * A record with only a state is stored as one byte of state version below this, and the state.
  * Any other record is a MessagePack array, whose first byte is higher.
  */
 const shortFormVersions = 0x80;
+/** Either form may follow this byte, which MessagePack never uses, and `changedAt`. */
+const timeMarker = 0xc1;
+/** The size of that byte and the time, a big-endian integer. */
+const timeBytes = 7;
 /** The row that holds the highest event number of the shard's deleted sessions. */
-const eventFloorRow = "floor";
+export const eventFloorRow = "floor";
 let lastKey = "";
 let lastRow = '""';
 
@@ -86,19 +94,28 @@ export function idempotencyRow(key: string, idempotencyKey: string): string {
 
 /** Decodes the value of a session's row. */
 export function decodeRecord(value: Uint8Array): SessionRecord {
-  const stateVersion = value[0]!;
+  return readRecord(value, false);
+}
+
+/** Like {@linkcode decodeRecord}, but the record shares the value's memory. */
+export function viewRecord(value: Uint8Array): SessionRecord {
+  return readRecord(value, true);
+}
+
+function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
+  const start = value[0] === timeMarker ? timeBytes : 0;
+  let changedAt = 0;
+  for (let at = 1; at < start; at++) changedAt = changedAt * 256 + value[at]!;
+  let stateVersion = value[start]!, usedAt = 0, timers = noTimers, state, events;
   if (stateVersion < shortFormVersions) {
-    const state = copyRange(value, 1, value.length);
-    return { stateVersion, state, usedAt: 0, timers: noTimers, events: undefined };
+    state = isView ? value.subarray(start + 1) : copyRange(value, start + 1, value.length);
+  } else {
+    const fields = (isView ? decodeViews : decode)(value.subarray(start)) as LongForm;
+    [stateVersion, state, usedAt, timers, events] = fields;
   }
-  const fields = decode(value) as [number, Uint8Array, number, StoredTimer[], EventRange?];
-  return {
-    stateVersion: fields[0],
-    state: fields[1],
-    usedAt: fields[2],
-    timers: fields[3],
-    events: fields[4],
-  };
+  return start === 0
+    ? { stateVersion, state, usedAt, timers, events }
+    : { stateVersion, state, usedAt, timers, events, changedAt };
 }
 
 /**
@@ -112,13 +129,16 @@ export function writeRecord(key: string, record: SessionRecord, expires: number)
   return { key: recordRow(key), value, due: due === Infinity ? 0 : Math.max(1, due) };
 }
 
-function encodeRecord({ stateVersion, state, usedAt, timers, events }: SessionRecord): Uint8Array {
-  if (stateVersion >= shortFormVersions || usedAt !== 0 || timers.length > 0 || events) {
-    return encode([stateVersion, state, usedAt, timers, events]);
-  }
-  const value = new Uint8Array(1 + state.length);
-  value[0] = stateVersion;
-  value.set(state, 1);
+function encodeRecord(record: SessionRecord): Uint8Array {
+  const { stateVersion, state, usedAt, timers, events, changedAt = 0 } = record;
+  const isLong = stateVersion >= shortFormVersions || usedAt !== 0 || timers.length > 0 || events;
+  const body = isLong ? encodeShared([stateVersion, state, usedAt, timers, events]) : state;
+  const start = changedAt > 0 ? timeBytes : 0;
+  const value = new Uint8Array(start + (isLong ? 0 : 1) + body.length);
+  if (start > 0) value[0] = timeMarker;
+  for (let at = start - 1, time = changedAt; at > 0; at--, time /= 256) value[at] = time;
+  if (!isLong) value[start] = stateVersion;
+  value.set(body, value.length - body.length);
   return value;
 }
 
@@ -179,7 +199,8 @@ export function resumePosition(
   return after < dropped ? "dropped" : after;
 }
 
-function eventFloor(read: ReadRow): number {
+/** Returns the highest event number of a shard's deleted sessions. */
+export function eventFloor(read: ReadRow): number {
   const value = read(eventFloorRow);
   return value === undefined ? 0 : decode(value) as number;
 }

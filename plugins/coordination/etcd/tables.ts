@@ -55,6 +55,26 @@ export class EtcdTables {
     }
   }
 
+  /** See `Coordination.readTables`. */
+  async readAll(
+    prefixes: readonly string[],
+    onPinned: () => void,
+    signal: AbortSignal,
+  ): Promise<TableView> {
+    const view = { revision: 0, entries: [] as TableEntry[] };
+    for await (const { revision, kvs } of this.#client.pages(etcdPrefix(this.#prefix), signal)) {
+      if (view.revision === 0) onPinned();
+      view.revision = revision;
+      for (const kv of kvs) {
+        const table = decodeURIComponent(fromEtcd(kv.key).slice(this.#prefix.length).split("/")[0]);
+        if (prefixes.some((it) => table.startsWith(it))) {
+          view.entries.push(this.#entryOf(table, kv));
+        }
+      }
+    }
+    return view;
+  }
+
   /**
    * Yields the changes in a range from a revision on, for as long as one etcd watch lasts.
    * Ends with `"missed"` if etcd cancels the watch, as it does after a compaction.

@@ -176,6 +176,20 @@ export class GroupClient implements Coordination, AsyncDisposable {
     return await wait.promise;
   }
 
+  async readTables(
+    prefixes: readonly string[],
+    onPinned: () => void,
+    options: CoordinationOptions = {},
+  ): Promise<TableView> {
+    let pins = 0;
+    const input = { table: prefixes[0], prefixes: [...prefixes] };
+    const pinned = (): void => void (++pins === 1 && onPinned());
+    const view = await this.#within(options, (signal) => this.#collect(input, signal, pinned));
+    if (pins === 1 && view.isPinned) return view;
+    const why = view.isPinned ? "changed during the read" : "runs release 3; upgrade it first";
+    throw new MycnetError("no_quorum", `the Raft leader ${why}`);
+  }
+
   async *watch(
     table: string,
     signal: AbortSignal,
@@ -425,19 +439,28 @@ export class GroupClient implements Coordination, AsyncDisposable {
     return await this.#list(table, range, signal);
   }
 
-  #list(table: string, query: TableQuery, signal: AbortSignal): Promise<TableView> {
+  async #list(table: string, query: TableQuery, signal: AbortSignal): Promise<TableView> {
+    const { revision, entries } = await this.#collect({ table, query }, signal);
+    return { revision, entries: selectEntries(entries, query) };
+  }
+
+  #collect(
+    input: { table: string; query?: TableQuery; prefixes?: string[] },
+    signal: AbortSignal,
+    onPinned?: () => void,
+  ): Promise<TableView & { isPinned: boolean }> {
     const list = async (to: CallOptions) => {
       const over = new AbortController();
       using _asker = onAbort(signal, () => over.abort());
       using _leader = onAbort(to.signal!, () => over.abort());
-      const view = { revision: 0, entries: [] as TableEntry[] };
-      for await (
-        const piece of this.#client.list({ table, query }, { ...to, signal: over.signal })
-      ) {
+      const view = { revision: 0, entries: [] as TableEntry[], isPinned: false };
+      for await (const piece of this.#client.list(input, { ...to, signal: over.signal })) {
+        if (piece.isPinned) onPinned?.();
+        view.isPinned ||= piece.isPinned === true;
         view.revision = piece.revision;
         view.entries.push(...piece.entries);
       }
-      return { revision: view.revision, entries: selectEntries(view.entries, query) };
+      return view;
     };
     return this.ask(list, signal, true);
   }

@@ -18,6 +18,7 @@ import {
   recoveryMark,
   type TableChange,
   type TableEntry,
+  type TableQuery,
   type TableRange,
   type Transaction,
   transactionSize,
@@ -35,6 +36,7 @@ import { codeOf } from "../../../core/kernel/errors.ts";
 import { CallError, serviceError } from "../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import { defineService } from "../../../core/kit/define_service.ts";
+import { backupsTable } from "../../shared/backup/records.ts";
 import { formatRecord } from "../../shared/cluster_format.ts";
 import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
@@ -171,10 +173,15 @@ export const coordinationService = defineService("mycnet.coordination", {
     /**
      * Streams a table in pieces of one revision, since it may be larger than a message. Members of
      * an earlier release ignore `query`, and `ranges` below, so clients filter as well.
+     * With `prefixes`, it streams all tables that start with one, after an empty piece `isPinned`.
      */
     list: {
-      input: z.object({ table: name, query: query.optional() }),
-      stream: z.custom<TableView>(),
+      input: z.object({
+        table: name,
+        query: query.optional(),
+        prefixes: z.array(name).max(16).optional(),
+      }),
+      stream: z.custom<TableView & { isPinned?: true }>(),
       idempotent: true,
     },
     /**
@@ -264,16 +271,17 @@ export function coordinationHandlers(
     commit: (input, { caller }) =>
       leading((member) => commit(member, undecided, policy, caller, input)),
     read: (keys) => leading((member) => read(member, keys)),
-    async *list({ table, query = {} }, { caller }) {
+    async *list({ table, query = {}, prefixes }, { caller }) {
       const { revision, entries } = await leading(async (member) => {
         await member.fresh();
-        return { revision: member.state.revision, entries: member.state.query(table, query) };
+        return viewOf(member, table, query, prefixes);
       });
       const bytes = entries.reduce((sum, it) => sum + entrySize(it), 0);
       if (!listed.take(caller.id, bytes)) {
         throw new CallError("overloaded", `"${caller.id}" has too much unread response data`);
       }
       try {
+        if (prefixes !== undefined) yield { revision, entries: [], isPinned: true };
         for (const piece of pieces(entries)) yield { revision, entries: piece };
       } finally {
         listed.give(caller.id, bytes);
@@ -294,6 +302,19 @@ export function coordinationHandlers(
         return admit(member, node);
       }),
   };
+}
+
+function viewOf(
+  { state }: Member,
+  table: string,
+  query: TableQuery,
+  prefixes: readonly string[] | undefined,
+): TableView {
+  const entries = prefixes === undefined
+    ? state.query(table, query)
+    : [...state.tables].filter((name) => prefixes.some((it) => name.startsWith(it)))
+      .flatMap((it) => state.list(it));
+  return { revision: state.revision, entries };
 }
 
 async function commit(
@@ -359,7 +380,8 @@ function refusal(
   const { then, else: other = [] } = transaction;
   for (const { table, key, value } of other.length === 0 ? then : [...then, ...other]) {
     if (table === recoveryMark.table) return "reserved";
-    if (table === formatRecord.table && writer.type !== "sclerotia") return "reserved";
+    const isOfOperators = table === formatRecord.table || table === backupsTable;
+    if (isOfOperators && writer.type !== "sclerotia") return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
     if (isOfSpores && writer.type !== "sclerotia") return "reserved";
     if (table === "memory") {

@@ -7,7 +7,7 @@ import type { PeerInfo } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import type { Refusal } from "../audit.ts";
+import type { AuditEntry } from "../../shared/audit.ts";
 import { verifyRates, WorkloadEnroller } from "./enroller.ts";
 import {
   failedForMs,
@@ -19,7 +19,7 @@ import {
 
 /** An enroller whose platform takes a credential for the id of a worker, unless it is `forged`. */
 function setUp() {
-  const seen = { reviews: 0, audit: [] as Refusal[] };
+  const seen = { reviews: 0, audit: [] as AuditEntry[] };
   const enroller = new WorkloadEnroller({
     host: fakeHost(),
     source: {

@@ -11,7 +11,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { type Capability, capability, live, type Scope } from "../../../core/kernel/plugin.ts";
 import { fingerprint } from "../../shared/certificates/chain.ts";
 import { nodePaths } from "../../shared/state_files.ts";
-import { auditLogs } from "../audit.ts";
+import { auditLogs } from "../../shared/audit.ts";
 import { WorkloadEnroller } from "./enroller.ts";
 import { forgetLongLeft, ForgottenNodes, leftForMs } from "./forgotten.ts";
 import { RootKeeper } from "./root_keeper.ts";

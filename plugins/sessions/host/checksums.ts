@@ -42,10 +42,11 @@ export interface StoredRow {
  * its own, which takes several times its size until a full collection, so a copy is passed.
  */
 const scratch = new Uint8Array(64);
+const neverDue = hashText("0");
 
 /** Returns a row's checksum. */
 export function checksumOf({ due, sealed, value }: StoredRow): number {
-  const seed = (hashText(`${due}`) + sealed) >>> 0;
+  const seed = ((due === 0 ? neverDue : hashText(`${due}`)) + sealed) >>> 0;
   if (value.length > scratch.length) return crc32(value, seed);
   scratch.set(value);
   return crc32(scratch.subarray(0, value.length), seed);

@@ -22,6 +22,7 @@ import { type Control, controlMethod, withControlMethod } from "../participant/w
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
+import { restoreProblem } from "./restore_state.ts";
 import type { RowBudget } from "./row_budget.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { SessionMethod, SessionType } from "./session_type.ts";
@@ -39,6 +40,7 @@ export interface HostedTypeDependencies extends TransactionDependencies {
   readonly database: () => SessionDatabase;
   readonly budget: RowBudget;
   readonly self: () => Principal;
+  readonly isRunning: ShardDependencies["isRunning"];
 }
 
 /** A session type as the admin endpoint reports it. */
@@ -77,6 +79,7 @@ export class HostedType implements AsyncDisposable {
     this.#dependencies = {
       type,
       self: node.self,
+      isRunning: node.isRunning,
       transactions: node.transactions,
       signal: node.signal,
       counters: {
@@ -105,9 +108,18 @@ export class HostedType implements AsyncDisposable {
     }
   }
 
-  /** Why the database cannot be written, if it cannot. */
+  /** Why the database cannot be written, or what a restore has stopped, if anything. */
   get problem(): string | undefined {
-    return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem;
+    const ofRestore = (it: Primary) => restoreProblem(this.#type.name, it.term.restore);
+    return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem ??
+      this.#shards.map((it) => it?.primary && ofRestore(it.primary)).find(Boolean);
+  }
+
+  /** Returns this node's term as a shard's primary. @throws `unavailable` if it has none. */
+  primaryAt(shard: number): Primary {
+    const primary = this.#shards[shard]?.primary;
+    if (primary?.term.isOpen) return primary;
+    throw notOwner(`that node is not the primary of shard ${shard}`, false);
   }
 
   /** Returns why this node or a shard cannot answer yet, or else undefined. */
@@ -206,8 +218,13 @@ export class HostedType implements AsyncDisposable {
   /** A caller that did not know this host's version learns it from the directory, and retries. */
   #primaryFor({ key, version = 1 }: SessionCall): Primary {
     const own = this.#type.definition.version;
-    if (version <= own) return this.#primaryOf(key);
-    throw notOwner(`this node hosts version ${own}, but the caller has version ${version}`, false);
+    if (version > own) {
+      const message = `this node hosts version ${own}, but the caller has version ${version}`;
+      throw notOwner(message, false);
+    }
+    const primary = this.#primaryOf(key);
+    if (primary.term.restore.phase === "open") return primary;
+    throw notOwner(restoreProblem(this.#type.name, primary.term.restore)!, false);
   }
 
   #primaryOf(key: string): Primary {

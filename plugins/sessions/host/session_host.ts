@@ -24,6 +24,8 @@ export interface SessionHostDependencies extends TransactionDependencies {
   readonly log: ReplicationLog;
   readonly databases: Databases;
   readonly self: () => Principal;
+  /** Checks whether a backup or restore is still running. */
+  readonly isRunning: (run: number) => Promise<boolean>;
 }
 
 /** Hosts session types. It opens no database until the first one is hosted. */
@@ -72,6 +74,11 @@ export class SessionHost implements AsyncDisposable {
     const dispose = (): Promise<void> => stopped ??= stop();
     this.#hosted.set(hosted, { type, [Symbol.asyncDispose]: dispose });
     return { notReady: () => hosted.notReady(), [Symbol.asyncDispose]: dispose };
+  }
+
+  /** Returns a type that this node hosts. */
+  find(name: string): HostedType | undefined {
+    return this.#hosted.entries().find(([, { type }]) => type.name === name)?.[0];
   }
 
   /** Returns the statistics of each hosted type. */

@@ -22,8 +22,9 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
+import { baseFormat } from "../../shared/cluster_format.ts";
+import { decodeState } from "../../shared/stored_state.ts";
 import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
-import { decodeState } from "./stored_state.ts";
 import { hasStrippedFields, strippedFields, withStoredFields } from "./unknown_fields.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
@@ -138,6 +139,18 @@ export class SessionType {
     return stateVersion > this.#version;
   }
 
+  /** True if a record was stored under a lower `stateVersion` than this host's. */
+  isOlder({ stateVersion }: SessionRecord): boolean {
+    return stateVersion < this.#version;
+  }
+
+  /** Returns an older record as this host would store it. It throws if `migrate` does. */
+  async migrate(key: string, record: SessionRecord): Promise<SessionRecord> {
+    const state = await this.#migrated(key, record);
+    if (state instanceof Uint8Array) return { ...record, stateVersion: this.#version, state };
+    throw state.error;
+  }
+
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
   run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
     const { record } = invocation;
@@ -161,7 +174,9 @@ export class SessionType {
     if (effects.deleted) deleteSession(key, events, read, rows);
     else {
       const { timers } = effects;
-      rows.push(this.write(key, { stateVersion: this.#version, state, usedAt, timers, events }));
+      const stateVersion = this.#version;
+      const changedAt = this.format() > baseFormat ? time : 0;
+      rows.push(this.write(key, { stateVersion, state, usedAt, timers, events, changedAt }));
     }
     return rows;
   }

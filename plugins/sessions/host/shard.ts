@@ -11,6 +11,7 @@ import {
 } from "../participant/shard_participant.ts";
 import { Calls } from "./calls.ts";
 import type { PendingChange } from "./change_batch.ts";
+import { CutRows } from "./cut_rows.ts";
 import { Reads } from "./reads.ts";
 import { Scheduler, type SchedulerDependencies } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -23,11 +24,14 @@ export interface ShardDependencies
     TransactionDependencies,
     Pick<SchedulerDependencies, "type" | "counters" | "log" | "self" | "timerSlots"> {
   readonly deadlines: Deadlines;
+  /** Checks whether a backup or restore is still running. */
+  readonly isRunning: (run: number) => Promise<boolean>;
 }
 
 /** The state that exists only while this node is the shard's primary. */
-export interface Primary {
+export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
   readonly term: Term;
+  readonly cut: CutRows;
   readonly calls: Calls;
   readonly reads: Reads;
   readonly subscriptions: Subscriptions;
@@ -79,14 +83,16 @@ export class Shard implements ShardState {
   lead(log: ShardPrimary): void {
     if (log.signal.aborted) return;
     this.copy.catchUp();
-    const { type, counters, deadlines } = this.#dependencies;
+    const { type, counters, deadlines, isRunning } = this.#dependencies;
     const term = new Term(type, log, this.copy, deadlines);
+    const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.name, term);
     const calls = new Calls(type, term, subscriptions, counters);
     const participant = new ShardParticipant({ ...this.#dependencies, term, calls, subscriptions });
     const scheduler = new Scheduler({ ...this.#dependencies, term, calls, subscriptions });
     const reads = new Reads(term, calls, participant);
-    const primary = this.primary = { term, calls, reads, subscriptions, scheduler, participant };
+    const parts = { term, cut, calls, reads, subscriptions, scheduler, participant };
+    const primary = this.primary = { type, isRunning, ...parts };
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
     }, { once: true });

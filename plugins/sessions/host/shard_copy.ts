@@ -23,6 +23,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
+import { type LiveRow, overlay, type RowRange, sortedRows } from "./row_order.ts";
 import { type Checkpoint, groupRows, sizeOfRow, type StoredShard } from "./stored_shard.ts";
 
 const chunkBytes = 512 * 1024;
@@ -136,6 +137,28 @@ export class ShardCopy implements Disposable {
     this.#cacheBytes += sizeOfRow(row);
     this.#budget.grew(sizeOfRow(row));
     return row.value;
+  }
+
+  /** Like `get`, but does not cache the row. */
+  peek(key: string): Uint8Array | undefined {
+    const known = this.#dirty.get(key) ?? this.#flushing?.get(key);
+    return known !== undefined || this.#storedIsStale ? known?.value : this.#stored.get(key);
+  }
+
+  /**
+   * Reads a range in order, without caching it. Take the rows before the next change is applied.
+   * @param expected how many rows the caller is likely to take.
+   */
+  scan(range: RowRange, expected = 16): Generator<LiveRow> {
+    const flushing = this.#flushing?.values().filter((it) => !this.#dirty.has(it.key)) ?? [];
+    const recent = sortedRows([...flushing, ...this.#dirty.values()], range);
+    return overlay(this.#storedIsStale ? [] : this.#stored.scan(range, expected), recent);
+  }
+
+  /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
+  async *totals(of: "count" | "size", range: RowRange): AsyncGenerator<number> {
+    await this.checkpoint(0);
+    if (!this.#storedIsStale) yield* this.#stored.totals(of, range);
   }
 
   /** Applies a committed change. @throws `unavailable` if far too much is unwritten. */

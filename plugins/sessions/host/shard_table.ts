@@ -3,11 +3,18 @@ import { textOf } from "@mycnet/protocols/text";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../core/contracts/store.ts";
 import { checksumOf, isIntact, type StoredRow } from "./checksums.ts";
 import { isDamage, type SessionDatabase } from "./database.ts";
+import type { RowRange } from "./row_order.ts";
 
 const ofShard = "type = ?1 AND shard = ?2";
 /** Small, because each row may hold a megabyte. */
 const pageRows = 32;
 const page = `WHERE ${ofShard} AND key > ?3 ORDER BY key LIMIT ${pageRows}`;
+/** A scan reads larger values one at a time. */
+const inlineBytes = 2048;
+const maxScanRows = 1024;
+/** The number of rows that one statement counts. */
+const countedRows = 8192;
+const range = `WHERE ${ofShard} AND key > ?3 AND key < ?4 ORDER BY key LIMIT ?5`;
 const sumOf = (key: string): string =>
   `LEFT JOIN checksums c ON c.type = ?1 AND c.shard = ?2 AND c.key = ${key}`;
 
@@ -28,6 +35,20 @@ const sql = {
     )`,
   earliest: `SELECT key, due, (SELECT due FROM rows r WHERE ${ofShard} AND r.key = i.key) AS stored
     FROM rows i INDEXED BY due_rows WHERE ${ofShard} AND due > 0 ORDER BY due LIMIT ?3`,
+  // One result row, since each costs more than the stored row's other work. No key has a line break.
+  scan: `SELECT * FROM (
+      SELECT group_concat(key, char(10)) AS keys, group_concat(length(value)) AS lengths,
+        group_concat(iif(due, due, 0)) AS dues, group_concat(sealed, '') AS sealed,
+        CAST(group_concat(value, '') AS BLOB) AS inline
+      FROM (SELECT key, due, sealed, iif(length(value) <= ${inlineBytes}, value, x'') AS value
+        FROM rows ${range})
+    ), (
+      SELECT group_concat(key, char(10)) AS summed, group_concat(ifnull(sum, -1)) AS sums
+      FROM (SELECT key, sum FROM checksums ${range})
+    )`,
+  count: `SELECT count(*) AS total, max(key) AS last FROM (SELECT key FROM checksums ${range})`,
+  size: `SELECT sum(bytes) AS total, max(key) AS last
+    FROM (SELECT key, octet_length(key) + length(value) AS bytes FROM rows ${range})`,
   keys: `SELECT key FROM checksums ${page}`,
   setSum: "UPDATE checksums SET sum = ? WHERE type = ? AND shard = ? AND key = ? AND sum IS NULL",
 } as const;
@@ -76,6 +97,36 @@ export class ShardTable {
         after = row.key;
         yield row;
       }
+    }
+  }
+
+  /** Reads a range in order. @param expected how many rows the caller is likely to take. */
+  *scan([after, before]: RowRange, expected: number): Generator<StoredRow> {
+    for (let limit = Math.min(maxScanRows, expected) + 1;; limit = Math.min(limit * 2, 128)) {
+      const [page] = this.#all(sql.scan, after, before, limit);
+      if (page.keys !== page.summed) throw this.#damaged("a row or its checksum is missing");
+      if (page.keys === null) return;
+      const keys = `${page.keys}`.split("\n");
+      const [lengths, dues, sums] = [page.lengths, page.dues, page.sums].map(numbersOf);
+      const [inline, seals] = [page.inline as Uint8Array ?? new Uint8Array(), `${page.sealed}`];
+      for (let at = 0, start = 0; at < keys.length; at++) {
+        const value = inline.subarray(start, start += lengths[at]);
+        const row = { key: after = keys[at], due: dues[at], sealed: +seals[at], value };
+        // Anything unusual is read again: a large value, a rounded due time, or damage.
+        const checked = value.length > 0 && checksumOf(row) === sums[at] ? row : this.row(row.key);
+        if (checked !== undefined) yield checked;
+      }
+      if (keys.length < limit) return;
+    }
+  }
+
+  /** Counts the rows of a range, or their bytes, in parts. Writes may happen in between. */
+  *totals(of: "count" | "size", [after, before]: RowRange): Generator<number> {
+    for (;;) {
+      const [{ total, last }] = this.#all(sql[of], after, before, countedRows);
+      if (last === null || last === after) return;
+      after = `${last}`;
+      yield Number(total);
     }
   }
 
@@ -141,6 +192,15 @@ export class ShardTable {
 
   #damaged(why: string): Error {
     return this.#database.damaged(`${why} (shard ${this.shard} of "${this.type}")`);
+  }
+}
+
+/** Parses a list of numbers. That of damaged rows may be malformed, and is then empty. */
+function numbersOf(list: SqlValue): number[] {
+  try {
+    return JSON.parse(`[${list}]`);
+  } catch {
+    return [];
   }
 }
 

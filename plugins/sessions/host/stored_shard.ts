@@ -5,6 +5,7 @@ import type { SqlBatch } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { StoredRow } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
+import type { LiveRow, RowRange } from "./row_order.ts";
 import { ShardTable } from "./shard_table.ts";
 
 const resealBytes = 1024 * 1024;
@@ -63,6 +64,18 @@ export class StoredShard {
     for (const it of this.#table.rows()) {
       yield { key: it.key, value: this.#unseal(it), due: it.due };
     }
+  }
+
+  /** As {@linkcode ShardTable.scan}. */
+  *scan(range: RowRange, expected: number): Generator<LiveRow> {
+    for (const it of this.#table.scan(range, expected)) {
+      yield it.sealed ? { key: it.key, value: this.#unseal(it), due: it.due } : it;
+    }
+  }
+
+  /** As {@linkcode ShardTable.totals}. */
+  totals(of: "count" | "size", range: RowRange): Iterable<number> {
+    return this.#table.totals(of, range);
   }
 
   /** Returns the rows with the earliest due times, in that order. */

@@ -115,6 +115,11 @@ export class Subscriptions {
     for (const subscriber of this.#subscribers.get(key) ?? []) subscriber.end();
   }
 
+  /** Ends all subscriptions, because all sessions were deleted. */
+  endAll(): void {
+    for (const key of this.#subscribers.keys()) this.end(key);
+  }
+
   /** Queues the retained events and registers the subscriber, in one step. */
   #add(key: string, after: number | undefined, subscriber: Subscriber): number {
     const { copy } = this.#term;

@@ -23,6 +23,8 @@ import type { Deadlines } from "../../../core/kit/time.ts";
 import { ChangeBatch, entryBytesOf, type PendingChange } from "./change_batch.ts";
 import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
+import { readRestoreState, type RestoreState } from "./restore_state.ts";
+import type { RowRange } from "./row_order.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -31,6 +33,8 @@ import type { ShardCopy } from "./shard_copy.ts";
 const answerMs = 100;
 /** The most memory that the uncommitted rows of a shard may take, in bytes. */
 const maxPendingBytes = 16 * 1024 * 1024;
+/** The most rows, and bytes of rows, that one step of a deletion reads. */
+const [deletedRows, deletedBytes] = [1024, 4 * 1024 * 1024];
 
 /** The errors with which a shard has refused an append. */
 const refusals = new WeakSet<object>();
@@ -46,6 +50,9 @@ export class Term {
   isOpen = true;
   /** The size of the uncommitted rows and results, in bytes. */
   pendingBytes = 0;
+  restore: RestoreState;
+  /** Called before each write is appended. It may append other rows. */
+  beforeWrite: ((row: Row) => void) | undefined;
   readonly #type: string;
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
@@ -61,6 +68,7 @@ export class Term {
     this.primary = primary;
     this.copy = copy;
     this.deadlines = deadlines;
+    this.restore = readRestoreState(this.read);
     this.locks = new KeyLocks(type.name);
     this.handlers = new RunningHandlers(type.host, deadlines);
     primary.signal.addEventListener("abort", () => this.close(), { once: true });
@@ -97,6 +105,7 @@ export class Term {
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
   append(change: PendingChange): void {
+    if (this.beforeWrite !== undefined) change.rows.forEach(this.beforeWrite);
     const { receipt } = change;
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
@@ -114,6 +123,18 @@ export class Term {
     const others = this.#receipts.get(receipt.sequence);
     if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
     else others.push(receipt);
+  }
+
+  /** Deletes the first committed rows of a range. Returns false if it has none. */
+  deleteSome(range: RowRange, time: number): boolean {
+    const rows: Row[] = [];
+    let bytes = 0;
+    for (const { key, value } of this.copy.scan(range, deletedRows)) {
+      rows.push({ key, value: undefined, due: 0 });
+      if (rows.length >= deletedRows || (bytes += value.length) >= deletedBytes) break;
+    }
+    if (rows.length > 0) this.append({ time, rows });
+    return rows.length > 0;
   }
 
   /** Removes and returns the changes that have been committed under this number, if they are ours. */

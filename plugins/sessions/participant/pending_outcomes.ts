@@ -18,6 +18,11 @@ export class PendingOutcomes {
     return this.#outcomes.size === 0 ? undefined : this.#outcomes.get(recordRow(key))?.promise;
   }
 
+  /** Resolves when all transactions that are prepared now have a committed outcome. */
+  all(): Promise<unknown> {
+    return Promise.all(this.#outcomes.values().map((it) => it.promise));
+  }
+
   /** Has reads wait for work that is now prepared. */
   add(work: PreparedWork): void {
     const outcome = Promise.withResolvers<void>();

@@ -6,19 +6,20 @@
  * holds the ids of the latest commits that Raft has decided, as evidence after a restore.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { Receipt, Row } from "@mycnet/protocols/sessions";
+import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
 import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
 import type { PendingChange } from "../host/change_batch.ts";
+import type { RowRange } from "../host/row_order.ts";
 import type { Term } from "../host/term.ts";
 
 const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;
 const commitRow = (count: number): string => `c${count % rememberedCommits}`;
 const rememberedCommits = 256;
-/** The one row that sessions share: the highest event number of deleted sessions. */
-const eventFloorRow = "floor";
+/** The rows of all slots. */
+export const slotRows: RowRange = ["t", "u"];
 
 /** The notification for subscribers when a call's changes commit. */
 export type Notice = readonly [key: string, last: number, events: Uint8Array[], deleted: boolean];
@@ -77,12 +78,10 @@ export class PreparedStore {
         this.#free.push(slot);
         continue;
       }
-      const [id, xid, coordinator, keys, stored, notices, others] = decode(value) as StoredWork;
-      const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
-      this.#slots.set(id, slot);
-      const work = { id, xid, coordinator, keys, rows, notices, others };
-      if (others === undefined) found.push(work);
-      else this.decisions.set(id, work);
+      const work = decodeWork(value);
+      this.#slots.set(work.id, slot);
+      if (work.others === undefined) found.push(work);
+      else this.decisions.set(work.id, work);
     }
     return found;
   }
@@ -184,6 +183,13 @@ export class PreparedStore {
     const current = this.#term.read(eventFloorRow);
     return current === undefined || (decode(value!) as number) > (decode(current) as number);
   }
+}
+
+/** Decodes the row of a slot. */
+export function decodeWork(value: Uint8Array): PreparedWork {
+  const [id, xid, coordinator, keys, stored, notices, others] = decode(value) as StoredWork;
+  const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
+  return { id, xid, coordinator, keys, rows, notices, others };
 }
 
 function header(slots: number, commits: number): Row {

@@ -174,6 +174,11 @@ export class ShardParticipant {
     return this.#dependencies.term.answer(!isLost);
   }
 
+  /** Returns the transactions that are prepared here, and those whose commit this shard holds. */
+  transactionIds(): { prepared: string[]; decided: string[] } {
+    return { prepared: [...this.#prepared.keys()], decided: [...this.#store.decisions.keys()] };
+  }
+
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
   close(): void {
     const moved = () => this.#dependencies.term.notOwner(true);

@@ -10,6 +10,9 @@ import { tryDecodeAs } from "../decoding.ts";
 
 /** The table of all jobs. */
 export const cronTable = "cron";
+/** While either of these records exists, no job starts. A restore writes them. */
+export const cronPaused = { table: cronTable, key: "paused" } as const;
+export const cronRestoring = { table: cronTable, key: "restoring" } as const;
 /** How many runs of a job are remembered. */
 export const keptRuns = 20;
 /** The maximum length of a failed run's stored error, in characters. */

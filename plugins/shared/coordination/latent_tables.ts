@@ -33,6 +33,16 @@ function prefixOf(table: string): string {
   return `${kind}/${table.slice(kind.length + 1).replace(/[%/]/g, encodeURIComponent)}/`;
 }
 
+/** Returns the values of all latent stores, except those that expire with their node. */
+export function lastingEntries(spores: Spores): Pick<TableEntry, "table" | "key" | "value">[] {
+  return [...spores.table.tier("latent").values()].flatMap(({ spore }) => {
+    const [, name, key] = /^([^/]+)\/(.+)$/s.exec(spore.subject) ?? [];
+    if (spore.kind !== kind || !key || spore.bound || spore.body.length === 0) return [];
+    const table = `${kind}/${name.replace(/%25|%2F/g, decodeURIComponent)}`;
+    return [{ table, key, value: spore.body }];
+  });
+}
+
 /** The engine of eventually consistent stores, backed by latent spores. */
 export class LatentTables implements StoreEngine {
   readonly lacksExpiry = true;

@@ -1,0 +1,139 @@
+/** A shard's part in a restore, and the replacement of single sessions. */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { deleteSession, eventFloor, eventFloorRow, type Row } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { CallError } from "../../../core/kit/failure.ts";
+import { restoreRow, type RestoreState } from "../host/restore_state.ts";
+import { eventRows, recordRows, resultRows } from "../host/row_order.ts";
+import type { Primary } from "../host/shard.ts";
+import { groupRows } from "../host/stored_shard.ts";
+import { addSession, resultRow } from "./images.ts";
+import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
+
+/** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
+const lockWaitMs = 5000;
+/** How long the outcome of `replace` is kept for retries, in ms. */
+const receiptMs = 10 * 60_000;
+const entryBytes = 1024 * 1024;
+
+type Names = "replace" | "close" | "clear" | "load" | "open" | "unpause";
+
+/** The requests that change sessions. */
+export const shardRestore: ShardHandlers<Names> = {
+  async replace(primary, { id, key, image, overwrite }) {
+    const { type, term, subscriptions } = primary;
+    using _lock = await lockKey(primary, key);
+    checkServing(primary);
+    const earlier = term.resultOf(id, 1);
+    if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
+    const record = term.recordOf(key);
+    const existed = record !== undefined;
+    if (existed ? overwrite : image !== undefined) {
+      const rows: Row[] = [];
+      deleteSession(key, record?.events, term.read, rows);
+      if (image) addSession(type, image, record?.events?.[2] ?? eventFloor(term.read), rows);
+      const time = type.host.wallTime();
+      const [expires, result] = [time + receiptMs, encode(existed)];
+      const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
+      const last = [...new Map(rows.map((it) => [it.key, it])).values()];
+      term.append({ time, rows: last, receipt, onCommit: () => subscriptions.end(key) });
+    }
+    return await term.answer(existed);
+  },
+
+  async close(primary, { run }) {
+    const { term } = primary;
+    const before = term.restore;
+    if (before.run !== run) {
+      if (!await primary.isRunning(run)) throw superseded();
+      if (term.restore !== before) throw term.notOwner(false);
+      setState(primary, { run, phase: "closed" });
+    }
+    await untilIdle(primary);
+  },
+
+  async clear(primary, { run }) {
+    const { type, term, subscriptions } = primary;
+    await untilIdle(primary);
+    if (phaseOf(primary, run) !== "closed") return await term.answer(true);
+    const time = type.host.wallTime();
+    if ([recordRows, eventRows, resultRows].some((it) => term.deleteSome(it, time))) {
+      await untilStored(primary);
+      return false;
+    }
+    setState(primary, { phase: "loading" });
+    subscriptions.endAll();
+    return await term.answer(true);
+  },
+
+  async load(primary, { run, sessions, results }) {
+    const { type, term } = primary;
+    if (phaseOf(primary, run) !== "loading") throw superseded();
+    const all = results.map(resultRow);
+    for (const image of sessions) addSession(type, image, 0, all);
+    const time = type.host.wallTime();
+    for (const rows of groupRows(all, entryBytes)) term.append({ time, rows });
+    await untilStored(primary);
+  },
+
+  open(primary, { run, isPaused = primary.term.restore.isPaused, lastEvent = 0 }) {
+    const { term } = primary;
+    // A restore that gives up before it has deleted anything also opens what an earlier one closed.
+    if (term.restore.phase !== "open") {
+      if (term.restore.run > run) throw superseded();
+      const floor = encode(Math.max(lastEvent, eventFloor(term.read)));
+      const row = { key: eventFloorRow, value: floor, due: 0 };
+      setState(primary, { phase: "open", isPaused }, row);
+    }
+    return term.answer(undefined);
+  },
+
+  unpause(primary) {
+    if (primary.term.restore.isPaused) setState(primary, { isPaused: false });
+    return primary.term.answer(undefined);
+  },
+};
+
+function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
+  const { type, term, scheduler } = primary;
+  const state = { ...term.restore, ...change };
+  term.append({ time: type.host.wallTime(), rows: [restoreRow(state), ...rows] });
+  term.restore = state;
+  scheduler.scanAt(1);
+}
+
+function phaseOf({ term: { restore } }: Primary, run: number): RestoreState["phase"] {
+  if (restore.run !== run) throw superseded();
+  return restore.phase;
+}
+
+function superseded(): MycnetError {
+  return new MycnetError("conflict", "the restore has lost its lock, or a shard has lost data", {
+    remedy: "Run the restore again.",
+  });
+}
+
+function busy(what: string): CallError {
+  const message = `${what} is held by a handler, or by a transaction (\`mycnet transactions\`)`;
+  return new CallError("unavailable", message);
+}
+
+async function untilIdle({ term }: Primary): Promise<void> {
+  await term.beforeDeadline(term.locks.idle(), lockWaitMs, () => busy("a session"));
+  await term.answer(null);
+}
+
+/** Keeps rows from arriving faster than the database takes them. */
+async function untilStored({ term }: Primary): Promise<void> {
+  await term.answer(null);
+  await term.copy.checkpoint(0);
+}
+
+async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
+  const release = (): void => term.locks.release(key);
+  const turn = term.locks.acquire(key);
+  if (turn !== undefined) {
+    await term.beforeDeadline(turn, lockWaitMs, () => (turn.then(release), busy("the session")));
+  }
+  return { [Symbol.dispose]: release };
+}

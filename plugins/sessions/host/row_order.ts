@@ -1,0 +1,72 @@
+/** The order of rows, which is SQLite's: by Unicode code point. */
+import type { Row } from "@mycnet/protocols/sessions";
+
+/** The keys between two bounds, which are both left out. */
+export type RowRange = readonly [after: string, before: string];
+
+/** A row that exists. */
+export interface LiveRow extends Row {
+  readonly value: Uint8Array;
+}
+
+/** The rows of sessions' records, of their events, and of their idempotency keys. */
+export const recordRows: RowRange = ['"', "#"];
+export const eventRows: RowRange = ['e"', "e#"];
+export const resultRows: RowRange = ['i"', "i#"];
+
+const highUnit = /[\ud800-\uffff]/;
+
+/** Returns a string that `<` orders by code point. JavaScript puts surrogates before U+E000. */
+export function sortable(text: string): string {
+  if (!highUnit.test(text)) return text;
+  return text.replace(new RegExp(highUnit, "g"), (unit) => {
+    const code = unit.charCodeAt(0);
+    return String.fromCharCode(code < 0xe000 ? code + 0x2000 : code - 0x800);
+  });
+}
+
+/** Returns the start of a session's row, with which the rows of all longer keys start too. */
+export function rowPrefix(key: string): string {
+  return JSON.stringify(key).slice(0, -1);
+}
+
+/** Returns the string by which listings order a session's key. */
+export function keyOrder(key: string): string {
+  return sortable(rowPrefix(key));
+}
+
+/** Returns the rows of a range, in order. */
+export function sortedRows(rows: Iterable<Row>, range: RowRange): Row[] {
+  const [after, before] = range.map(sortable);
+  const found: { order: string; row: Row }[] = [];
+  for (const row of rows) {
+    const order = sortable(row.key);
+    if (order > after && order < before) found.push({ order, row });
+  }
+  return found.sort(byOrder).map((it) => it.row);
+}
+
+/** Compares items by their `order`, which is unique. */
+export function byOrder(a: { readonly order: string }, b: { readonly order: string }): number {
+  return a.order < b.order ? -1 : 1;
+}
+
+/** Applies ordered writes to ordered rows. */
+export function* overlay(rows: Iterable<LiveRow>, writes: Iterable<Row>): Generator<LiveRow> {
+  const pending = Iterator.from(writes);
+  let write = pending.next().value;
+  for (const row of rows) {
+    let isReplaced = false;
+    while (write !== undefined && sortable(write.key) <= sortable(row.key)) {
+      isReplaced = write.key === row.key;
+      if (isLive(write)) yield write;
+      write = pending.next().value;
+    }
+    if (!isReplaced) yield row;
+  }
+  for (; write !== undefined; write = pending.next().value) if (isLive(write)) yield write;
+}
+
+function isLive(row: Row): row is LiveRow {
+  return row.value !== undefined;
+}

@@ -1,0 +1,124 @@
+/** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
+import type { Coordination } from "../../../core/contracts/coordination.ts";
+import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import type { PackedBlock, ResultImage, SessionImage } from "./blocks.ts";
+
+/** The lock that a backup or restore holds. Its fencing token is the id of that run. */
+export const backupLock = "mycnet.backups";
+
+/** Checks whether a backup or restore still holds the lock. @throws `no_quorum`. */
+export async function isRunning(engine: Coordination, run: number): Promise<boolean> {
+  const { entries } = await engine.read(`lock/${backupLock}`, { limit: 1 });
+  return entries[0]?.created === run;
+}
+
+/** One attempt of a backup to fix its point in time. */
+export interface Cut {
+  readonly run: number;
+  readonly attempt: number;
+}
+
+/** The part of a listing that one shard is asked for. */
+export interface PageQuery {
+  readonly prefix: string;
+  readonly after: string;
+  /** The number of sessions to look at. */
+  readonly limit: number;
+  readonly maxBytes: number;
+  /** `migrated` converts older states to the host's `stateVersion`. */
+  readonly states: "none" | "stored" | "migrated";
+  /** Returns only the sessions that have a due or failing timer. */
+  readonly hasLateTimer: boolean;
+  /** Waits for prepared transactions first, which may have been answered already. */
+  readonly isFirst: boolean;
+}
+
+/** A timer, without its input. */
+export type ListedTimer = readonly [name: string, due: number, method: string, failures: number];
+
+/** A session in a listing. */
+export type ListedSession = readonly [
+  key: string,
+  bytes: number,
+  changedAt: number,
+  timers: readonly ListedTimer[],
+  stateVersion: number,
+  state?: Uint8Array,
+];
+
+/** Sessions in key order. */
+export interface Page {
+  readonly sessions: readonly ListedSession[];
+  /** The last key that was looked at. Undefined at the end. */
+  readonly next?: string | undefined;
+}
+
+/** The requests, by name. */
+export interface ShardRequests {
+  isEmpty(input: null): boolean;
+  /** Counts sessions, or adds up the size of all rows. */
+  total(input: { of: "sessions" | "bytes" }): number;
+  list(input: PageQuery): Page;
+  get(input: { key: string }): SessionImage | null;
+  /** Replaces or deletes a session, once for each `id`. Returns true if it existed. */
+  replace(input: { id: string; key: string; image?: SessionImage; overwrite: boolean }): boolean;
+
+  /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
+  hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[] };
+  /** Ends the hold. It fails unless the hold was unbroken and the cut is committed. */
+  release(input: Cut): void;
+  /** Reads the next block of a cut, which includes the `committed` prepared transactions. */
+  read(input: Cut & { after: string; committed: string[] }): PackedBlock & { next?: string };
+  endCut(input: Cut): void;
+
+  /** Stops serving, and waits for running handlers and transactions. */
+  close(input: { run: number }): void;
+  /** Deletes some sessions of a closed shard. Returns true once none is left. */
+  clear(input: { run: number }): boolean;
+  load(input: { run: number; sessions: SessionImage[]; results: ResultImage[] }): void;
+  /** Serves again. An absent field leaves that setting as it is. */
+  open(input: { run: number; isPaused?: boolean; lastEvent?: number }): void;
+  unpause(input: null): void;
+}
+
+/** The input of a request. */
+export type InputOf<R extends keyof ShardRequests> = Parameters<ShardRequests[R]>[0];
+/** The result of a request. */
+export type ResultOf<R extends keyof ShardRequests> = ReturnType<ShardRequests[R]>;
+
+/** Sends requests to the shards of one session type. */
+export interface TypeShards {
+  readonly type: string;
+  /** The numbers of all shards. */
+  readonly all: readonly number[];
+  shardOf(key: string): number;
+  ownerOf(shard: number): string | undefined;
+  /**
+   * Asks a shard's primary, and retries across failovers and moves.
+   * @throws `unavailable` after the timeout; `not_found` for a log that is no session type.
+   */
+  ask<R extends keyof ShardRequests>(
+    shard: number,
+    request: R,
+    input: InputOf<R>,
+  ): Promise<ResultOf<R>>;
+  /** Like `ask`, for every shard. */
+  askAll<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
+  /** Asks all shards at the same moment, without retries. */
+  askAllOnce<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
+}
+
+/** The options of all requests to a type. */
+export interface ShardsOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** How long each request is retried, in ms. Default 30 s. */
+  readonly timeoutMs?: number | undefined;
+  /** The admin token on whose behalf this node asks, for the audit log. */
+  readonly by?: string | undefined;
+}
+
+/** Finds the shards of a type. @throws `not_found` if no node has hosted it. */
+export type OpenShards = (type: string, options?: ShardsOptions) => Promise<TypeShards>;
+
+/** The slot through which the sessions plugin offers its shards. */
+export const sessionShards: Slot<OpenShards> = slot("mycnet.session_shards");

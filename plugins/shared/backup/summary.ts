@@ -1,0 +1,38 @@
+/** Reads a whole backup, and counts its contents. */
+import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import { cronTable } from "../coordination/cron_records.ts";
+import type { HeaderBlock } from "./blocks.ts";
+import type { FileBlock } from "./file.ts";
+
+/** The latent store that holds the cluster's routing rules. */
+export const routingTable = "store/mycnet.routing";
+
+/** @param see is called with each block. @throws as `readBlocks`. */
+export async function summarize(
+  blocks: AsyncIterable<FileBlock>,
+  see?: (block: FileBlock["block"]) => void,
+): Promise<BackupSummary> {
+  let first!: Omit<FileBlock, "block"> & HeaderBlock;
+  const [sessions, records] = [new Map<string, number>(), new Map<string, number>()];
+  const add = (counts: Map<string, number>, name: string, count: number) =>
+    counts.set(name, (counts.get(name) ?? 0) + count);
+  for await (const { block, ...file } of blocks) {
+    if (block.kind === "header") first = { ...file, ...block };
+    else if (block.kind === "sessions") add(sessions, block.type, block.sessions.length);
+    else add(records, block.table, block.records.length);
+    see?.(block);
+  }
+  const { id, encrypted, cluster, release, takenAt, types } = first;
+  return {
+    id,
+    cluster,
+    release,
+    takenAt,
+    encrypted,
+    types: types.map((name) => ({ name, sessions: sessions.get(name) ?? 0 })),
+    stores: [...records].filter(([it]) => it !== cronTable && it !== routingTable)
+      .map(([table, keys]) => ({ name: table.slice("store/".length), keys })),
+    cronJobs: records.get(cronTable) ?? 0,
+    routingRules: records.get(routingTable) ?? 0,
+  };
+}

@@ -1,0 +1,54 @@
+/** Checks a decoded block, so that no restore stops halfway. A schema would be several times slower. */
+import { coordinationLimits, nameFault } from "@mycnet/protocols/coordination";
+import { sessionLimits } from "../../../core/contracts/sessions.ts";
+import { serviceName } from "../../../core/kit/define_service.ts";
+import { keyProblem } from "../../../core/kit/session_call.ts";
+import { cronTable } from "../coordination/cron_records.ts";
+import type { Block } from "./blocks.ts";
+
+type Check = (value: unknown) => boolean;
+
+const text: Check = (it) => typeof it === "string";
+const number: Check = Number.isFinite;
+const count: Check = (it) => Number.isSafeInteger(it) && Number(it) >= 0;
+const key: Check = (it) => keyProblem(it) === undefined;
+const name: Check = (it) => nameFault(it, "name") === undefined;
+const bytes = (most: number): Check => (it) => it instanceof Uint8Array && it.length <= most;
+const optional = (check: Check): Check => (it) => it === undefined || check(it);
+const list = (check: Check): Check => (it) => Array.isArray(it) && it.every(check);
+const tuple = (...checks: Check[]): Check => (it) =>
+  Array.isArray(it) && checks.every((check, at) => check(it[at]));
+
+const { stateBytes, timerBytes, eventBytes, resultBytes } = sessionLimits;
+const numbers = optional(list(number));
+const timers = optional(
+  list(tuple(text, number, text, bytes(timerBytes), count, numbers, numbers)),
+);
+const events = optional(tuple(count, count, list(bytes(eventBytes))));
+
+const fields: Readonly<Record<Block["kind"], Readonly<Record<string, Check>>>> = {
+  header: {
+    cluster: text,
+    release: count,
+    takenAt: number,
+    types: list((it) => text(it) && serviceName.test(`${it}`)),
+  },
+  sessions: {
+    type: text,
+    sessions: list(tuple(key, count, bytes(stateBytes), number, optional(number), timers, events)),
+    results: list(tuple(key, text, number, bytes(2 * resultBytes))),
+    lastEvent: count,
+  },
+  records: {
+    tier: (it) => it === "primary" || it === "latent",
+    table: (it) => it === cronTable || (name(it) && `${it}`.startsWith("store/")),
+    records: list(tuple(text, bytes(coordinationLimits.valueBytes), optional(number))),
+  },
+};
+
+/** Returns true for a well-formed block. */
+export function isBlock(value: unknown): value is Block {
+  const block = Object(value);
+  return Object.hasOwn(fields, block.kind) &&
+    Object.entries(fields[block.kind as Block["kind"]]).every(([it, check]) => check(block[it]));
+}
