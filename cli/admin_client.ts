@@ -308,30 +308,34 @@ export class AdminClient {
    * Yields the items of an endless event stream until the signal aborts. Iteration throws
    * `node_unreachable` if the node stops or the stream is idle for too long.
    */
-  async follow<T>(path: string): Promise<AsyncIterable<T>> {
-    const { body } = await this.ask(path, { headers: { accept: "text/event-stream" } });
+  async follow<T>(path: string, options: RequestOptions = {}): Promise<AsyncIterable<T>> {
+    const headers = { accept: "text/event-stream", ...options.headers };
+    const { body } = await this.ask(path, { ...options, headers });
     return this.#items(body!);
   }
 
-  async *#items<T>(body: ReadableStream<Uint8Array>): AsyncGenerator<T> {
+  /** Yields a response's body. It throws if the signal aborts or the body is idle for too long. */
+  async *chunksOf(body: ReadableStream<Uint8Array>, seconds: number): AsyncGenerator<Uint8Array> {
     const silent = new AbortController();
     // Counted in timer ticks, so that time spent blocked on a pager does not count as idle.
     let quietSeconds = 0;
     using _watch = this.#host.every(1000, () => {
-      if (++quietSeconds > idleTimeoutSeconds) silent.abort();
+      if (++quietSeconds > seconds) silent.abort(new Error(`it sent nothing for ${seconds} s`));
     });
     // The request's own signal is a composite, which can be collected while its body is still read.
-    using _cancel = onAbort(this.#signal, () => silent.abort());
+    using _cancel = onAbort(this.#signal, () => silent.abort(this.#signal.reason));
     const heard = new TransformStream<Uint8Array, Uint8Array>({
       transform(chunk, controller) {
         quietSeconds = 0;
         controller.enqueue(chunk);
       },
     });
+    yield* body.pipeThrough(heard, { signal: silent.signal });
+  }
+
+  async *#items<T>(body: ReadableStream<Uint8Array>): AsyncGenerator<T> {
     try {
-      for await (
-        const { name, data } of readEvents(body.pipeThrough(heard, { signal: silent.signal }))
-      ) {
+      for await (const { name, data } of readEvents(this.chunksOf(body, idleTimeoutSeconds))) {
         if (name === "error") throw errorOf(JSON.parse(data), "the stream failed");
         if (name === "item") yield JSON.parse(data);
       }
@@ -413,7 +417,7 @@ class PartialEvent {
  * Yields the events of a response body. A truncated last event is dropped.
  * @throws `too_large` for an event longer than {@linkcode maxEventLength}.
  */
-export async function* readEvents(body: ReadableStream<Uint8Array>): AsyncGenerator<ServerEvent> {
+export async function* readEvents(body: AsyncIterable<Uint8Array>): AsyncGenerator<ServerEvent> {
   const decoder = new TextDecoder();
   const event = new PartialEvent();
   let pieces: string[] = [];

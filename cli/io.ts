@@ -8,6 +8,8 @@ import { readEnvIfAllowed, readTextStream } from "../core/kit/text_input.ts";
 /** An output stream. Writing never throws, because a pipe or terminal may close at any moment. */
 export interface CliWriter {
   write(text: string): void;
+  /** Like `write`, for binary data. */
+  writeBytes?(bytes: Uint8Array): void;
   readonly isTerminal: boolean;
   /** The current height of the terminal, if known. */
   readonly rows?: number | undefined;
@@ -56,6 +58,15 @@ export function safeWriter(output: RawOutput): CliWriter {
   } catch {
     // A closed descriptor is no terminal.
   }
+  const writeBytes = (bytes: Uint8Array): void => {
+    if (broken) return;
+    try {
+      while (bytes.length > 0) bytes = bytes.subarray(output.writeSync(bytes));
+    } catch (error) {
+      isDiskFull = ["ENOSPC", "EDQUOT", "EFBIG"].includes(codeOf(error) ?? "");
+      broken = true;
+    }
+  };
   return {
     isTerminal,
     get rows() {
@@ -71,16 +82,8 @@ export function safeWriter(output: RawOutput): CliWriter {
     get isDiskFull() {
       return isDiskFull;
     },
-    write(text) {
-      if (broken) return;
-      try {
-        let bytes: Uint8Array = encoder.encode(text);
-        while (bytes.length > 0) bytes = bytes.subarray(output.writeSync(bytes));
-      } catch (error) {
-        isDiskFull = ["ENOSPC", "EDQUOT", "EFBIG"].includes(codeOf(error) ?? "");
-        broken = true;
-      }
-    },
+    write: (text) => writeBytes(encoder.encode(text)),
+    writeBytes,
   };
 }
 

@@ -33,6 +33,8 @@ export const builtInCommands: Commands = {
   "cron": () => import("./coordination.ts").then((it) => it.cron),
   "store": () => import("./store.ts").then((it) => it.store),
   "sessions": () => import("./sessions.ts").then((it) => it.sessions),
+  "backup": () => import("./backup.ts").then((it) => it.backup),
+  "restore": () => import("./backup.ts").then((it) => it.restore),
   "failovers": () => import("./failovers.ts").then((it) => it.failovers),
   "spores": () => import("./spores.ts").then((it) => it.spores),
   "memory": () => import("./memory.ts").then((it) => it.memory),

@@ -3,14 +3,14 @@ import type { ShardStatus } from "../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import type { ClusterLog, ClusterSessions } from "../../plugins/shared/failover_views.ts";
-import { AdminClient, adminOptions } from "../admin_client.ts";
+import { AdminClient } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../output.ts";
+import { dataCommands, dataOptions } from "./session_data.ts";
 
 const options = {
-  ...adminOptions,
+  ...dataOptions,
   shard: { type: "string", value: "N", description: "With accept-loss: only this shard." },
-  yes: { type: "boolean", short: "y", description: "Confirm the loss." },
 } as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
@@ -72,7 +72,9 @@ function find({ logs }: ClusterSessions, name: string): ClusterLog {
   if (found !== undefined) return found;
   const hint = didYouMean(name, logs.map((it) => it.name));
   throw new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
-    remedy: "`mycnet sessions` lists the names.",
+    remedy: Object.hasOwn(dataCommands, name)
+      ? `Name the type: \`mycnet sessions ${name} <type>\`.`
+      : "`mycnet sessions` lists the names.",
   });
 }
 
@@ -120,23 +122,54 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
   else out.note(`Accepted the loss of these shards of "${name}": ${printable(shards.join(", "))}.`);
 }
 
+/** @throws `usage` for an argument or option that a subcommand does not take. */
+function checkUsage(context: CommandContext<typeof options>): void {
+  const [verb, type, key] = context.positionals;
+  const verbs = { ...dataCommands, "accept-loss": { options: ["shard", "yes"], takesKey: false } };
+  // A single argument is a type, even if a subcommand has its name.
+  const isView = type === undefined && verb !== "accept-loss";
+  const [, command] = Object.entries(verbs).find(([it]) => it === verb && type !== undefined) ?? [];
+  if (!isView && command === undefined) {
+    const names = Object.keys(verbs).join(", ");
+    throw new MycnetError("usage", `sessions: expected a type, or one of ${names} and a type`);
+  }
+  if (Boolean(command?.takesKey) !== (key !== undefined)) {
+    const expected = key === undefined ? "a type and a key" : "only a type";
+    throw new MycnetError("usage", `sessions ${verb}: expected ${expected}`);
+  }
+  const stray = (["prefix", "after", "limit", "states", "shard", "yes"] as const)
+    .find((it) => (context.options[it] ?? false) !== false && !command?.options.includes(it));
+  if (stray === undefined) return;
+  throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
+}
+
 export const sessions: Command = defineCommand({
-  summary: "Show session types with their shards, owners, lag and hot keys.",
-  usage: ["sessions", "sessions <type>", "sessions accept-loss <type> [--shard N] --yes"],
+  summary: "Show session types and their shards, and list, show or delete sessions.",
+  usage: [
+    "sessions",
+    "sessions <type>",
+    "sessions list <type> [--prefix P] [--states]",
+    "sessions count <type>",
+    "sessions timers <type>",
+    "sessions get <type> <key>",
+    "sessions delete <type> <key> --yes",
+    "sessions drop <type> --yes",
+    "sessions accept-loss <type> [--shard N] --yes",
+  ],
   details:
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
+    "`timers` lists the timers that are due or failing. `drop` deletes a type that no node hosts any more.\n" +
     "`accept-loss` restarts shards whose in-sync copies are all gone, which loses acknowledged changes.\n" +
     "Without --yes, it only shows the affected shards.",
-  maxPositionals: 2,
+  maxPositionals: 3,
   options,
   async run(context) {
-    const { out, options: { yes, shard }, positionals: [name, lost] } = context;
-    if (name === "accept-loss" && lost !== undefined) {
-      await acceptLoss(context, lost);
+    const { out, positionals: [name, type, key] } = context;
+    checkUsage(context);
+    if (type !== undefined) {
+      if (name === "accept-loss") await acceptLoss(context, type);
+      else await dataCommands[name].run(context, type, key);
       return exitCodes.ok;
-    }
-    if (name === "accept-loss" || lost !== undefined || yes || shard !== undefined) {
-      throw new MycnetError("usage", "sessions: expected a type, or accept-loss and a type");
     }
     const view = await list(await AdminClient.open(context));
     const { logs, silent } = view;

@@ -18,6 +18,7 @@ import { callQuotes, serveQuotes } from "./worker.ts";
 
 /** The drills, loaded on demand. Each name is both a flag of `mycnet demo` and a role. */
 const drills = {
+  backup: () => import("./backup.ts"),
   disaster: () => import("./disaster.ts"),
   memory: () => import("./memory.ts"),
   network: () => import("./network.ts"),
@@ -54,6 +55,10 @@ const options = {
   sessions: {
     type: "boolean",
     description: "Kill nodes during transfers between accounts, and check the total.",
+  },
+  backup: {
+    type: "boolean",
+    description: "Back up under load, lose every node, and restore into another cluster.",
   },
   keep: {
     type: "boolean",

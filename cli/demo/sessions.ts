@@ -126,7 +126,7 @@ const drill: Drill<State> = {
 export default drill;
 
 /** Whether the Raft group can lose a voter, and every shard has two backups. */
-async function isRedundant(node: Node, signal: AbortSignal): Promise<boolean> {
+export async function isRedundant(node: Node, signal: AbortSignal): Promise<boolean> {
   const { spare } = await node.get(coordination).status({ signal, timeout: 1000 });
   const [log] = await node.get(replicationLog).status();
   const backups = log.shards.map(({ copies }) => copies.filter((it) => it.role === "backup"));

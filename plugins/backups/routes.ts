@@ -1,6 +1,7 @@
 /** The admin routes that download and restore a backup. */
 import { z } from "zod";
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
+import type { RestoreOptions } from "../../core/contracts/backups.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { raceTimeout } from "../../core/kernel/host.ts";
 import { BackupWriter, readParts } from "../shared/backup/file.ts";
@@ -35,6 +36,12 @@ export function backupRoutes(dependencies: BackupDependencies): AdminRoutes {
       summary: "Downloads a backup of the cluster's data at one point in time.",
       scope: "operate",
       handler: (input) => download(dependencies, input),
+    }),
+    route("GET", `${path}/restore`, {
+      summary: "Checks that this node and token may restore with these options, before an upload.",
+      scope: "operate",
+      query: restoreQuery,
+      handler: ({ query }) => selectionOf(dependencies, query),
     }),
     route("POST", `${path}/restore`, {
       summary: "Restores the backup in the body, and streams its progress as server-sent events.",
@@ -94,6 +101,17 @@ async function download(
   return new Response(body, { headers });
 }
 
+function selectionOf(
+  dependencies: BackupDependencies,
+  { types, key, overwrite, paused }: z.output<typeof restoreQuery>,
+): RestoreOptions {
+  const flags = { overwrite: overwrite === "true", paused: paused === "true" };
+  const selection = { types: types?.split(","), key, ...flags };
+  checkFullNode(dependencies);
+  checkSelection(selection);
+  return selection;
+}
+
 async function restore(
   dependencies: BackupDependencies,
   { request, visitor, query }: AdminRouteInput<undefined, z.output<typeof restoreQuery>>,
@@ -102,16 +120,11 @@ async function restore(
   const cancelled = new AbortController();
   let progress = { done: 0, total: 0 };
   const options = {
-    types: query.types?.split(","),
-    key: query.key,
-    overwrite: query.overwrite === "true",
-    paused: query.paused === "true",
+    ...selectionOf(dependencies, query),
     by: visitor.name,
     signal: cancelled.signal,
     onProgress: (done: number, total: number) => void (progress = { done, total }),
   };
-  checkFullNode(dependencies);
-  checkSelection(options);
   const spool = await Spool.of(readParts(request.body ?? [], "the file"), identity.dir);
   const result = restoreBackup(dependencies, () => spool.read(), options)
     .finally(() => spool[Symbol.dispose]());

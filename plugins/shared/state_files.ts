@@ -58,7 +58,9 @@ export async function writeNew(
     await file.sync();
   } catch (error) {
     // Deno names the file in errors from opening, but not from writing.
-    if (error instanceof Error) error.message += `: write '${path}'`;
+    if (error instanceof Error && error.name !== "MycnetError") {
+      error.message += `: write '${path}'`;
+    }
     throw error;
   }
 }

@@ -17,6 +17,7 @@ import overview from "./overview.js" with { type: "text" };
 import paths from "./paths.js" with { type: "text" };
 import series from "./series.js" with { type: "text" };
 import services from "./services.js" with { type: "text" };
+import sessionKeys from "./session_keys.js" with { type: "text" };
 import sessions from "./sessions.js" with { type: "text" };
 import spores from "./spores.js" with { type: "text" };
 import state from "./state.js" with { type: "text" };
@@ -41,6 +42,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "paths.js": paths,
   "series.js": series,
   "services.js": services,
+  "session_keys.js": sessionKeys,
   "sessions.js": sessions,
   "spores.js": spores,
   "state.js": state,

@@ -1,6 +1,7 @@
 /** Session types and other replication logs: shards, owners, backups, lag and hot keys. */
 // @ts-check
 /** @import { ClusterLog, ClusterSessions, CopyStatus, Loaded, ShardStatus } from "./types.ts" */
+import { sessionKeys } from "./session_keys.js";
 import { read, view } from "./state.js";
 import { displayName } from "./stores.js";
 import { badge, card, chosen, count, h, heading, loaded, nodeLink, table } from "./ui.js";
@@ -49,6 +50,8 @@ function typeTable(logs) {
 function details({ name, shards, hotKeys, isSessionType }) {
   const problemsFirst = shards.toSorted((a, b) => Number(!a.problem) - Number(!b.problem));
   return [
+    // Users' data is read only for a type that the operator has selected.
+    isSessionType && name === chosen("type") && sessionKeys(name),
     isSessionType && card(
       `Hot keys of ${name}`,
       table(hotKeys, {
@@ -86,7 +89,10 @@ function content() {
 
 export function sessions() {
   return [
-    heading("Sessions", "Lag is the number of entries that a copy is behind its owner."),
+    heading(
+      "Sessions",
+      "Select a type to browse its keys. Lag is the number of entries that a copy is behind its owner.",
+    ),
     loaded(
       view("views", undefined, 5000),
       ({ views }) =>

@@ -91,6 +91,7 @@ export async function send(method, path, body, headers) {
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(40_000),
   });
+  if (response.status === 204) return /** @type {T} */ (undefined);
   const answer = JSON.parse(await response.text(), asNodeData);
   if (!response.ok) throw new Error(`${answer.detail}. ${answer.remedy ?? ""}`.trim());
   return answer;
@@ -122,6 +123,11 @@ export function read(path, everyMs = 1500) {
     send("GET", path).then(settle, (error) => settle(undefined, error.message));
   }
   return /** @type {Loaded<T>} */ (known);
+}
+
+/** Has the paths that start with a prefix read again. @param {string} prefix */
+export function expire(prefix) {
+  for (const path of answers.keys()) if (path.startsWith(prefix)) answers.delete(path);
 }
 
 /**

@@ -67,7 +67,7 @@ function storeList() {
 }
 
 /** @param {string} listing Identifies the store and prefix. @param {string | undefined} next */
-function pager(listing, next) {
+export function pager(listing, next) {
   const after = chosen("after");
   if (after === "" && next === undefined) return undefined;
   const previous = previousCursors.get(`${listing} ${after}`);
@@ -89,18 +89,34 @@ function pager(listing, next) {
   );
 }
 
+/** @param {unknown} value @param {string} command Shows all of a value that is too long. */
+export function jsonBlock(value, command) {
+  const text = JSON.stringify(value, null, 2) ?? "undefined";
+  return [
+    h("pre", { tabIndex: 0 }, text.slice(0, maxShown)),
+    text.length > maxShown &&
+    h("p.empty", `Showing the first ${maxShown} characters. Use ${command} for the rest.`),
+  ];
+}
+
+export function prefixSearch() {
+  return h("input", {
+    type: "search",
+    "aria-label": "Key prefix",
+    placeholder: "Key prefix",
+    value: chosen("prefix"),
+    onInput({ currentTarget }) {
+      choose("after", "");
+      choose("prefix", currentTarget.value);
+    },
+  });
+}
+
 /** @param {string} path @param {string} store @param {string} key */
 function valueCard(path, store, key) {
   /** @type {Loaded<JsonRecord>} */
   const record = read(`${path}/record?${new URLSearchParams({ store, key })}`, refreshMs);
-  const body = loaded(record, ({ value }) => {
-    const text = JSON.stringify(value, null, 2) ?? "undefined";
-    return [
-      h("pre", { tabIndex: 0 }, text.slice(0, maxShown)),
-      text.length > maxShown &&
-      h("p.empty", `Showing the first ${maxShown} characters. Use mycnet store get for the rest.`),
-    ];
-  });
+  const body = loaded(record, ({ value }) => jsonBlock(value, "mycnet store get"));
   const close = h("button", { onClick: () => choose("key", "") }, "Close");
   return card("Value", [h("p.mono.wrap.key", displayName(key)), body], close);
 }
@@ -114,16 +130,6 @@ function storePage(store) {
   /** @type {Loaded<RecordPage>} */
   const page = read(`${listing}&limit=${pageKeys}&${new URLSearchParams({ after })}`, refreshMs);
   const seesValues = state.session?.scope === "operate";
-  const search = h("input", {
-    type: "search",
-    "aria-label": "Key prefix",
-    placeholder: "Key prefix",
-    value: prefix,
-    onInput({ currentTarget }) {
-      choose("after", "");
-      choose("prefix", currentTarget.value);
-    },
-  });
   const noKeys = prefix === "" ? "No keys." : "No keys start with this prefix.";
   const keys = loaded(page, ({ records }) =>
     table(records, {
@@ -134,7 +140,7 @@ function storePage(store) {
       "#Size": (it) => bytes(it.bytes),
       "#Revision": (it) => it.revision,
     }, after === "" ? noKeys : "No more keys. Select First to see the earlier ones."));
-  const list = card("Keys", keys, search, pager(listing, page.value?.next));
+  const list = card("Keys", keys, prefixSearch(), pager(listing, page.value?.next));
   const hint = seesValues ? "Select a key to see its value." : "Values need the scope operate.";
   return [
     heading(

@@ -28,6 +28,7 @@ export type {
   MethodView,
 } from "../../../core/contracts/views.ts";
 export type { CopyStatus, ShardStatus } from "../../../core/contracts/replication_log.ts";
+export type { SessionDetails, SessionPage } from "../../shared/backup/json.ts";
 export type { ClusterLog, ClusterSessions, FailoverStatus } from "../../shared/failover_views.ts";
 export type { ClusterHistory, JsonRecord, MemoryStatus, RecordPage };
 

@@ -54,9 +54,12 @@ export const shardReads: ShardHandlers<"isEmpty" | "total" | "list" | "get"> = {
     const sessions: ListedSession[] = [];
     for (const row of rows) {
       const record = viewRecord(row.value);
-      if (query.hasLateTimer && !record.timers.some((it) => it[1] <= time || it[4] > 0)) continue;
+      const shown = query.hasLateTimer
+        ? record.timers.filter((it) => it[1] <= time || it[4] > 0)
+        : record.timers;
+      if (query.hasLateTimer && shown.length === 0) continue;
       const key = sessionOfRow(row.key)!;
-      const timers = record.timers.map((it) => [it[0], it[1], it[2], it[4]] as const);
+      const timers = shown.map((it) => [it[0], it[1], it[2], it[4]] as const);
       const { stateVersion, state } = query.states === "migrated" && type.isOlder(record)
         ? await type.migrate(key, record).catch((error) => cannotMigrate(type, key, error))
         : record;

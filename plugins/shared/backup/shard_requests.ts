@@ -27,7 +27,7 @@ export interface PageQuery {
   readonly maxBytes: number;
   /** `migrated` converts older states to the host's `stateVersion`. */
   readonly states: "none" | "stored" | "migrated";
-  /** Returns only the sessions that have a due or failing timer. */
+  /** Returns only due and failing timers, and only the sessions that have one. */
   readonly hasLateTimer: boolean;
   /** Waits for prepared transactions first, which may have been answered already. */
   readonly isFirst: boolean;

@@ -16,6 +16,7 @@ const drills: readonly [flag: string, name: string, verdict: RegExp][] = [
     /^Nothing committed was lost/,
   ],
   ["sessions", "transfers keep their total, over four kills", /^The total is still 8000, /],
+  ["backup", "a restored cluster has the same total", /^The total is still 1000000, /],
   ["partition", "the leader's side is cut off, and only the majority continues", /^Consistent: /],
   ["network", "one of two networks is cut, and no call fails", /^No call failed: /],
 ];

@@ -8,7 +8,6 @@ import type { Node } from "../../../mod.ts";
 import { formatRecord } from "../../../plugins/shared/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
-import { assertHeals } from "../liveness.ts";
 import {
   account,
   accountHandlers,

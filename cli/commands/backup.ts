@@ -1,0 +1,164 @@
+/** `mycnet backup` and `mycnet restore`. */
+import { dirname, resolve } from "node:path";
+import { textOf } from "@mycnet/protocols/text";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import { readBlocks } from "../../plugins/shared/backup/file.ts";
+import { summarize } from "../../plugins/shared/backup/summary.ts";
+import { privateMode, syncFolder, writeFileAtomic } from "../../plugins/shared/state_files.ts";
+import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
+import { type Command, type CommandContext, defineCommand } from "../command.ts";
+import type { CliWriter } from "../io.ts";
+import { exitCodes, printable, printableJson } from "../output.ts";
+import { progressBar, showSummary } from "./backup/display.ts";
+import { linesOf } from "./backup/lines.ts";
+import { download, stalledMs, upload } from "./backup/transfer.ts";
+import { formatBytes } from "./cp/progress.ts";
+
+type Context = CommandContext<typeof adminOptions>;
+
+/** Reads a file, or standard input for `-`. */
+async function* chunksOf({ io, signal }: Context, file: string): AsyncGenerator<Uint8Array> {
+  try {
+    const source = file === "-" ? io.stdin : (await Deno.open(resolve(io.cwd, file))).readable;
+    yield* source.pipeThrough(new TransformStream(), { signal });
+  } catch (cause) {
+    signal.throwIfAborted();
+    const remedy = "Check the path, and that you may read the file.";
+    throw new MycnetError("not_found", `cannot read ${file}: ${textOf(cause)}`, { cause, remedy });
+  }
+}
+
+function blocksOf(context: Context, file: string): ReturnType<typeof readBlocks> {
+  const name = file === "-" ? "standard input" : file;
+  return readBlocks(chunksOf(context, file), name, context.runtime.host);
+}
+
+async function writeOutput(stdout: CliWriter, parts: AsyncIterable<Uint8Array>): Promise<void> {
+  if (stdout.isTerminal || stdout.writeBytes === undefined) {
+    throw new MycnetError("usage", "backup -: a backup is binary, so redirect standard output");
+  }
+  for await (const part of parts) {
+    stdout.writeBytes(part);
+    if (!stdout.broken) continue;
+    throw new MycnetError("unavailable", "standard output did not take the whole backup", {
+      remedy: "Check the disk or the program that it goes to, and take the backup again.",
+    });
+  }
+}
+
+async function writeFile(path: string, parts: AsyncIterable<Uint8Array>): Promise<void> {
+  const existing = await Deno.stat(path).catch(() => undefined);
+  if (existing?.isFile === false) {
+    const message = `${path} is a folder or a device: name a file, or - for standard output`;
+    throw new MycnetError("usage", message);
+  }
+  const target = existing === undefined ? path : await Deno.realPath(path);
+  await writeFileAtomic(target, ReadableStream.from(parts), privateMode, `${Deno.pid}`);
+  await syncFolder(dirname(target));
+}
+
+async function take(context: Context, file: string): Promise<void> {
+  const { io, out } = context;
+  if (file === "-" && out.json) throw new MycnetError("usage", "backup -: cannot go with --json");
+  const client = await AdminClient.open(context);
+  const result = { file, sessions: 0, bytes: 0 };
+  async function* parts() {
+    using bar = progressBar(context, "Starting the backup…");
+    const onProgress = (done: number, total: number) =>
+      bar.onProgress(result.sessions = done, total);
+    for await (const part of download(client, { onProgress })) {
+      result.bytes += part.length;
+      yield part;
+    }
+  }
+  await (file === "-"
+    ? writeOutput(io.stdout, parts())
+    : writeFile(resolve(io.cwd, file), parts()));
+  if (out.json) return out.value(result);
+  const place = file === "-" ? "standard output" : printable(file);
+  out.note(
+    `Saved a backup to ${place}. Sessions: ${result.sessions}; ${formatBytes(result.bytes)}.`,
+  );
+}
+
+async function exportLines(context: Context, file: string): Promise<void> {
+  const { stdout } = context.io;
+  for await (const { block } of blocksOf(context, file)) {
+    stdout.write(linesOf(block).map((it) => `${printableJson(it)}\n`).join(""));
+    if (stdout.broken) return;
+  }
+}
+
+export const backup: Command = defineCommand({
+  summary: "Back up the cluster's data while it runs, or check or export a backup.",
+  usage: ["backup <file> [options]", "backup verify <file>", "backup export <file>"],
+  details:
+    "The file holds all durable sessions, stores, cron jobs and routing rules at one point in time.\n" +
+    "It is encrypted if the cluster has a state key. A failed backup never replaces an existing file.\n\n" +
+    "`verify` checks a file, and `export` prints it as JSON Lines. Neither needs a cluster.\n" +
+    "The file - is standard output or input.",
+  maxPositionals: 2,
+  options: adminOptions,
+  async run(context) {
+    const [first, file] = context.positionals;
+    const isVerb = first === "verify" || first === "export";
+    if (!first || isVerb !== (file !== undefined)) {
+      throw new MycnetError("usage", "backup: expected a file, or verify or export and a file");
+    }
+    if (!isVerb) await take(context, first);
+    else if (first === "export") await exportLines(context, file);
+    else showSummary(context.out, "Verified", await summarize(blocksOf(context, file)));
+    return exitCodes.ok;
+  },
+});
+
+export const restore: Command = defineCommand({
+  summary: "Restore a backup into a running cluster of any size.",
+  usage: [
+    "restore <file> [--overwrite] [--paused]",
+    "restore <file> --type TYPE [--key KEY] [--overwrite]",
+    "restore --unpause",
+  ],
+  details:
+    "Start the programs that host the backup's session types first. The whole file is checked\n" +
+    "before anything changes. Calls wait until the restore has ended; if it is interrupted, run it\n" +
+    "again. The file - is standard input.",
+  maxPositionals: 1,
+  options: {
+    ...adminOptions,
+    type: {
+      type: "string",
+      multiple: true,
+      value: "TYPE",
+      description: "Restore only this session type. May be repeated.",
+    },
+    key: { type: "string", value: "KEY", description: "With --type: restore only this session." },
+    overwrite: { type: "boolean", description: "Replace existing data." },
+    paused: { type: "boolean", description: "Keep timers and cron jobs from firing." },
+    unpause: { type: "boolean", description: "Let them fire again." },
+  },
+  async run(context) {
+    const { out, signal, positionals: [file] } = context;
+    const { type, key, overwrite, paused, unpause } = context.options;
+    const hasMore = type.length > 0 || overwrite || paused || (file ?? key) !== undefined;
+    if (unpause ? hasMore : !file) {
+      throw new MycnetError("usage", "restore: expected a file, or only --unpause");
+    }
+    const client = await AdminClient.open(context);
+    if (unpause) {
+      await client.ask("/api/v1/backup/unpause", { method: "POST", limitMs: stalledMs })
+        .catch(explainMissingRoute("mycnet restore"));
+      if (out.json) out.value({ paused: false });
+      else out.note("Timers and cron jobs are running.");
+      return exitCodes.ok;
+    }
+    const bar = progressBar(context, "Checking the file…");
+    const types = type.length === 0 ? undefined : type;
+    const options = { types, key, overwrite, paused, signal, onProgress: bar.onProgress };
+    const restored = await upload(client, chunksOf(context, file), options)
+      .finally(bar[Symbol.dispose]);
+    showSummary(out, "Restored", restored);
+    if (paused) out.note("Timers and cron jobs are paused until `mycnet restore --unpause`.");
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,43 @@
+/** The progress bar and the summary of a backup or restore. */
+import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import { timeJson } from "../../../plugins/shared/backup/json.ts";
+import type { CommandContext } from "../../command.ts";
+import { type Output, printable } from "../../output.ts";
+
+const barWidth = 30;
+const redrawMs = 100;
+
+/** Returns a bar on standard error, which shows only on a terminal. Disposal erases it. */
+export function progressBar(
+  { io: { stderr }, out, runtime: { host } }: Pick<CommandContext, "io" | "out" | "runtime">,
+  start: string,
+): Disposable & { onProgress(done: number, total: number): void } {
+  const draw = (text: string): void => {
+    if (stderr.isTerminal && !out.json) stderr.write(`\r\x1b[K${text}`);
+  };
+  let drawnMs = -Infinity;
+  draw(start);
+  return {
+    onProgress(done, total) {
+      if (total === 0 || host.now() - drawnMs < redrawMs) return;
+      drawnMs = host.now();
+      const bar = "#".repeat(Math.floor(barWidth * done / total)).padEnd(barWidth, "-");
+      draw(`[${bar}] ${Math.floor(100 * done / total)}%  ${done} sessions`);
+    },
+    [Symbol.dispose]: () => draw(""),
+  };
+}
+
+/** Prints what a file holds, or what was restored of it. */
+export function showSummary(out: Output, verb: string, summary: BackupSummary): void {
+  if (out.json) return out.value(summary);
+  const { cluster, takenAt, encrypted, types, stores, cronJobs, routingRules } = summary;
+  const what = `the ${encrypted ? "encrypted " : ""}backup of "${cluster}"`;
+  out.line(printable(`${verb} ${what} from ${timeJson(takenAt)}.`));
+  out.table(["KIND", "NAME", "COUNT"], [
+    ...types.map((it) => ["sessions", it.name, `${it.sessions}`]),
+    ...stores.map((it) => ["store", it.name, `${it.keys}`]),
+    ...cronJobs > 0 ? [["cron jobs", "", `${cronJobs}`]] : [],
+    ...routingRules > 0 ? [["routing rules", "", `${routingRules}`]] : [],
+  ]);
+}

@@ -1,0 +1,33 @@
+/** The JSON Lines of `mycnet backup export`. */
+import { decode } from "@mycnet/protocols/codec";
+import type { Block } from "../../../plugins/shared/backup/blocks.ts";
+import { sessionJson, storedJson, timeJson } from "../../../plugins/shared/backup/json.ts";
+import { routingTable } from "../../../plugins/shared/backup/summary.ts";
+import { cronTable } from "../../../plugins/shared/coordination/cron_records.ts";
+
+/** Returns one object for each item of a block. */
+export function linesOf(block: Block): object[] {
+  if (block.kind === "header") return [{ ...block, takenAt: timeJson(block.takenAt) }];
+  if (block.kind === "sessions") {
+    const { type, sessions, results } = block;
+    return [
+      ...sessions.map((it) => ({ kind: "session", type, ...sessionJson(it) })),
+      ...results.map(([key, idempotencyKey, expiresAt, value]) => ({
+        kind: "idempotency",
+        type,
+        key,
+        idempotencyKey,
+        result: storedJson((decode(value) as Uint8Array[])[1]),
+        expiresAt: timeJson(expiresAt),
+      })),
+    ];
+  }
+  const { tier, table, records } = block;
+  return records.map(([key, bytes, expiresAt]) => {
+    const value = storedJson(bytes);
+    if (table === cronTable) return { kind: "cron", name: key.slice("job:".length), value };
+    if (table === routingTable) return { kind: "routing", service: key, value };
+    const store = table.slice("store/".length);
+    return { kind: "store", store, tier, key, value, expiresAt: timeJson(expiresAt) };
+  });
+}

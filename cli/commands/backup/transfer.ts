@@ -1,0 +1,74 @@
+/** Downloads a backup from a node's admin endpoint, and uploads one to be restored. */
+import { textOf } from "@mycnet/protocols/text";
+import type {
+  BackupOptions,
+  BackupSummary,
+  RestoreOptions,
+} from "../../../core/contracts/backups.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { readParts } from "../../../plugins/shared/backup/file.ts";
+import { type AdminClient, explainMissingRoute } from "../../admin_client.ts";
+
+const path = "/api/v1/backup";
+/** How long a node may take to start a backup, or to send its next part, in ms. */
+export const stalledMs: number = 3 * 60_000;
+/** How long an upload may take, in ms. */
+const uploadMs = 24 * 3_600_000;
+
+/** Yields a new backup in checked parts. It ends without an error only if the file is whole. */
+export async function* download(
+  client: AdminClient,
+  { onProgress }: BackupOptions = {},
+): AsyncGenerator<Uint8Array> {
+  const { body, headers } = await client.ask(path, { limitMs: stalledMs })
+    .catch(explainMissingRoute("mycnet backup"));
+  const total = Number(headers.get("mycnet-sessions"));
+  let done = 0;
+  try {
+    const chunks = client.chunksOf(body!, stalledMs / 1000);
+    for await (const { bytes, sessions } of readParts(chunks, "the node's response")) {
+      yield bytes;
+      onProgress?.(done += sessions, Math.max(done, total));
+    }
+  } catch (cause) {
+    if (cause instanceof MycnetError) throw cause;
+    const message = `the node at ${client.address} did not finish the backup: ${textOf(cause)}`;
+    throw new MycnetError("node_unreachable", message, { cause, remedy: "Take the backup again." });
+  }
+}
+
+/** Uploads a file, and waits until it is restored. */
+export async function upload(
+  client: AdminClient,
+  file: AsyncIterable<Uint8Array>,
+  { types, key, overwrite = false, paused = false, onProgress, signal }: RestoreOptions = {},
+): Promise<BackupSummary> {
+  const query = new URLSearchParams({ overwrite: `${overwrite}`, paused: `${paused}` });
+  if (types !== undefined) query.set("types", types.join(","));
+  if (key !== undefined) query.set("key", key);
+  // A node that refuses an upload may close the connection before its reason can be read.
+  await client.get(`${path}/restore?${query}`).catch(explainMissingRoute("mycnet restore"));
+  let unreadable: unknown;
+  async function* checked() {
+    try {
+      for await (const { bytes } of readParts(file, "the file")) yield bytes;
+    } catch (error) {
+      throw unreadable = error;
+    }
+  }
+  type Item = { restored: BackupSummary } | { done: number; total: number };
+  const items = await client.follow<Item>(`${path}/restore?${query}`, {
+    method: "POST",
+    body: ReadableStream.from(checked()),
+    headers: { "content-type": "application/octet-stream" },
+    limitMs: uploadMs,
+  }).catch((error) => Promise.reject(unreadable ?? error));
+  for await (const item of items) {
+    if ("restored" in item) return item.restored;
+    onProgress?.(item.done, item.total);
+  }
+  throw new MycnetError("cancelled", "the restore was interrupted", {
+    cause: signal?.reason,
+    remedy: "Run it again. Until then, the data that it restores may not be served.",
+  });
+}

@@ -1,0 +1,96 @@
+/** The sessions of one type: its keys by prefix, its due and failing timers, and one session. */
+// @ts-check
+/** @import { Loaded, SessionDetails, SessionPage } from "./types.ts" */
+import { expire, messageOf, notify, read, send, state } from "./state.js";
+import { displayName, jsonBlock, pager, prefixSearch } from "./stores.js";
+import {
+  bytes,
+  card,
+  choose,
+  chosen,
+  empty,
+  h,
+  loaded,
+  nodeLink,
+  plural,
+  switches,
+  table,
+} from "./ui.js";
+
+const pageKeys = "50";
+const shownEvents = 10;
+/** Each read is audited, and a search for timers reads all sessions. */
+const refreshMs = 30_000;
+
+/** @param {unknown} value */
+const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
+
+/** @param {string} path @param {string} key */
+function sessionCard(path, key) {
+  const url = `${path}/session?${new URLSearchParams({ key })}`;
+  /** @type {Loaded<SessionDetails>} */
+  const session = read(url, refreshMs);
+  const body = loaded(session, (it) => [
+    h("p.key", "Owner: ", nodeLink(it.owner), `, shard ${it.shard}`),
+    jsonBlock(it.state, "mycnet sessions get"),
+    table(it.timers, {
+      Timer: (it) => h("span.wrap", displayName(it.name)),
+      Method: (it) => it.method,
+      Due: (it) => it.dueAt,
+      "#Failures": (it) => it.failures,
+    }, "No timers."),
+    table(it.events.slice(-shownEvents), {
+      "#Event": (it) => it.sequence,
+      Value: (it) => brief(it.value),
+    }, "No events."),
+  ]);
+  const remove = async () => {
+    if (!confirm(`Delete the session ${displayName(key)} with its timers and events?`)) return;
+    try {
+      await send("DELETE", url);
+      expire(path);
+      choose("key", "");
+      notify("Deleted the session.");
+    } catch (error) {
+      notify(messageOf(error));
+    }
+  };
+  return card(
+    "Session",
+    [h("p.mono.wrap.key", displayName(key)), body],
+    h("button.danger", { onClick: remove }, "Delete"),
+    h("button", { onClick: () => choose("key", "") }, "Close"),
+  );
+}
+
+/** @param {string} type */
+export function sessionKeys(type) {
+  const title = `Sessions of ${type}`;
+  if (state.session?.scope !== "operate") return card(title, empty("They need the scope operate."));
+  const [prefix, after, selected, timers] = ["prefix", "after", "key", "timers"].map(chosen);
+  const path = `/api/v1/sessions/${encodeURIComponent(type)}`;
+  const listing = `${path}/keys?${new URLSearchParams({ prefix, ...timers && { timers } })}`;
+  /** @type {Loaded<SessionPage>} */
+  const page = read(`${listing}&${new URLSearchParams({ after, limit: pageKeys })}`, refreshMs);
+  /** @type {Loaded<{ count: number, bytes: number }>} */
+  const { value: size } = read(`${path}/size`, refreshMs);
+  const keys = loaded(page, ({ sessions }) =>
+    table(sessions, {
+      Key: ({ key }) =>
+        h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key)),
+      "#Size": (it) => bytes(it.bytes),
+      "Last change": (it) => it.changedAt,
+      "#Timers": (it) => it.timers.length,
+      "#Failing": (it) => it.timers.filter(({ failures }) => failures > 0).length,
+    }, "No sessions were found."));
+  return h(selected ? ".split.record" : ".stack", [
+    card(
+      title,
+      [keys, size && empty(`${plural(size.count, "session")} in all, ${bytes(size.bytes)}.`)],
+      prefixSearch(),
+      switches("timers", { "": "All", late: "Due or failing timers" }),
+      pager(listing, page.value?.next),
+    ),
+    selected !== "" && sessionCard(path, selected),
+  ]);
+}
