@@ -11,6 +11,7 @@
  * pod_start.ts, which takes root and kube-apiserver.
  */
 import { benchAffinity } from "./affinity.ts";
+import { benchBackups } from "./backups.ts";
 import { benchBalancedCalls } from "./balanced_calls.ts";
 import { benchBalancing } from "./balancing.ts";
 import { benchBaseline } from "./baseline.ts";
@@ -57,6 +58,7 @@ if (import.meta.main) {
     benchCoordination,
     benchSessions,
     benchSessionMemory,
+    benchBackups,
     benchScaling,
     benchMemory,
     benchBaseline,

@@ -91,10 +91,12 @@ async function compare(
   return { ours: median(ours), ...beside };
 }
 
-async function startPeer(
+/** Starts a peer, or says why it is missing. */
+export async function startPeer(
   stack: AsyncDisposableStack,
   name: "restate" | "redis" | "postgres",
   { install }: BenchOptions,
+  settings: object = {},
 ): Promise<Program | undefined> {
   try {
     if (name === "redis") await need(["redis-server", "--version"], "apt-get install redis-server");
@@ -103,7 +105,7 @@ async function startPeer(
     }
     const command = await peerCommand(stack, `${name}.mjs`, install);
     const { path: folder } = stack.use(await tempFolder());
-    const argument = JSON.stringify({ folder, ports: freePorts(10) });
+    const argument = JSON.stringify({ folder, ports: freePorts(10), ...settings });
     return stack.use(await Program.command([...command, argument]));
   } catch (error) {
     if (!(error instanceof PeerMissing)) throw error;

@@ -8,9 +8,9 @@ import { chownSync, readdirSync } from "node:fs";
 import process from "node:process";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
-import { argument, fail, serve } from "./serve.mjs";
+import { argument, fail, importSessions, serve } from "./serve.mjs";
 
-const { folder, ports: [primary, standby] } = argument;
+const { folder, ports: [primary, standby], hasStandby = true } = argument;
 const root = "/usr/lib/postgresql";
 const programs = `${root}/${readdirSync(root).sort().at(-1)}/bin`;
 /** PostgreSQL refuses to run as root. */
@@ -24,7 +24,8 @@ const command = (program, ...args) => [
 const start = (data, port) =>
   spawn(...command(
     "postgres",
-    ...["-D", data, "-p", port, "-h", "127.0.0.1", "-k", "", "-c", "synchronous_standby_names=*"],
+    ...["-D", data, "-p", port, "-h", "127.0.0.1", "-k", ""],
+    ...hasStandby ? ["-c", "synchronous_standby_names=*"] : [],
   )).on("error", fail);
 
 execFileSync(...command("initdb", "-D", "primary", "-U", "bench", "-A", "trust", "--no-locale"));
@@ -35,8 +36,10 @@ const pool = new pg.Pool({ connectionString: url, max: 16 }).on(
   () => {},
 );
 while (!await pool.query("SELECT").catch(() => false)) await setTimeout(100);
-execFileSync(...command("pg_basebackup", "-d", url, "-D", "standby", "-c", "fast", "-R"));
-servers.push(start("standby", standby));
+if (hasStandby) {
+  execFileSync(...command("pg_basebackup", "-d", url, "-D", "standby", "-c", "fast", "-R"));
+  servers.push(start("standby", standby));
+}
 await pool.query(`
   CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 70);
   INSERT INTO accounts SELECT generate_series(0, 9999), 0;
@@ -64,4 +67,21 @@ async function transfer() {
 await serve(
   { postgres: (done) => void transfer().then(done, fail) },
   () => servers.forEach((it) => it.kill("SIGQUIT")),
+  {
+    async fill(path) {
+      await pool.query(
+        "DROP TABLE accounts; CREATE TABLE sessions (key text PRIMARY KEY, state text)",
+      );
+      const insert = "INSERT INTO sessions SELECT * FROM unnest($1::text[], $2::text[])";
+      await importSessions(
+        path,
+        (rows) => pool.query(insert, [0, 1].map((at) => rows.map((it) => it[at]))),
+      );
+      for (const it of ["VACUUM sessions", "CREATE DATABASE postgres2", "CHECKPOINT"]) {
+        await pool.query(it);
+      }
+    },
+    backup: () => void execFileSync(...command("pg_dump", "-Fc", "-f", "dump", url)),
+    restore: () => void execFileSync(...command("pg_restore", "-d", `${url}2`, "dump")),
+  },
 );

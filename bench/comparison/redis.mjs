@@ -5,7 +5,7 @@
 import { spawn } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { Redis } from "ioredis";
-import { argument, fail, serve } from "./serve.mjs";
+import { argument, fail, importSessions, serve } from "./serve.mjs";
 
 const { folder, ports: [primary, replica] } = argument;
 const servers = [primary, replica].map((port) => {
@@ -35,4 +35,15 @@ function update(done) {
 }
 
 await new Promise(update);
-await serve({ redis: update }, () => servers.forEach((it) => it.kill("SIGKILL")));
+await serve({ redis: update }, () => servers.forEach((it) => it.kill("SIGKILL")), {
+  async fill(path) {
+    await idle[0].config("SET", "appendonly", "no");
+    await importSessions(path, (rows) => idle[0].mset(rows.flat()));
+    await idle[0].wait(1, 0);
+  },
+  async list() {
+    for await (const keys of idle[0].scanStream({ count: 1000 })) {
+      for (const value of keys.length > 0 ? await idle[1].mget(keys) : []) JSON.parse(value);
+    }
+  },
+});

@@ -1,7 +1,13 @@
 /** A node as a process: a host of sessions, or the client that calls them. */
 import { z } from "zod";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
-import { createNode, defineService, defineSession, type Node } from "../../mod.ts";
+import {
+  createNode,
+  defineService,
+  defineSession,
+  type Node,
+  type NodeOptions,
+} from "../../mod.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { peakMemory } from "../lib/memory.ts";
@@ -98,35 +104,43 @@ function clientCommands(node: Node): Commands {
       }
       return median(took);
     },
-    /** Waits until every shard has three copies, and none has moved for a second. */
-    async settled() {
-      for (let before = "";; await delay(1000)) {
-        const logs = await node.get(replicationLog).status().catch(() => []);
-        const shards = logs.flatMap((it) => it.shards);
-        const isWhole = logs.length >= 2 && shards.every((it) => it.copies.length === 3);
-        if (isWhole && before === JSON.stringify(shards)) return;
-        before = JSON.stringify(shards);
-      }
-    },
+    settled: () => settled(node, 2),
   };
 }
 
-if (import.meta.main) {
+/** Waits until every shard of so many types has three copies, and none has moved for a second. */
+export async function settled(node: Node, types: number): Promise<void> {
+  for (let before = "";; await delay(1000)) {
+    const logs = await node.get(replicationLog).status().catch(() => []);
+    const shards = logs.flatMap((it) => it.shards);
+    const isWhole = logs.length >= types && shards.every((it) => it.copies.length === 3);
+    if (isWhole && before === JSON.stringify(shards)) return;
+    before = JSON.stringify(shards);
+  }
+}
+
+/** Starts the node that this program's argument describes: a voter, or else the client. */
+export function startNode(plugins: NodeOptions["plugins"] = {}): Promise<Node> {
   const { id, stateDir, voters } = programArgument<GroupNode>();
   const bindAddress = voters.find((it) => it.id === id)?.address ?? false;
   const type = bindAddress ? "sclerotia" : "rhizomorph";
   const seeds = voters.filter((it) => it.id !== id);
-  await using node = await createNode({
+  return createNode({
     config: false,
     node: { id, type, cluster: "bench", stateDir, bindAddress },
-    plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false },
+    plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false, ...plugins },
   });
-  if (bindAddress) host(node);
+}
+
+if (import.meta.main) {
+  await using node = await startNode();
+  const isHost = node.self.type === "sclerotia";
+  if (isHost) host(node);
   const hostCommands = {
     resident: () => Deno.memoryUsage().rss,
     peak: peakMemory,
     hostLarge: () => hostLarge(node),
     sent: () => node.metrics().communication.bytes_sent,
   };
-  await serveCommands("", bindAddress ? hostCommands : clientCommands(node));
+  await serveCommands("", isHost ? hostCommands : clientCommands(node));
 }

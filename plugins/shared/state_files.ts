@@ -54,7 +54,8 @@ export async function writeNew(
     if (typeof content === "string") {
       return await writeAndSync(file, new TextEncoder().encode(content));
     }
-    await content.pipeTo(file.writable, { preventClose: true });
+    // Not through `file.writable`, which buffers small chunks until it is closed.
+    for await (const chunk of content) await writeAll(file, chunk);
     await file.sync();
   } catch (error) {
     // Deno names the file in errors from opening, but not from writing.

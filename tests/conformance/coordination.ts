@@ -49,6 +49,18 @@ export function coordinationConformance({ name, missing, start }: CoordinationCa
       },
     });
 
+  test("tables are read together, as of the moment that is reported", async ({ a, b }) => {
+    const large = "x".repeat(100_000);
+    for (let at = 0; at < 40; at++) await a.commit({ then: [put(`${at}`, large)] });
+    await a.commit({ then: ["a/z", "b"].map((table) => ({ ...put("k"), table })) });
+    let later;
+    const { revision, entries } = await b.readTables(["a/"], () => {
+      later = a.commit({ then: [{ table: "a/z", key: "k" }] });
+    });
+    assert.ok(revision < (await later).revision);
+    assert.deepEqual(entries.map((it) => it.table).sort(), [...Array(40).fill(table), "a/z"]);
+  });
+
   test("a transaction is written whole, if all that it compares holds, or else the other thing", async ({ a, b }) => {
     const first = await a.commit({
       if: [{ table, revision: 0 }],

@@ -31,7 +31,7 @@ function sessionCard(path, key) {
   /** @type {Loaded<SessionDetails>} */
   const session = read(url, refreshMs);
   const body = loaded(session, (it) => [
-    h("p.key", "Owner: ", nodeLink(it.owner), `, shard ${it.shard}`),
+    table([it], { Owner: (it) => nodeLink(it.owner), "#Shard": (it) => it.shard }),
     jsonBlock(it.state, "mycnet sessions get"),
     table(it.timers, {
       Timer: (it) => h("span.wrap", displayName(it.name)),

@@ -65,8 +65,8 @@ async function backupsUnderLoad(sim: Simulation, hasFaults: boolean): Promise<vo
   const taker = await bank.add("z", "sclerotia", false);
   await bank.fill(accounts, 100);
   // The shards hear of a cut at different moments.
-  sim.link("z", "a", { delay: { kind: "fixed", ms: 1 } });
-  sim.link("z", "b", { delay: { kind: "fixed", ms: 25 } });
+  sim.link("z", "a", { delay: { kind: "constant", ms: 1 } });
+  sim.link("z", "b", { delay: { kind: "constant", ms: 25 } });
   {
     await using _load = startLoad(sim, worker.value);
     for (let round = 0; round < 5; round++) {

@@ -124,7 +124,9 @@ scenario(
   { ...once, seeds: 10 },
   async (sim) => {
     const bank = await Bank.start(sim, "abc");
-    for (const [a, b] of ["ab", "bc", "ac"]) sim.link(a, b, { delay: { kind: "fixed", ms: 10 } });
+    for (const [a, b] of ["ab", "bc", "ac"]) {
+      sim.link(a, b, { delay: { kind: "constant", ms: 10 } });
+    }
     const keys = numbered(8);
     await bank.fill(keys, 1000);
     const file = await bank.backUp();

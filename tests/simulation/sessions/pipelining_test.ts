@@ -10,7 +10,9 @@ const range = (length: number) => Array.from({ length }, (_, at) => at + 1);
 
 async function slowNetwork(sim: Simulation): Promise<SessionWorld> {
   const world = await SessionWorld.start(sim, "abc");
-  for (const { name } of world.hosts) sim.link("user", name, { delay: { kind: "fixed", ms: 10 } });
+  for (const { name } of world.hosts) {
+    sim.link("user", name, { delay: { kind: "constant", ms: 10 } });
+  }
   return world;
 }
 

@@ -316,7 +316,7 @@ scenario("transactions over several shards stay atomic through faults", often, a
 // https://github.com/confluentinc/librdkafka/issues/4953
 scenario("one shard's failover repeats no pipelined call to any shard", often, async (sim) => {
   const { w, hosts, keys, ownerOf, assertEverywhere } = await start(sim);
-  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "fixed", ms: 10 } });
+  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
   const ids = range(120).map((it) => it % 5 === 0 ? -it : it);
   const outcomes = Promise.all(
     keys.map(([type, key]) =>
@@ -342,7 +342,7 @@ scenario("one shard's failover repeats no pipelined call to any shard", often, a
 // https://github.com/apache/kafka/pull/3743
 scenario("calls behind one that has failed for good keep their order", often, async (sim) => {
   const { w, hosts, keys, keys: [address] } = await start(sim);
-  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "fixed", ms: 10 } });
+  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
   // A prepared transaction holds the key, so that the calls with a short timeout fail.
   before(w, "commit", () => sim.run(300), address[1]);
   await pushAll(w, keys.toReversed(), 0);

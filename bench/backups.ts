@@ -1,0 +1,158 @@
+/**
+ * Listing, backup and restore on three hosts, beside Redis and PostgreSQL with the same rows.
+ *
+ *     deno run -A bench/backups.ts [--seconds 3] [--json]
+ *
+ * There are a third of a million sessions of 200 bytes for each of `--seconds`. The commands run as
+ * processes, and their times include their start. Memory is read from /proc, so it needs Linux.
+ */
+import assert from "node:assert/strict";
+import { rootPath, tempFolder } from "../tests/harness/processes.ts";
+import { startOurs } from "./coordination.ts";
+import { delay } from "./lib/delay.ts";
+import type { Round } from "./lib/load.ts";
+import type { BenchOptions } from "./lib/options.ts";
+import type { Report } from "./lib/report.ts";
+import { runBenches } from "./lib/run.ts";
+import type { Updates } from "./programs/backups.ts";
+import { startPeer } from "./sessions.ts";
+
+type Row = Report["rows"][number];
+type Cluster = Awaited<ReturnType<typeof startOurs>>;
+
+const program = new URL("./programs/backups.ts", import.meta.url);
+
+async function secondsOf(work: () => unknown): Promise<number> {
+  const startMs = performance.now();
+  await work();
+  return (performance.now() - startMs) / 1000;
+}
+
+function residentMiB(pid: number): number {
+  try {
+    return Number(/VmRSS:\s*(\d+)/.exec(Deno.readTextFileSync(`/proc/${pid}/status`))![1]) / 1024;
+  } catch {
+    return 0; // It has exited.
+  }
+}
+
+/** Runs a command. Returns its time, its peak memory and the most by which a host has grown. */
+async function mycnet({ folder, voters }: Cluster, words: string[], output = "/dev/null") {
+  const target = ["--state-dir", folder, "--node", "voter-0"];
+  const command = [
+    Deno.execPath(),
+    "run",
+    "-A",
+    `${rootPath}mod.ts`,
+    ...words,
+    ...target,
+    "--json",
+  ];
+  const before = voters.map((it) => residentMiB(it.pid));
+  const child = new Deno.Command("sh", { args: ["-c", 'exec "$@" > "$0"', output, ...command] })
+    .spawn();
+  let [commandMiB, hostMiB] = [0, 0];
+  const sampling = setInterval(() => {
+    commandMiB = Math.max(commandMiB, residentMiB(child.pid));
+    hostMiB = Math.max(hostMiB, ...voters.map((it, at) => residentMiB(it.pid) - before[at]));
+  }, 50);
+  const seconds = await secondsOf(() => child.status);
+  clearInterval(sampling);
+  assert.ok((await child.status).success, `mycnet ${words[0]} failed`);
+  return { seconds, commandMiB, hostMiB };
+}
+
+function row(what: string, ours: number, baseline?: number, target = ""): Row {
+  return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
+}
+
+async function measureSource(sessions: number, file: string, { seconds }: BenchOptions) {
+  await using stack = new AsyncDisposableStack();
+  const cluster = await startOurs(stack, program);
+  const { client } = cluster;
+  for (let filled = 0; filled < sessions;) {
+    await client.ask("fill", filled = Math.min(sessions, filled + 100_000));
+  }
+  const during = async (work: () => Promise<unknown>) => {
+    await client.ask("startUpdates").then(work);
+    return await client.ask<Updates>("stopUpdates");
+  };
+  const usual = await during(() => delay(seconds * 4000));
+  let loadedSeconds = 0;
+  const loaded = await during(async () => {
+    loadedSeconds = (await mycnet(cluster, ["backup", file])).seconds;
+  });
+  const reads = await client.ask<Round>("load", {
+    what: "read",
+    inFlight: 256,
+    ms: seconds * 2000,
+  });
+  const list = await secondsOf(async () => assert.equal(await client.ask("list"), sessions));
+  const rows = [
+    row("sessions listed/s, to read-only calls", sessions / list, reads.perSecond, "3"),
+    row("s to count", await secondsOf(() => client.ask("count"))),
+    row("s to add up the sizes", await secondsOf(() => client.ask("bytes"))),
+    row("updates/s during a backup, to before it", loaded.perSecond, usual.perSecond, "0.6"),
+    row("their longest pause in ms", loaded.pauseMs, usual.pauseMs, "100 ms"),
+    row("their failures", loaded.failed, undefined, "0"),
+    row("s for that backup", loadedSeconds),
+  ];
+  // V8 shrinks its heap after half a minute without work. A larger heap would hide the growth.
+  await delay(Math.min(45_000, sessions / 2));
+  const backup = await mycnet(cluster, ["backup", file]);
+  const { commandMiB: statusMiB } = await mycnet(cluster, ["sessions"]);
+  await mycnet(cluster, ["backup", "export", file], `${file}.jsonl`);
+  return { rows, list, backup, statusMiB };
+}
+
+async function measureRestore(sessions: number, file: string) {
+  await using stack = new AsyncDisposableStack();
+  const cluster = await startOurs(stack, program);
+  const result = await mycnet(cluster, ["restore", file]);
+  assert.equal(await cluster.client.ask("count"), sessions);
+  return result;
+}
+
+/** Returns the seconds of a peer's commands, or none if it is missing. */
+async function measurePeer(
+  name: "redis" | "postgres",
+  commands: string[],
+  file: string,
+  options: BenchOptions,
+): Promise<number[]> {
+  await using stack = new AsyncDisposableStack();
+  const peer = await startPeer(stack, name, options, { hasStandby: false });
+  await peer?.ask("fill", `${file}.jsonl`);
+  const times: number[] = [];
+  for (const it of peer ? commands : []) times.push(await secondsOf(() => peer!.ask(it)));
+  return times;
+}
+
+/** Measures listing, backup and restore. */
+export async function benchBackups(options: BenchOptions): Promise<Report> {
+  await using folder = await tempFolder();
+  const [sessions, file] = [Math.round(options.seconds * 1e6 / 3), `${folder.path}/bench.backup`];
+  const { rows, list, backup, statusMiB } = await measureSource(sessions, file, options);
+  const restore = await measureRestore(sessions, file);
+  const [dump, load] = await measurePeer("postgres", ["backup", "restore"], file, options);
+  const [scan] = await measurePeer("redis", ["list"], file, options);
+  rows.push(
+    row("sessions listed/s, to Redis's SCAN with MGET", sessions / list, scan && sessions / scan),
+    row("s for a backup, to pg_dump -Fc", backup.seconds, dump, "2"),
+    row("s for a restore, to pg_restore", restore.seconds, load, "6"),
+    row("MB in the file", Deno.statSync(file).size / 1e6),
+    ...Object.entries({ backup, restore }).flatMap(([name, it]) => [
+      row(`${name}: extra MiB of a host`, it.hostMiB, undefined, "100"),
+      row(`${name}: MiB of the command, to \`mycnet sessions\``, it.commandMiB, statusMiB, "+100"),
+    ]),
+  );
+  return {
+    bench: "backups",
+    what:
+      `three hosts and a client on one machine and disk, with ${sessions} sessions; one run each`,
+    columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
+    rows,
+  };
+}
+
+if (import.meta.main) await runBenches([benchBackups]);
