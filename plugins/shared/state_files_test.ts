@@ -30,3 +30,11 @@ Deno.test("keys stay out of version control, though a disk was full when the fol
   await ignoreFolder(folder.path);
   assert.equal(await Deno.readTextFile(path), "*.key\n", "whoever wrote that knows better");
 });
+
+Deno.test("a stream's last small chunks reach the file", async () => {
+  await using folder = await tempFolder();
+  const path = join(folder.path, "stream");
+  const chunks = [100_000, 10, 7].map((it) => new Uint8Array(it));
+  await writeFileAtomic(path, ReadableStream.from(chunks), 0o600, "1");
+  assert.equal(Deno.statSync(path).size, 100_017);
+});
