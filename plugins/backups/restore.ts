@@ -26,7 +26,7 @@ import { clearTable, commit, hasRecords, loadRecords } from "./tables.ts";
 
 /** The first format in which shards can be closed. */
 const restoreFormat = 4;
-const concurrentBlocks = 12;
+const concurrentBlocks = 6;
 /** How long a new cluster gets to host a type, in ms. */
 const hostingMs = 20_000;
 /** How long nodes get to see that the stores are closed, in ms. */

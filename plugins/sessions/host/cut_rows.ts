@@ -4,6 +4,7 @@
  * Before a row first changes after the cut, its old value is saved as another row (copy-on-write).
  * Those rows are replicated like any other, so they need no memory and survive a failover.
  */
+import { hashText } from "@mycnet/protocols/balancing";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -22,6 +23,7 @@ const rowsOfCut = /^["eit]/;
 const absent = Uint8Array.of(0xc1);
 /** How often a shard checks that its backup is still running, in ms. */
 const checkMs = 10_000;
+const filterBytes = 16 * 1024;
 
 interface Marker extends Cut {
   readonly lineage: number | undefined;
@@ -38,6 +40,8 @@ export class CutRows {
   readonly #isRunning: (run: number) => Promise<boolean>;
   #marker: Marker | undefined;
   #prefix = "";
+  /** A Bloom filter of the saved rows, if this term has saved them all. It spares a disk read. */
+  #filter: Uint8Array | undefined;
 
   /** Continues the cut of an earlier term. Call it before the term changes anything. */
   constructor(type: SessionType, term: Term, isRunning: (run: number) => Promise<boolean>) {
@@ -57,6 +61,7 @@ export class CutRows {
     const { lineage, epoch } = this.#term.primary;
     const isFinalized = this.#type.format() > baseFormat;
     this.#store({ run, attempt, lineage, epoch: isFinalized ? undefined : epoch });
+    this.#filter = new Uint8Array(filterBytes);
   }
 
   /** @throws `conflict` unless this cut can be read. */
@@ -81,6 +86,7 @@ export class CutRows {
 
   /** Sets the value that a row has in the cut. */
   set(key: string, value: Uint8Array | undefined): void {
+    this.#markSaved(key);
     this.#write({ key: this.#prefix + key, value: value ?? absent, due: 0 });
   }
 
@@ -106,6 +112,7 @@ export class CutRows {
 
   #adopt(marker: Marker | undefined): void {
     this.#marker = marker;
+    this.#filter = undefined;
     this.#term.beforeWrite = marker === undefined || marker.hasEnded ? undefined : this.#save;
     if (marker === undefined) return;
     this.#prefix = `${markerRow}${marker.run.toString(36)}.${marker.attempt}:`;
@@ -114,8 +121,17 @@ export class CutRows {
 
   readonly #save = ({ key }: Row): void => {
     const { read } = this.#term;
-    if (rowsOfCut.test(key) && read(this.#prefix + key) === undefined) this.set(key, read(key));
+    if (!rowsOfCut.test(key)) return;
+    if (this.#markSaved(key) || read(this.#prefix + key) === undefined) this.set(key, read(key));
   };
+
+  /** Adds a row to the filter. Returns true if it has certainly not been saved before. */
+  #markSaved(key: string): boolean {
+    const filter = this.#filter;
+    const hash = hashText(key);
+    const at = (hash >>> 3) % filterBytes;
+    return filter !== undefined && filter[at] !== (filter[at] |= 1 << (hash & 7));
+  }
 
   #write(row: Row): void {
     this.#term.append({ time: this.#type.host.wallTime(), rows: [row] });

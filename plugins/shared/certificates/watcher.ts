@@ -28,6 +28,8 @@ import {
 export const rereadPeriodMs: number = 5000;
 /** How long after an event the files are read, so that writers may finish, in ms. */
 const settleMs = 100;
+/** After this many events, only the next poll counts. A database in the folder fires thousands. */
+const maxEventsPerPoll = 500;
 
 /** Options of {@linkcode watchCredentials}. */
 export interface WatcherOptions {
@@ -72,8 +74,9 @@ class Watcher implements CredentialWatcher {
   readonly #options: WatcherOptions;
   readonly #subscribers = new Set<(loaded: LoadedCredentials) => void>();
   readonly #pollTimer: Timer;
-  readonly #events: Deno.FsWatcher | undefined;
-  readonly #following: Promise<void>;
+  #events: Deno.FsWatcher | undefined;
+  #following: Promise<void>;
+  #eventCount = 0;
   #settling: Timer | undefined;
   #checking: Promise<void> | undefined;
   #problem = "";
@@ -84,8 +87,7 @@ class Watcher implements CredentialWatcher {
   constructor(options: WatcherOptions, loaded: LoadedCredentials) {
     this.#options = options;
     this.current = loaded;
-    this.#pollTimer = options.host.every(rereadPeriodMs, () => void this.#check(true));
-    this.#events = this.#watchFolders();
+    this.#pollTimer = options.host.every(rereadPeriodMs, () => this.#poll());
     this.#following = this.#follow();
   }
 
@@ -110,6 +112,12 @@ class Watcher implements CredentialWatcher {
     await this.#checking;
   }
 
+  #poll(): void {
+    if (this.#eventCount > maxEventsPerPoll) this.#following = this.#follow();
+    this.#eventCount = 0;
+    void this.#check(true);
+  }
+
   #watchFolders(): Deno.FsWatcher | undefined {
     const { certPath, keyPath, caCertPath } = this.#options.paths;
     const folders = [...new Set([certPath, keyPath, caCertPath].map((path) => dirname(path)))];
@@ -125,8 +133,11 @@ class Watcher implements CredentialWatcher {
   }
 
   async #follow(): Promise<void> {
+    this.#events = this.#watchFolders();
     try {
       for await (const { kind } of this.#events ?? []) {
+        // Leaving the loop closes the watcher.
+        if (++this.#eventCount > maxEventsPerPoll) return void (this.#events = undefined);
         // Our own reading is an "access".
         if (kind === "access" || this.#settling !== undefined || this.#disposed) continue;
         this.#settling = this.#options.host.after(settleMs, () => {
