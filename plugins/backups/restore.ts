@@ -14,6 +14,7 @@ import { keysEnabled, keyTypeName, storesClosed } from "../shared/backup/records
 import type { TypeShards } from "../shared/backup/shard_requests.ts";
 import { decodeFormat, formatRecord, notFinalized } from "../shared/cluster_format.ts";
 import { cronPaused, cronRestoring } from "../shared/coordination/cron_records.ts";
+import { checkLatentRoom, latentKeys, replaceLatent } from "./latent.ts";
 import { checkSelection, planRestore, type RestorePlan } from "./restore_plan.ts";
 import {
   progressRecord,
@@ -23,6 +24,7 @@ import {
 } from "./restore_progress.ts";
 import { type BackupDependencies, findTypes, type Run, type RunOptions, startRun } from "./run.ts";
 import { clearTable, commit, hasRecords, loadRecords } from "./tables.ts";
+import { CongestionWindow, sizeOf } from "./window.ts";
 
 /** The first format in which shards can be closed. */
 const restoreFormat = 4;
@@ -112,6 +114,13 @@ function hasData(what: string): MycnetError {
   });
 }
 
+function interrupted(cause: unknown): MycnetError {
+  return new MycnetError("unavailable", `the restore was interrupted: ${textOf(cause)}`, {
+    cause,
+    remedy: "Run it again. Until then, the data that it restores is not served.",
+  });
+}
+
 /** One run of a restore of whole types. */
 class Restore {
   readonly #run: Run;
@@ -137,6 +146,7 @@ class Restore {
   async perform(read: () => Promise<AsyncIterable<FileBlock>>): Promise<void> {
     const earlier = await readProgress(this.#run);
     const phase = earlier && this.#phaseAfter(earlier);
+    if (phase !== "opening") await checkLatentRoom(this.#run, this.#plan.latent);
     if (phase === undefined || phase === "closing") await this.#begin(earlier === undefined);
     try {
       if (phase !== "opening") {
@@ -144,14 +154,12 @@ class Restore {
         if (phase === "loading") await this.#close();
         await this.#clear();
         await this.#load(await read());
+        await replaceLatent(this.#run, this.#plan.latent);
         await this.#store("opening");
       }
       await this.#open();
     } catch (cause) {
-      throw new MycnetError("unavailable", `the restore was interrupted: ${textOf(cause)}`, {
-        cause,
-        remedy: "Run it again. Until then, the data that it restores is not served.",
-      });
+      throw interrupted(cause);
     }
   }
 
@@ -171,7 +179,6 @@ class Restore {
 
   /** Closes everything. If that fails, it opens everything again. */
   async #begin(isFirstRun: boolean): Promise<void> {
-    const run = this.#run;
     // First without closing, so that a refused restore disturbs no call.
     if (isFirstRun) await this.#checkEmpty();
     try {
@@ -179,12 +186,18 @@ class Restore {
       await this.#close();
       await this.#checkEmpty();
     } catch (error) {
-      for (const { type } of this.#types) {
-        await (await run.open(type, run.lock.signal)).askAll("open", this.#id);
-      }
-      await commit(run, [progressRecord, ...this.#gates]);
+      await this.#reopen().catch(() => Promise.reject(interrupted(error)));
       throw error;
     }
+  }
+
+  /** Undoes the closing, even if the caller has cancelled. */
+  async #reopen(): Promise<void> {
+    const run = this.#run;
+    for (const { type } of this.#types) {
+      await (await run.open(type, run.lock.signal)).askAll("open", this.#id);
+    }
+    await commit(run, [progressRecord, ...this.#gates]);
   }
 
   /** It also waits until every shard answers. */
@@ -194,9 +207,12 @@ class Restore {
       const isEmpty = (await shards.askAll("isEmpty", null)).every(Boolean);
       if (!isEmpty && !overwrite) throw hasData(`"${shards.type}" has sessions`);
     }
-    for (const name of overwrite ? [] : this.#plan.tables) {
-      if (await hasRecords(this.#run, name)) throw hasData(`${name.table} has keys`);
+    if (overwrite) return;
+    for (const table of this.#plan.tables) {
+      if (await hasRecords(this.#run, table)) throw hasData(`${table} has keys`);
     }
+    const [latent] = await latentKeys(this.#run, this.#plan.latent);
+    if (latent !== undefined) throw hasData(`${latent.table} has keys`);
   }
 
   #store(phase: RestoreProgress["phase"]): Promise<void> {
@@ -219,12 +235,15 @@ class Restore {
 
   async #load(blocks: AsyncIterable<FileBlock>): Promise<void> {
     const total = this.#plan.summary.types.reduce((sum, it) => sum + it.sessions, 0);
+    const window = new CongestionWindow(this.#run.host);
     let done = 0;
     await forEachConcurrently(blocks, concurrentBlocks, async ({ block, id }) => {
       if (id !== this.#scope.backup) throw new Error("the file has changed since it was checked");
-      if (block.kind === "records" && this.#scope.isWhole) await loadRecords(this.#run, block);
+      if (block.kind === "records" && block.tier === "primary" && this.#scope.isWhole) {
+        await window.run(sizeOf(block.records), () => loadRecords(this.#run, block));
+      }
       if (block.kind !== "sessions" || !this.#scope.types.includes(block.type)) return;
-      await this.#loadSessions(block);
+      await window.run(sizeOf([block.sessions, block.results]), () => this.#loadSessions(block));
       this.#options.onProgress?.(done += block.sessions.length, total);
     });
   }

@@ -2,15 +2,17 @@
 import type { BackupSummary, RestoreOptions } from "../../core/contracts/backups.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import type { SessionImage } from "../shared/backup/blocks.ts";
+import type { RecordsBlock, SessionImage } from "../shared/backup/blocks.ts";
 import type { FileBlock } from "../shared/backup/file.ts";
 import { summarize } from "../shared/backup/summary.ts";
-import type { TableName } from "./tables.ts";
 
 /** The selected part of a file. */
 export interface RestorePlan {
   readonly summary: BackupSummary;
-  readonly tables: readonly TableName[];
+  /** The tables of the primary tier. */
+  readonly tables: readonly string[];
+  /** The latent stores, which every node holds in memory anyway. */
+  readonly latent: readonly RecordsBlock[];
   /** See `SessionsBlock.lastEvent`, by type. */
   readonly lastEvents: ReadonlyMap<string, number>;
   /** The session, if only one is restored. */
@@ -34,19 +36,21 @@ export async function planRestore(
   blocks: AsyncIterable<FileBlock>,
   { types, key, signal }: RestoreOptions,
 ): Promise<RestorePlan> {
-  const tables = new Map<string, TableName>();
+  const tables = new Set<string>();
+  const latent: RecordsBlock[] = [];
   const lastEvents = new Map<string, number>();
   let image: SessionImage | undefined;
   const whole = await summarize(blocks, (block) => {
     signal?.throwIfAborted();
     if (block.kind === "records") {
-      tables.set(block.tier + block.table, { tier: block.tier, table: block.table });
+      if (block.tier === "latent") latent.push(block);
+      else tables.add(block.table);
     } else if (block.kind === "sessions") {
       lastEvents.set(block.type, Math.max(block.lastEvent, lastEvents.get(block.type) ?? 0));
       if (block.type === types?.[0]) image ??= block.sessions.find((it) => it[0] === key);
     }
   });
-  if (types === undefined) return { summary: whole, tables: [...tables.values()], lastEvents };
+  if (types === undefined) return { summary: whole, tables: [...tables], latent, lastEvents };
   const names = whole.types.map((it) => it.name);
   const missing = types.find((it) => !names.includes(it));
   if (missing !== undefined) throw lacks(`type "${missing}"${didYouMean(missing, names)}`);
@@ -54,7 +58,7 @@ export async function planRestore(
   const selected = whole.types.filter((it) => types.includes(it.name))
     .map((it) => image ? { ...it, sessions: 1 } : it);
   const summary = { ...whole, types: selected, stores: [], cronJobs: 0, routingRules: 0 };
-  return { summary, tables: [], lastEvents, image };
+  return { summary, tables: [], latent: [], lastEvents, image };
 }
 
 function lacks(what: string): MycnetError {

@@ -1,6 +1,5 @@
 /** Backs up and restores stores, cron jobs and routing rules. */
 import type { TableEntry, TableWrite } from "../../core/contracts/coordination.ts";
-import type { StoreEngine } from "../../core/contracts/shared_stores.ts";
 import type { Spores } from "../../core/contracts/spores.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { blockBytes, type RecordImage, type RecordsBlock } from "../shared/backup/blocks.ts";
@@ -11,17 +10,16 @@ import {
   expiryTable,
   expiryWrite,
 } from "../shared/coordination/expiry_records.ts";
-import { lastingEntries, LatentTables } from "../shared/coordination/latent_tables.ts";
+import { lastingEntries } from "../shared/coordination/latent_tables.ts";
 import type { Run } from "./run.ts";
 
 /** The prefixes of the coordination tables that a backup reads. */
 export const backedUpTables: readonly string[] = ["store/", expiryTable, cronTable];
 /** The records in one transaction. Each may take two of etcd's 128 operations. */
 const batchRecords = 60;
+/** Their size, in bytes. On a slow network, larger transactions time out. */
+const batchBytes = 32 * 1024;
 const timeout = 30_000;
-
-/** A table of either tier. */
-export type TableName = Pick<RecordsBlock, "tier" | "table">;
 
 /** Returns the blocks of some coordination entries, and of this node's latent stores. */
 export function recordBlocks(entries: readonly TableEntry[], spores: Spores): RecordsBlock[] {
@@ -43,22 +41,26 @@ export function recordBlocks(entries: readonly TableEntry[], spores: Spores): Re
 }
 
 function* blocksOf<T extends { readonly table: string }>(
-  tier: TableName["tier"],
+  tier: RecordsBlock["tier"],
   entries: readonly T[],
   imageOf: (entry: T) => RecordImage,
 ): Generator<RecordsBlock> {
   for (const [table, own] of Map.groupBy(entries, (it) => it.table)) {
-    for (const records of batches(own.map(imageOf), Infinity)) {
+    for (const records of batches(own.map(imageOf), Infinity, blockBytes)) {
       yield { kind: "records", tier, table, records };
     }
   }
 }
 
-function* batches(records: readonly RecordImage[], most: number): Generator<RecordImage[]> {
+function* batches(
+  records: readonly RecordImage[],
+  most: number,
+  mostBytes: number,
+): Generator<RecordImage[]> {
   let [batch, bytes] = [[] as RecordImage[], 0];
   for (const record of records) {
     bytes += record[0].length + record[1].length;
-    if (batch.push(record) < most && bytes < blockBytes) continue;
+    if (batch.push(record) < most && bytes < mostBytes) continue;
     yield batch;
     [batch, bytes] = [[], 0];
   }
@@ -73,50 +75,43 @@ export async function commit(run: Run, then: readonly TableWrite[]): Promise<voi
 }
 
 /** Checks whether a store has a key. Cron jobs do not count: every program registers its own. */
-export async function hasRecords(run: Run, name: TableName): Promise<boolean> {
-  return (await firstKeys(run, name, 1)).length > 0;
+export async function hasRecords(run: Run, table: string): Promise<boolean> {
+  return (await firstKeys(run, table, 1)).length > 0;
 }
 
 /** Deletes all keys of a store. */
-export async function clearTable(run: Run, name: TableName): Promise<void> {
+export async function clearTable(run: Run, table: string): Promise<void> {
   for (let keys: string[] = [];;) {
-    keys = await firstKeys(run, name, batchRecords, keys.at(-1));
+    keys = await firstKeys(run, table, batchRecords, keys.at(-1));
     if (keys.length === 0) return;
-    await write(run, name, keys.map((key) => ({ table: name.table, key })));
+    await write(run, keys.map((key) => ({ table, key })));
   }
 }
 
-/** Writes the records of a block. */
+/** Writes the records of a primary-tier block. */
 export async function loadRecords(run: Run, block: RecordsBlock): Promise<void> {
   const { table } = block;
-  for (const records of batches(block.records, batchRecords)) {
+  for (const records of batches(block.records, batchRecords, batchBytes)) {
     const writes = records.flatMap(([key, value, at]): TableWrite[] => [
       { table, key, value: new Uint8Array(value) },
       ...at === undefined ? [] : [expiryWrite({ table, key, at })],
     ]);
-    await write(run, block, writes);
+    await write(run, writes);
   }
 }
 
 async function firstKeys(
   run: Run,
-  { tier, table }: TableName,
+  table: string,
   limit: number,
   after?: string,
 ): Promise<string[]> {
   if (table === cronTable) return [];
-  const engine: StoreEngine = tier === "latent" ? latentOf(run) : run.engine;
-  const { entries } = await engine.read(table, { order: "key", after, limit, timeout });
+  const { entries } = await run.engine.read(table, { order: "key", after, limit, timeout });
   return entries.map((it) => it.key);
 }
 
-async function write(run: Run, { tier }: TableName, then: TableWrite[]): Promise<void> {
+async function write(run: Run, then: TableWrite[]): Promise<void> {
   run.signal.throwIfAborted();
-  if (tier === "primary") return await commit(run, then);
-  await latentOf(run).commit({ then });
-  await run.host.sleep(1, run.signal); // Signing blocks the event loop.
-}
-
-function latentOf({ host, spores }: Run): LatentTables {
-  return new LatentTables(host, spores, false);
+  await commit(run, then);
 }

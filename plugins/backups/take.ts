@@ -1,12 +1,14 @@
 /** Streams a backup: its header, the stores, and then the shards as of the cut. */
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { packBlock, type PackedBlock } from "../shared/backup/blocks.ts";
+import { onAbort } from "../../core/kit/timeout.ts";
+import { blockBytes, packBlock, type PackedBlock } from "../shared/backup/blocks.ts";
 import type { BackupWriter } from "../shared/backup/file.ts";
 import { currentRelease } from "../shared/release.ts";
 import { type ClusterCut, takeCut } from "./cut.ts";
 import { readProgress } from "./restore_progress.ts";
 import { type BackupDependencies, type RunOptions, startRun } from "./run.ts";
 import { recordBlocks } from "./tables.ts";
+import { CongestionWindow } from "./window.ts";
 
 /** The number of shards that are read at a time. More would take CPU time from calls. */
 const concurrentReads = 3;
@@ -18,6 +20,8 @@ export async function* takeBackup(
   options: RunOptions,
 ): AsyncGenerator<Uint8Array> {
   await using run = await startRun(dependencies, "backup", options);
+  // A consumer that has cancelled may never resume this generator.
+  using _cancelled = onAbort(run.signal, () => void run[Symbol.asyncDispose]());
   if (await readProgress(run) !== undefined) {
     throw new MycnetError("conflict", "a restore was interrupted, so the data is not whole", {
       remedy: "Run `mycnet restore` again first.",
@@ -38,7 +42,7 @@ export async function* takeBackup(
   yield writer.start;
   yield writer.block(packBlock({ kind: "header", ...header }));
   for (const block of records) yield writer.block(packBlock(block));
-  for await (const block of sessionBlocks(cut)) {
+  for await (const block of sessionBlocks(cut, new CongestionWindow(run.host))) {
     yield writer.block(block);
     options.onProgress?.(done += block.sessions, Math.max(done, total));
   }
@@ -46,13 +50,17 @@ export async function* takeBackup(
 }
 
 /** Reads the next block of a shard only when the consumer has room for it. */
-async function* sessionBlocks({ id, types }: ClusterCut): AsyncGenerator<PackedBlock> {
+async function* sessionBlocks(
+  { id, types }: ClusterCut,
+  window: CongestionWindow,
+): AsyncGenerator<PackedBlock> {
   const waiting = types.flatMap(({ shards, committed }) =>
     shards.all.map((shard) => ({ shards, shard, committed: committed[shard] }))
   );
   const read = (source: typeof waiting[number], after: string) => {
     const { shards, shard, committed } = source;
-    const block = shards.ask(shard, "read", { ...id, after, committed });
+    const input = { ...id, after, committed };
+    const block = window.run(blockBytes, () => shards.ask(shard, "read", input));
     block.catch(() => {}); // It is awaited in its turn, unless the backup has ended by then.
     return { source, block };
   };

@@ -393,11 +393,15 @@ class Job implements CronJob, MonitoredJob {
     const isHandedOn = state === "failed" && !timedOut && this.#options.idempotent &&
       this.#ended.signal.aborted;
     const runs = [isHandedOn ? run : ended, ...claimed.record.runs.slice(1)];
-    for (let failures = 0; !lease.signal.aborted; failures++) {
+    for (let failures = 0, { revision } = claimed; !lease.signal.aborted; failures++) {
       try {
-        // A conflict means that an earlier attempt succeeded, or that the lease has ended.
-        await this.#write(claimed, { runs }, false);
-        return;
+        if (await this.#write({ ...claimed, revision }, { runs }, false)) return;
+        const { entries } = await this.#setup.engine.read(table);
+        const find = (kind: string) => entries.find((it) => it.key === `${kind}:${this.name}`);
+        // Without the marker, an earlier attempt has succeeded, or the lease has ended.
+        if (new TextDecoder().decode(find("run")?.value) !== this.#id) return;
+        // A restore has replaced the record. With this marker, its run would be started again.
+        revision = find("job")?.revision ?? 0;
       } catch (failure) {
         host.log.debug("Cannot record the end of a cron job run yet", errorFields(failure));
       }

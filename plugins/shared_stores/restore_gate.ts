@@ -18,8 +18,8 @@ export class RestoreGate implements StoreEngine, Disposable {
   readonly #watch: Disposable;
   /** False until the watch has answered. Each request then asks for itself. */
   #isOpen = false;
-  /** The requests that have not been passed on yet, which later ones must not overtake. */
-  readonly #waiting = new Set<Promise<unknown>>();
+  /** Passes on each waiting request, in the order of their arrival. */
+  readonly #waiting = new Set<() => void>();
 
   constructor(host: Host, engine: Coordination) {
     this.#host = host;
@@ -41,18 +41,29 @@ export class RestoreGate implements StoreEngine, Disposable {
   }
 
   #whenOpen<T>(options: CoordinationOptions = {}, request: () => Promise<T>): Promise<T> {
-    if (this.#isOpen) {
-      return this.#waiting.size === 0 ? request() : Promise.allSettled(this.#waiting).then(request);
-    }
-    const open = this.#untilOpen(options).finally(() => this.#waiting.delete(open));
-    this.#waiting.add(open);
-    return open.then(request);
+    if (this.#isOpen && this.#waiting.size === 0) return request();
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    this.#waiting.add(resolve);
+    this.#untilOpen(options, () => this.#waiting.has(resolve))
+      .then(() => this.#passUpTo(resolve), reject)
+      .finally(() => this.#waiting.delete(resolve));
+    return promise.then(request);
   }
 
-  async #untilOpen({ timeout, signal }: CoordinationOptions): Promise<void> {
+  /** A request that finds the stores open lets the earlier ones go first. */
+  #passUpTo(last: () => void): void {
+    for (const pass of this.#waiting) {
+      if (!this.#waiting.has(last)) return;
+      this.#waiting.delete(pass);
+      pass();
+    }
+  }
+
+  async #untilOpen({ timeout, signal }: CoordinationOptions, waits: () => boolean): Promise<void> {
     const { table, key } = storesClosed;
     const untilMs = this.#host.now() + parseDuration(timeout ?? defaultTimeoutMs, "timeout");
-    while ((await this.engine.read(table, { key, timeout, signal })).entries.length > 0) {
+    while (waits() && !this.#isOpen) {
+      if ((await this.engine.read(table, { key, timeout, signal })).entries.length === 0) return;
       if (this.#host.now() + pollMs > untilMs) {
         throw new MycnetError("unavailable", "the stores are being restored from a backup", {
           remedy: "Wait for `mycnet restore`. If it was interrupted, run it again.",

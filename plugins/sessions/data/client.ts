@@ -3,7 +3,7 @@ import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { textOf } from "@mycnet/protocols/text";
 import type { Identity } from "../../../core/contracts/identity.ts";
-import type { Messenger } from "../../../core/contracts/messenger.ts";
+import type { Messenger, RequestOptions } from "../../../core/contracts/messenger.ts";
 import type { LogRoutes } from "../../../core/contracts/replication_log.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -24,6 +24,10 @@ import { answer, type DataRequest, type DataResponse, type ServerDependencies } 
 const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
+/** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
+const bulkRequests: readonly (keyof ShardRequests)[] = ["read", "load"];
+/** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
+const bulkMs = 120_000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The number of shards that are asked at a time. */
 export const concurrentShards = 32;
@@ -95,12 +99,14 @@ class ShardClient implements TypeShards {
     input: InputOf<R>,
   ): Promise<ResultOf<R>> {
     const { host, signal } = this.#dependencies;
-    const { timeoutMs = defaultTimeoutMs } = this.#options;
+    const isBulk = bulkRequests.includes(request);
+    const { timeoutMs = isBulk ? bulkMs : defaultTimeoutMs } = this.#options;
     const untilMs = host.now() + timeoutMs;
     for (let failures = 0;; failures++) {
       try {
         const leftMs = Math.max(Math.min(timeoutMs, 1000), untilMs - host.now());
-        return (await this.#send([shard], request, input, Math.min(attemptMs, leftMs)))[0];
+        const limitMs = Math.min(isBulk ? bulkMs : attemptMs, leftMs);
+        return (await this.#send([shard], request, input, limitMs))[0];
       } catch (error) {
         this.#checkWanted();
         if (!transientCodes.includes(codeOf(error))) throw error;
@@ -153,21 +159,27 @@ class ShardClient implements TypeShards {
       if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
     });
     const body = encode({ type: this.type, shards, request, input, by } satisfies DataRequest);
-    const sent = withoutCallContext(() => this.#deliver(owner, body, ended.signal));
+    const priority = bulkRequests.includes(request) ? "low" : "normal";
+    const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
+    const sent = withoutCallContext(() => this.#deliver(owner, body, options));
     const response = decodeViews(await sent) as DataResponse;
     if ("results" in response) return response.results as ResultOf<R>[];
     const { code, message, remedy } = response;
     throw new MycnetError(code, `on "${owner}": ${message}`, { remedy });
   }
 
-  async #deliver(owner: string, body: Uint8Array, signal: AbortSignal): Promise<Uint8Array> {
+  async #deliver(
+    owner: string,
+    body: Uint8Array,
+    options: RequestOptions & { readonly signal: AbortSignal },
+  ): Promise<Uint8Array> {
     const { identity: { self }, messenger } = this.#dependencies;
     try {
       return await orAborted(
         owner === self.id
           ? answer(this.#dependencies, self, body)
-          : messenger.request(owner, "sessions.data", body, { timeout: 2 * attemptMs, signal }),
-        signal,
+          : messenger.request(owner, "sessions.data", body, options),
+        options.signal,
       );
     } catch (cause) {
       if (codeOf(cause) === "too_large") throw cause;

@@ -1,6 +1,12 @@
 /** A shard's part in a restore, and the replacement of single sessions. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { deleteSession, eventFloor, eventFloorRow, type Row } from "@mycnet/protocols/sessions";
+import {
+  deleteSession,
+  eventFloor,
+  eventFloorRow,
+  type Row,
+  viewRecord,
+} from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { restoreRow, type RestoreState } from "../host/restore_state.ts";
@@ -15,6 +21,10 @@ const lockWaitMs = 5000;
 /** How long the outcome of `replace` is kept for retries, in ms. */
 const receiptMs = 10 * 60_000;
 const entryBytes = 1024 * 1024;
+/** The most records, and bytes of records, that one request deletes. */
+const [clearedRows, clearedBytes] = [1024, 4 * 1024 * 1024];
+/** Exists while all sessions come from an unfinished restore, so that no subscriber has seen them. */
+const unservedRow = "m.unserved";
 
 type Names = "replace" | "close" | "clear" | "load" | "open" | "unpause";
 
@@ -57,11 +67,14 @@ export const shardRestore: ShardHandlers<Names> = {
     await untilIdle(primary);
     if (phaseOf(primary, run) !== "closed") return await term.answer(true);
     const time = type.host.wallTime();
-    if ([recordRows, eventRows, resultRows].some((it) => term.deleteSome(it, time))) {
+    if (
+      deleteRecords(primary, time) ||
+      [eventRows, resultRows].some((it) => term.deleteSome(it, time))
+    ) {
       await untilStored(primary);
       return false;
     }
-    setState(primary, { phase: "loading" });
+    setState(primary, { phase: "loading" }, { key: unservedRow, value: encode(true), due: 0 });
     subscriptions.endAll();
     return await term.answer(true);
   },
@@ -70,7 +83,8 @@ export const shardRestore: ShardHandlers<Names> = {
     const { type, term } = primary;
     if (phaseOf(primary, run) !== "loading") throw superseded();
     const all = results.map(resultRow);
-    for (const image of sessions) addSession(type, image, 0, all);
+    const usedEvents = eventFloor(term.read);
+    for (const image of sessions) addSession(type, image, usedEvents, all);
     const time = type.host.wallTime();
     for (const rows of groupRows(all, entryBytes)) term.append({ time, rows });
     await untilStored(primary);
@@ -83,7 +97,10 @@ export const shardRestore: ShardHandlers<Names> = {
       if (term.restore.run > run) throw superseded();
       const floor = encode(Math.max(lastEvent, eventFloor(term.read)));
       const row = { key: eventFloorRow, value: floor, due: 0 };
-      setState(primary, { phase: "open", isPaused }, row);
+      const served = { key: unservedRow, value: undefined, due: 0 };
+      setState(primary, { run, phase: "open", isPaused }, row, served);
+    } else if (term.restore.run < run) {
+      setState(primary, { run }); // Its `close` may still be in flight, and must have no effect.
     }
     return term.answer(undefined);
   },
@@ -93,6 +110,22 @@ export const shardRestore: ShardHandlers<Names> = {
     return primary.term.answer(undefined);
   },
 };
+
+/** Like `Term.deleteSome` for records, but keeps their event numbers from being used again. */
+function deleteRecords({ term }: Primary, time: number): boolean {
+  const rows: Row[] = [];
+  let [bytes, lastEvent] = [0, 0];
+  for (const { key, value } of term.copy.scan(recordRows, clearedRows)) {
+    lastEvent = Math.max(lastEvent, viewRecord(value).events?.[2] ?? 0);
+    rows.push({ key, value: undefined, due: 0 });
+    if (rows.length >= clearedRows || (bytes += value.length) >= clearedBytes) break;
+  }
+  if (lastEvent > eventFloor(term.read) && term.read(unservedRow) === undefined) {
+    rows.push({ key: eventFloorRow, value: encode(lastEvent), due: 0 });
+  }
+  if (rows.length > 0) term.append({ time, rows });
+  return rows.length > 0;
+}
 
 function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
   const { type, term, scheduler } = primary;
