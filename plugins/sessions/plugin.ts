@@ -20,7 +20,7 @@ import { openShards } from "./data/client.ts";
 import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
 import { SessionHost } from "./host/session_host.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
-import { sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
+import { diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
 import { transactionalSessions } from "./participant/branches.ts";
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -67,7 +67,8 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const statistics = () => hosting.statistics();
     contribute(healthSources, () => hosting.health());
-    contribute(adminRoutes, sessionRoutes(statistics));
+    contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));
+    contribute(metricFamilies, diskMetric(() => hosting.diskBytes));
     for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
     return {
       host: (definition, handlers, options) =>

@@ -131,6 +131,10 @@ class FolderDatabases implements Databases {
         const { user_version } = database.prepare("PRAGMA user_version").get()!;
         checkFormat(name as Format, path, user_version);
       }
+      if (locking === "NORMAL" && Deno.statSync(path).size === 0) {
+        // It lets a background database shrink, and can be set only before the first write.
+        database.exec("PRAGMA auto_vacuum=INCREMENTAL");
+      }
       database.exec("PRAGMA journal_mode=WAL");
       database.exec("PRAGMA synchronous=FULL");
       // Takes the lock now, and reveals a damaged file.

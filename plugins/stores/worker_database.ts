@@ -7,19 +7,35 @@ import type {
   SqlValue,
 } from "../../core/contracts/store.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
+import type { Shrinkable } from "../shared/shrinkable.ts";
 import { remedyFor } from "../shared/sqlite_errors.ts";
+import { privateMode } from "../shared/state_files.ts";
+
+/** Less free space than this is left alone, in bytes. */
+const minFreeBytes = 1024 * 1024;
+const truncateLog = "PRAGMA wal_checkpoint(TRUNCATE)";
+/** The pages that one transaction releases. Writes run between two of them. */
+const stepPages = 256;
+/** A file with more live data is rebuilt only while idle, because writes wait for that. */
+const busyRebuildBytes = 32 * 1024 * 1024;
 
 /**
  * The worker's program. It is a string so that it also loads from a bundle or a compiled binary.
- * Each message is one transaction, and is answered with an error message or null.
+ * Each message is one {@linkcode Task}, and is answered with an error message or null.
+ *
+ * `rebuild` does the work of VACUUM, which Deno allows only with all permissions: it fills a scratch
+ * file, and copies that over the database in one transaction. Implicit row ids may change.
  */
 const program = `
-import { DatabaseSync } from "node:sqlite";
+import * as sqlite from "node:sqlite";
+const { DatabaseSync } = sqlite;
 let database;
 const statements = new Map();
 function open(path) {
   const opened = new DatabaseSync(path);
   opened.exec("PRAGMA busy_timeout=5000; PRAGMA synchronous=FULL; PRAGMA cache_size=-8192");
+  // With incremental vacuum, statement journals outgrow their buffer and would go to a file.
+  opened.exec("PRAGMA temp_store=MEMORY");
   return opened;
 }
 function run({ sql, width, values, blobs, lengths }) {
@@ -30,15 +46,46 @@ function run({ sql, width, values, blobs, lengths }) {
   }
   for (let at = 0; at < values.length; at += width) statement.run(...values.slice(at, at + width));
 }
-self.onmessage = ({ data: { path, batches } }) => {
+async function rebuild(path, scratch) {
+  const copy = new DatabaseSync(scratch);
   try {
-    if (batches === undefined) database?.close();
+    for (const name of ["page_size", "auto_vacuum", "user_version", "application_id"]) {
+      const value = name === "auto_vacuum" ? "INCREMENTAL" : database.prepare("PRAGMA " + name).get()[name];
+      copy.exec("PRAGMA " + name + "=" + value);
+    }
+    copy.exec("PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA foreign_keys=0; BEGIN");
+    const parts = database.prepare("SELECT * FROM sqlite_schema WHERE sql IS NOT NULL").all();
+    for (const { type, sql } of parts) if (type !== "trigger") copy.exec(sql);
+    for (const { name } of parts.filter((it) => it.type === "table")) {
+      const select = database.prepare("SELECT * FROM [" + name + "]");
+      select.setReadBigInts(true);
+      let insert;
+      for (const row of select.iterate()) {
+        const values = Object.values(row);
+        insert ??= copy.prepare("INSERT INTO [" + name + "] VALUES (" + values.map(() => "?") + ")");
+        insert.run(...values);
+      }
+    }
+    for (const { type, sql } of parts) if (type === "trigger") copy.exec(sql);
+    copy.exec("COMMIT");
+    await sqlite.backup(copy, path, { rate: 2 ** 30 });
+  } finally {
+    copy.close();
+  }
+}
+self.onmessage = async ({ data: { path, close, sql, scratch, batches } }) => {
+  try {
+    if (close) database?.close();
     else {
       database ??= open(path);
       if (database.isTransaction) database.exec("ROLLBACK");
-      database.exec("BEGIN IMMEDIATE");
-      batches.forEach(run);
-      database.exec("COMMIT");
+      if (sql) database.prepare(sql).all(); // With exec, incremental_vacuum frees only one page.
+      else if (scratch) await rebuild(path, scratch);
+      else {
+        database.exec("BEGIN IMMEDIATE");
+        batches.forEach(run);
+        database.exec("COMMIT");
+      }
     }
     self.postMessage(null);
   } catch (error) {
@@ -54,6 +101,13 @@ interface PackedBatch extends SqlBatch {
   readonly lengths: Int32Array;
 }
 
+/** A transaction, a statement, a rebuild through a scratch file, or the end of the connection. */
+type Task =
+  | { readonly batches: readonly PackedBatch[] }
+  | { readonly sql: string }
+  | { readonly scratch: string }
+  | { readonly close: true };
+
 /** Writes that wait for the same transaction. */
 interface Group {
   readonly batches: SqlBatch[];
@@ -61,7 +115,7 @@ interface Group {
 }
 
 /** Writes that arrive during a transaction share the next one (group commit). */
-export class WorkerDatabase implements BackgroundDatabase {
+export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   readonly database: SqlDatabase;
   readonly path: string;
   readonly #opened: OpenedDatabase;
@@ -80,15 +134,45 @@ export class WorkerDatabase implements BackgroundDatabase {
     if (this.#closed) return Promise.reject(new MycnetError("closed", `${this.path} is closed`));
     if (this.#waiting === undefined) {
       const group: SqlBatch[] = [];
-      const done = this.#idle.then(() => {
+      const done = this.#inOrder(() => {
         this.#waiting = undefined;
-        return this.#send(group.map(pack));
+        return this.#send({ batches: group.map(pack) });
       });
       this.#waiting = { batches: group, done };
-      this.#idle = done.catch(() => {});
     }
     this.#waiting.batches.push(...batches);
     return this.#waiting.done;
+  }
+
+  get bytes(): number {
+    return sizeOf(this.path) + sizeOf(`${this.path}-wal`);
+  }
+
+  async shrink(isIdle: boolean): Promise<void> {
+    const run = (sql: string) => this.#closed || this.#inOrder(() => this.#send({ sql }));
+    const scratch = `${this.path}-rebuild`;
+    if (sizeOf(scratch) > 0) await Deno.remove(scratch); // A crash has left it.
+    if (this.#closed) return;
+    const [pages, free, pageBytes, isIncremental] = [
+      "page_count",
+      "freelist_count",
+      "page_size",
+      "auto_vacuum",
+    ]
+      .map((name) => this.#pragma(name));
+    const mayRebuild = free >= pages / 2 &&
+      (isIdle || (pages - free) * pageBytes < busyRebuildBytes);
+    // A busy writer soon uses a few free pages again.
+    const isDue = free * pageBytes >= minFreeBytes &&
+      (isIncremental ? isIdle || free >= pages / 4 : mayRebuild);
+    if (isDue && isIncremental) {
+      for (let left = free; left > 0; left -= stepPages) {
+        await run(`PRAGMA incremental_vacuum(${stepPages})`);
+      }
+    } else if (isDue) await this.#inOrder(() => this.#rebuild(scratch));
+    if (isDue || (isIdle && this.bytes - pages * pageBytes >= minFreeBytes)) {
+      await run(truncateLog);
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -96,13 +180,33 @@ export class WorkerDatabase implements BackgroundDatabase {
     this.#closed = true;
     await this.#idle;
     // All writes are durable already, so a failure to close loses nothing.
-    if (this.#worker !== undefined) await this.#send(undefined).catch(() => {});
+    if (this.#worker !== undefined) await this.#send({ close: true }).catch(() => {});
     this.#worker?.terminate();
     this.#opened[Symbol.dispose]();
   }
 
-  /** Runs a transaction, or without batches closes the worker's connection. */
-  #send(batches: readonly PackedBatch[] | undefined): Promise<void> {
+  #pragma(name: string): number {
+    return Number(this.database.prepare(`PRAGMA ${name}`).get()![name]);
+  }
+
+  #inOrder(work: () => Promise<void>): Promise<void> {
+    const done = this.#idle.then(work);
+    this.#idle = done.catch(() => {});
+    return done;
+  }
+
+  /** Converts a file that was created without incremental vacuum, as by release 3. */
+  async #rebuild(scratch: string): Promise<void> {
+    await Deno.writeFile(scratch, new Uint8Array(), { mode: privateMode });
+    try {
+      await this.#send({ scratch }).finally(() => Deno.remove(scratch));
+    } catch (error) {
+      await this.#send({ sql: truncateLog }); // The attempt may have filled the disk.
+      throw error;
+    }
+  }
+
+  #send(task: Task): Promise<void> {
     const url = `data:text/javascript,${encodeURIComponent(program)}`;
     const worker = this.#worker ??= new Worker(url, { type: "module" });
     return new Promise((resolve, reject) => {
@@ -117,8 +221,17 @@ export class WorkerDatabase implements BackgroundDatabase {
         this.#worker = undefined;
         fail(event.message);
       };
-      worker.postMessage({ path: this.path, batches }, batches?.map((it) => it.blobs.buffer) ?? []);
+      const buffers = "batches" in task ? task.batches.map((it) => it.blobs.buffer) : [];
+      worker.postMessage({ path: this.path, ...task }, buffers);
     });
+  }
+}
+
+function sizeOf(path: string): number {
+  try {
+    return Deno.statSync(path).size;
+  } catch {
+    return 0;
   }
 }
 

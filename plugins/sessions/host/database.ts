@@ -13,6 +13,7 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { notOwner } from "../../../core/kit/session_call.ts";
 import { checkFormat, formatVersions } from "../../shared/formats.ts";
+import type { Shrinkable } from "../../shared/shrinkable.ts";
 import { isTruncation, remedyFor } from "../../shared/sqlite_errors.ts";
 import { checksumSchema } from "./checksums.ts";
 
@@ -49,7 +50,7 @@ export function isDamage(error: unknown): boolean {
 
 /** An open database with the tables of sessions. */
 export class SessionDatabase implements AsyncDisposable {
-  readonly file: BackgroundDatabase;
+  readonly file: BackgroundDatabase & Partial<Shrinkable>;
   readonly sealer: Sealer | undefined;
   /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
   readonly diverged: Set<string> = new Set();

@@ -39,6 +39,8 @@ export interface HostedTypeDependencies extends TransactionDependencies {
   /** Returns the database. @throws `unavailable` while there is none. */
   readonly database: () => SessionDatabase;
   readonly budget: RowBudget;
+  /** Called when a shard has changed. */
+  readonly changed: (() => void) | undefined;
   readonly self: () => Principal;
   readonly isRunning: ShardDependencies["isRunning"];
 }
@@ -143,6 +145,11 @@ export class HostedType implements AsyncDisposable {
     };
   }
 
+  /** As {@linkcode ShardCopy.flushDeletions}, for one shard at a time. */
+  async flushDeletions(): Promise<void> {
+    for (const shard of this.#shards) if (!this.#isStopping) await shard?.copy.flushDeletions();
+  }
+
   /** Closes all shards, and opens them again as after a restart. */
   async reopen(): Promise<void> {
     await this.#close();
@@ -171,7 +178,7 @@ export class HostedType implements AsyncDisposable {
     const database = node.database();
     await encryptAll(database, host.log);
     const stored = new StoredShard(database, name, number);
-    const copy = new ShardCopy(stored, await stored.open(), host, node.budget);
+    const copy = new ShardCopy(stored, await stored.open(), host, node.budget, node.changed);
     return this.#shards[number] = new Shard(this.#dependencies, copy);
   }
 

@@ -39,6 +39,11 @@ export class SessionFile implements AsyncDisposable {
     this.#running = withoutCallContext(() => this.#run());
   }
 
+  /** The size of the file and its write-ahead log, in bytes. */
+  get bytes(): number {
+    return this.#database?.file.bytes ?? 0;
+  }
+
   /** Returns the database. @throws `unavailable` while it is being repaired. */
   current(): SessionDatabase {
     const problem = this.problem ?? this.#database!.damage.reason?.message;

@@ -11,11 +11,13 @@ import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../core/kit/define_service.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
+import { encryptAll } from "./encryption.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
 import { RowBudget } from "./row_budget.ts";
 import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
+import { Shrinker } from "./shrinker.ts";
 
 /** The dependencies of {@linkcode SessionHost}. */
 export interface SessionHostDependencies extends TransactionDependencies {
@@ -33,6 +35,7 @@ export class SessionHost implements AsyncDisposable {
   readonly #node: SessionHostDependencies;
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
   readonly #budget = new RowBudget();
+  readonly #shrinker: Shrinker;
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: SessionFile | undefined;
   #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
@@ -40,6 +43,12 @@ export class SessionHost implements AsyncDisposable {
 
   constructor(node: SessionHostDependencies) {
     this.#node = node;
+    this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
+  }
+
+  /** The size of `sessions.db` and its write-ahead log in bytes, or 0 if it is not open. */
+  get diskBytes(): number {
+    return this.#file?.bytes ?? 0;
   }
 
   /** See `Sessions.host`. */
@@ -60,7 +69,8 @@ export class SessionHost implements AsyncDisposable {
     let hosted: HostedType;
     try {
       const database = own ? () => own.current() : this.#openDurable();
-      const dependencies = { ...this.#node, database, budget: this.#budget };
+      const changed = own ? undefined : this.#shrinker.changed;
+      const dependencies = { ...this.#node, database, changed, budget: this.#budget };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();
@@ -102,6 +112,7 @@ export class SessionHost implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closed = true;
+    this.#shrinker[Symbol.dispose]();
     await using _database = this.#file ?? this.#standIn?.database;
     const stopping = [...this.#hosted.values()].map((it) => it[Symbol.asyncDispose]());
     await Promise.allSettled(stopping);
@@ -116,12 +127,26 @@ export class SessionHost implements AsyncDisposable {
       return () => database;
     }
     const file = this.#file ??= new SessionFile({ host, databases, release: () => this.#reopen() });
+    this.#shrinker.changed(); // An earlier process may have left free space.
     return () => file.current();
   }
 
+  get #durable(): HostedType[] {
+    return [...this.#hosted]
+      .filter(([, { type }]) => type.definition.session.durability !== "memory")
+      .map(([hosted]) => hosted);
+  }
+
   #reopen(): Promise<unknown> {
-    const durable = [...this.#hosted]
-      .filter(([, { type }]) => type.definition.session.durability !== "memory");
-    return Promise.allSettled(durable.map(([hosted]) => hosted.reopen()));
+    return Promise.allSettled(this.#durable.map((it) => it.reopen()));
+  }
+
+  async #shrink(isIdle: boolean): Promise<void> {
+    // A repair writes a compact file anyway.
+    if (this.#file === undefined || this.#file.problem !== undefined) return;
+    const database = this.#file.current();
+    await encryptAll(database, this.#node.host.log); // It needs the file to itself.
+    for (const hosted of this.#durable) await hosted.flushDeletions();
+    await database.file.shrink?.(isIdle);
   }
 }

@@ -56,6 +56,7 @@ export class ShardCopy implements Disposable {
   readonly #stored: StoredShard;
   readonly #host: Pick<Host, "now">;
   readonly #budget: RowBudget;
+  readonly #changed: (() => void) | undefined;
   readonly #buffers: readonly RowBuffer[] = [
     { size: () => this.#cacheBytes, release: () => this.#emptyCache() },
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
@@ -80,13 +81,18 @@ export class ShardCopy implements Disposable {
   #lastFlush: Promise<unknown> = Promise.resolve();
   #retryAt = -Infinity;
 
-  /** The copy's rows count against `budget` until it is disposed. */
+  /**
+   * The copy's rows count against `budget` until it is disposed.
+   * @param changed is called for each entry and each flush.
+   */
   constructor(
     stored: StoredShard,
     checkpoint: Checkpoint | undefined,
     host: Pick<Host, "now">,
     budget: RowBudget,
+    changed?: () => void,
   ) {
+    this.#changed = changed;
     this.#stored = stored;
     this.#host = host;
     this.#budget = budget;
@@ -179,6 +185,7 @@ export class ShardCopy implements Disposable {
       this.receipts.expire(time);
     }
     this.applied = sequence;
+    this.#changed?.();
     this.#checkBacklog();
   }
 
@@ -189,6 +196,7 @@ export class ShardCopy implements Disposable {
       return this.apply(this.decode(entry, sequence), sequence);
     }
     this.applied = sequence;
+    this.#changed?.();
     this.#budget.grew(this.#deferred.bytes - before);
   }
 
@@ -228,6 +236,12 @@ export class ShardCopy implements Disposable {
   /** Starts a flush, unless one is in progress or has just failed. */
   flushSoon(): void {
     if (this.#mayFlush) this.checkpoint(0).catch(() => {}); // It is reported as `problem`.
+  }
+
+  /** Flushes if rows were deleted. They take little memory, so the budget might never do that. */
+  async flushDeletions(): Promise<void> {
+    this.catchUp();
+    if (this.#dirty.values().some((it) => it.value === undefined)) await this.checkpoint(0);
   }
 
   get #mayFlush(): boolean {
@@ -353,6 +367,7 @@ export class ShardCopy implements Disposable {
       throw error;
     } finally {
       this.#flushing = undefined;
+      this.#changed?.();
     }
   }
 }

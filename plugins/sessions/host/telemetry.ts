@@ -28,10 +28,23 @@ export function sessionMetrics(read: () => readonly TypeStatistics[]): MetricFam
   }));
 }
 
+/** Returns the gauge of the database's size, which all types share. */
+export function diskMetric(diskBytes: () => number): MetricFamily {
+  return {
+    name: "mycnet_sessions_disk_bytes",
+    help: "The size of sessions.db and its write-ahead log.",
+    type: "gauge",
+    read: () => [{ labels: {}, value: diskBytes() }],
+  };
+}
+
 /** Returns the route `GET /api/v1/sessions`. */
-export function sessionRoutes(read: () => readonly TypeStatistics[]): AdminRoutes {
+export function sessionRoutes(
+  read: () => readonly TypeStatistics[],
+  diskBytes: () => number,
+): AdminRoutes {
   const path = "/api/v1/sessions";
   const summary = "Lists the session types that this node hosts, with their hot keys.";
-  const handler = () => ({ types: read() });
+  const handler = () => ({ types: read(), diskBytes: diskBytes() });
   return routeGroup(path, [route("GET", path, { summary, view: "sessions", handler })]);
 }
