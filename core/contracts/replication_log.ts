@@ -200,13 +200,14 @@ export interface ReplicationLog {
   /**
    * Offers this node as a host of a log's shards until disposed.
    * @param open returns the state of a shard. It is called once for each shard, also for those that
-   * this node holds no copy of yet.
+   * this node holds no copy of yet, and again if the log turns out to have been dropped. The
+   * generation is 0 until the first drop; store the states of different generations apart.
    * @throws `duplicate_handler` if this node already hosts the log; `invalid_argument`;
    * `permission_denied` if the policy does not let this node serve the name.
    */
   host(
     definition: LogDefinition,
-    open: (shard: number) => ShardState | Promise<ShardState>,
+    open: (shard: number, generation?: number) => ShardState | Promise<ShardState>,
   ): HostedLog;
   /** Returns true if this node hosts a log. */
   hosts?(name: string): boolean;
@@ -222,6 +223,18 @@ export interface ReplicationLog {
    * @throws `not_found`; `permission_denied` unless this is a full node; `no_quorum`.
    */
   acceptLoss(name: string, shard?: number): Promise<readonly number[]>;
+  /**
+   * Deletes a log that no running node hosts. Each node deletes its copies when it learns of that.
+   * Hosting the name again starts an empty log, which may have other settings.
+   * @throws `conflict` while it is hosted; `not_found`; `not_finalized`; `permission_denied` unless
+   * this is a full node; `no_quorum`, after which it may or may not have been dropped.
+   */
+  drop?(name: string): Promise<void>;
+  /**
+   * Calls `erase` before this node deletes the journal of a dropped log, until disposed. It must
+   * durably delete the states of all generations before the given one.
+   */
+  onDropped?(erase: (log: string, generation: number) => Promise<void>): Disposable;
 }
 
 /** The capability token of {@linkcode ReplicationLog}. */

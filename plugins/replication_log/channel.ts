@@ -10,7 +10,7 @@ import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 
-/** The frame type of a batch of shard messages. Its route is the log's name. */
+/** The frame type of a batch of shard messages. Its route names the log's generation. */
 export const batchType: number = messageTypes["shards.batch"];
 /** A batch ends with the message that takes it beyond this size, in bytes. */
 const batchBytes = 512 * 1024;

@@ -67,9 +67,10 @@ export class LogDisk implements AsyncDisposable {
     host: Host,
     store: Store,
     log: string,
+    generation: number,
     contents: DiskContents,
   ): Promise<LogDisk> {
-    const name = journalName(log);
+    const name = journalName(log, generation);
     let first: number | undefined;
     const written = { version: 1 };
     const journal = await Journal.open(store, host, {
@@ -92,8 +93,8 @@ export class LogDisk implements AsyncDisposable {
    * Moves a log's damaged journal away, and returns where to. The oldest segment goes first, so a
    * crash leaves no start of the journal that looks like all of it.
    */
-  static keepDamaged(store: Store, log: string): Promise<string[]> {
-    const name = journalName(log).replaceAll(".", "\\.");
+  static keepDamaged(store: Store, log: string, generation: number): Promise<string[]> {
+    const name = journalName(log, generation).replaceAll(".", "\\.");
     return keepDamaged(store, new RegExp(`^${name}-\\d{8}\\.journal$`));
   }
 
@@ -180,6 +181,30 @@ export class LogDisk implements AsyncDisposable {
 }
 
 /** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
-function journalName(log: string): string {
-  return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}`;
+function journalName(log: string, generation: number): string {
+  const suffix = generation === 0 ? "" : `.g${generation}`;
+  return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}${suffix}`;
+}
+
+/** A file of some log's journal. Its name does not tell the capitals of the log's name. */
+export interface JournalFile {
+  readonly name: string;
+  readonly generation: number;
+  isOf(log: string): boolean;
+}
+
+/** Lists the files of all logs' journals, including those that were kept as damaged. */
+export async function journalFiles(store: Store): Promise<JournalFile[]> {
+  const pattern = /^(?:damaged-)?(shards-.+?)(?:\.g(\d+))?(?:-\d{8}\.journal|\.last|\.lock)$/;
+  return (await store.list()).flatMap((name) => {
+    const [, base, generation = 0] = pattern.exec(name) ?? [];
+    const isOf = (log: string) => base === journalName(log, 0);
+    return base === undefined ? [] : { name, generation: Number(generation), isOf };
+  });
+}
+
+/** Returns the latest generation of a log that has a journal here, or 0. */
+export async function latestGeneration(store: Store, log: string): Promise<number> {
+  const files = (await journalFiles(store)).filter((it) => it.isOf(log));
+  return Math.max(0, ...files.map((it) => it.generation));
 }

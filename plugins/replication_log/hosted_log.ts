@@ -21,6 +21,8 @@ import { isOutdated } from "../shared/cluster_format.ts";
 import { currentRelease } from "../shared/release.ts";
 import type { Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
+import { latestGeneration } from "./disk.ts";
+import { answerDrop } from "./drop_answer.ts";
 import type { HostMonitor, OwnState } from "./host_monitor.ts";
 import type { CompleteDefinition, PlacementContext } from "./placement_context.ts";
 import { ShardPlacer } from "./placer.ts";
@@ -47,13 +49,15 @@ export interface LogHostDependencies {
   readonly self: ShardHost;
   readonly config: LogConfig;
   readonly definition: CompleteDefinition;
-  readonly open: (shard: number) => ShardState | Promise<ShardState>;
+  readonly open: (shard: number, generation: number) => ShardState | Promise<ShardState>;
   /** Undefined for a memory-only log. */
   readonly store: Store | undefined;
   readonly records: LogRecords;
   readonly channel: Channel;
   readonly monitor: HostMonitor;
-  /** Called once the log is closed. */
+  /** Returns the generation to open, given the latest of which this node has a journal. */
+  readonly chooseGeneration: (stored: number) => number;
+  /** Called once the log is closed. It closes by itself if the records name another generation. */
   readonly closed: () => void;
 }
 
@@ -66,6 +70,8 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly signal: AbortSignal;
   readonly placers: readonly ShardPlacer[];
   moveByMs: number | undefined;
+  /** The generation of this node's copies, once it is chosen. */
+  generation: number | undefined;
   readonly #dependencies: LogHostDependencies;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
@@ -88,6 +94,7 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly #usedStates = new Map<string, HostState>();
   #ticks = 0;
   #isRegistering = false;
+  #isAnsweringDrop = false;
   #closing: Promise<void> | undefined;
 
   constructor(dependencies: LogHostDependencies) {
@@ -115,7 +122,10 @@ export class LogHost implements HostedLog, PlacementContext {
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
-    this.#following = records.onChange(() => this.#schedulePlan());
+    this.#following = records.onChange(() => {
+      this.#reviewDrop();
+      this.#schedulePlan();
+    });
     records.watchAsWriter(this.signal);
     this.#opening = this.#open();
   }
@@ -132,7 +142,7 @@ export class LogHost implements HostedLog, PlacementContext {
   /** The report for the other hosts. Undefined while the log does not work here. */
   get state(): OwnState | undefined {
     const works = this.#isOpen && !this.signal.aborted && this.problem === undefined;
-    return works && this.records.isLoaded ? this.#offer : undefined;
+    return works && this.#isCurrent ? this.#offer : undefined;
   }
 
   /** True if this node has waited too long for the placement of the shards. */
@@ -200,6 +210,7 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** Runs the periodic work. */
   tick(): void {
+    this.#reviewDrop();
     if (!this.#isOpen) return;
     this.replicator.tick();
     this.#reviewHoldDown();
@@ -278,6 +289,34 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.#intent === "up" && this.#holdDown.reason !== undefined ? "stopping" : this.#intent;
   }
 
+  /** True if the records are known, and describe the generation of this node's copies. */
+  get #isCurrent(): boolean {
+    const { isLoaded, drop } = this.records;
+    return isLoaded && drop.generation === this.generation && drop.phase !== "deleting";
+  }
+
+  #reviewDrop(): void {
+    const { records, generation, signal } = this;
+    if (!records.isLoaded || generation === undefined || signal.aborted) return;
+    const { drop } = records;
+    if (drop.generation > generation) return this.#abandonGeneration();
+    if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;
+    this.#isAnsweringDrop = true;
+    answerDrop(records, { node: this.#dependencies.self.node, generation }, signal)
+      .catch((error) => this.failed(error)).then((goesBack) => {
+        this.#isAnsweringDrop = false;
+        if (goesBack) this.#abandonGeneration();
+      });
+  }
+
+  #abandonGeneration(): void {
+    // At once, so that no change in flight is written among the other generation's records.
+    this.#stopped.abort(new MycnetError("closed", "the log was dropped"));
+    this[Symbol.asyncDispose]().catch((error) => {
+      this.#openProblem = `its dropped copies cannot be closed: ${textOf(error)}; restart the node`;
+    });
+  }
+
   #reviewHoldDown(): void {
     const { self, config } = this.#dependencies;
     if (config.copies === 1) return; // No other host has the data.
@@ -304,7 +343,10 @@ export class LogHost implements HostedLog, PlacementContext {
   /** Describes a definition that differs from the one that the log was created with. */
   get #mismatch(): string | undefined {
     const { shards, durability } = this.definition;
-    for (const stored of [this.records.get(0), this.replicator.shards[0].record]) {
+    const isSame = this.records.drop.generation === this.generation;
+    for (
+      const stored of [isSame ? this.records.get(0) : undefined, this.replicator.shards[0].record]
+    ) {
       if (!stored || (stored.shards === shards && stored.durability === durability)) continue;
       return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
         `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +
@@ -315,13 +357,18 @@ export class LogHost implements HostedLog, PlacementContext {
 
   async #open(): Promise<void> {
     const { shards } = this.replicator;
+    const { store, chooseGeneration } = this.#dependencies;
     const states: ShardState[] = [];
     for (let hasJournal = false; !this.signal.aborted;) {
       try {
-        if (!hasJournal) await this.replicator.open();
+        // The journal is read without waiting for the records, which rarely name another generation.
+        this.generation ??= chooseGeneration(
+          store ? await latestGeneration(store, this.definition.name) : 0,
+        );
+        if (!hasJournal) await this.replicator.open(this.generation);
         hasJournal = true;
         while (states.length < shards.length) {
-          states.push(await this.#dependencies.open(states.length));
+          states.push(await this.#dependencies.open(states.length, this.generation));
         }
         // Under another definition the states would not match, and the copies would count as lost.
         if (this.#mismatch === undefined && !this.signal.aborted) {
@@ -368,7 +415,7 @@ export class LogHost implements HostedLog, PlacementContext {
     if (!this.#isOpen || this.signal.aborted) return;
     this.#announce();
     if (this.#mismatch !== undefined) this.#logMismatch();
-    else if (this.records.isLoaded) {
+    else if (this.#isCurrent) {
       const nowMs = this.host.now();
       const stateOf = this.#hostStates(nowMs, this.#usedStates);
       const { copies, minDatacenters } = this.#dependencies.config;

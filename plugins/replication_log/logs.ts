@@ -19,14 +19,17 @@ import { serviceName } from "../../core/kit/define_service.ts";
 import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { oneOf, type OptionRules, validateStrictly } from "../../core/kit/options.ts";
 import { repeatEvery } from "../../core/kit/time.ts";
+import { parseGenerationName } from "../shared/log_generation.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
+import { dropLog } from "./drop.ts";
 import { HostMonitor, type OwnState } from "./host_monitor.ts";
-import { LogHost } from "./hosted_log.ts";
+import { LogHost, type LogHostDependencies } from "./hosted_log.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "./operations.ts";
 import { Reachability } from "./reachability.ts";
 import { LogRecords } from "./records.ts";
 import { unplaced } from "./status.ts";
+import { type EraseStates, Sweeper } from "./sweeper.ts";
 
 /** The logs whose records one node follows. */
 const maxFollowed = 1024;
@@ -57,7 +60,7 @@ export interface LogsDependencies {
   readonly store: Store | undefined;
 }
 
-/** The `replication-log` plugin's capability. It has no timer or watch until it is used. */
+/** The `replication-log` plugin's capability. It has no periodic work until it is used. */
 export class Logs implements ReplicationLog, AsyncDisposable {
   static {
     bindMethods(this);
@@ -72,6 +75,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #channel: Channel;
   readonly #monitor: HostMonitor;
   readonly #reachability: Reachability;
+  readonly #sweeper: Sweeper;
+  #isClosing = false;
   #ticks: Disposable | undefined;
   #drain: { readonly returns: boolean } | undefined;
 
@@ -90,6 +95,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     const monitor = new HostMonitor({ host, policy, channel, config, own, versions, changed });
     this.#monitor = this.#owned.use(monitor);
     this.#reachability = this.#owned.use(new Reachability(host, channel, this.hosted));
+    this.#sweeper = this.#owned.use(new Sweeper({ ...dependencies, hosted: this.hosted }));
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
     this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
@@ -102,7 +108,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
 
   host(
     definition: LogDefinition,
-    open: (shard: number) => ShardState | Promise<ShardState>,
+    open: (shard: number, generation: number) => ShardState | Promise<ShardState>,
   ): HostedLog {
     const { host, config, policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
@@ -122,30 +128,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
       });
     }
-    const log = withoutCallContext(() =>
-      new LogHost({
-        host,
-        self: { node: self.id, datacenter: self.datacenter, rack: self.rack },
-        config,
-        definition: { name, shards, durability, ifLost, version },
-        open,
-        store,
-        records: this.routes(name),
-        channel: this.#channel,
-        monitor: this.#monitor,
-        closed: () => this.#closed(name),
-      })
-    );
-    this.hosted.set(name, log);
-    if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
-    this.#ticks ??= withoutCallContext(() =>
-      repeatEvery(host, () => this.#tickMs, () => this.#tick())
-    );
-    return {
-      primary: log.primary,
-      notReady: () => log.notReady(),
-      [Symbol.asyncDispose]: () => log[Symbol.asyncDispose](),
-    };
+    return this.#start({ definition: { name, shards, durability, ifLost, version }, open, store });
   }
 
   hosts(name: string): boolean {
@@ -175,6 +158,20 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     return acceptLoss(this.#operationDependencies, name, shard);
   }
 
+  drop(name: string): Promise<void> {
+    return dropLog(this.#operationDependencies, name);
+  }
+
+  onDropped(erase: EraseStates): Disposable {
+    this.#sweeper.erasers.add(erase);
+    return {
+      [Symbol.dispose]: () => {
+        this.#sweeper.erasers.delete(erase);
+        this.#sweeper.restart(); // No sweep may miss the states of a plugin that is reloading.
+      },
+    };
+  }
+
   /** Moves this node's shards to other hosts. */
   async drain(timeoutMs: number, returns: boolean, workMs?: number): Promise<void> {
     this.#drain = { returns };
@@ -182,9 +179,50 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#isClosing = true;
     await Promise.all([...this.hosted.values()].map((it) => it[Symbol.asyncDispose]()));
     this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#owned.dispose();
+  }
+
+  /** Hosts a log, and starts again whenever its records name another generation. */
+  #start(parts: Pick<LogHostDependencies, "definition" | "open" | "store">): HostedLog {
+    const { host, config, identity: { self } } = this.#dependencies;
+    const { name } = parts.definition;
+    const records = this.routes(name);
+    let log: LogHost;
+    let isDisposed = false;
+    const start = (chooseGeneration: (stored: number) => number): void => {
+      log = new LogHost({
+        ...parts,
+        host,
+        self: { node: self.id, datacenter: self.datacenter, rack: self.rack },
+        config,
+        records,
+        channel: this.#channel,
+        monitor: this.#monitor,
+        chooseGeneration,
+        closed: () => {
+          this.#closed(name);
+          if (!isDisposed && !this.#isClosing) start(() => records.drop.generation);
+        },
+      });
+      this.hosted.set(name, log);
+      if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
+      this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
+    };
+    const { oldest } = this.#sweeper;
+    withoutCallContext(() =>
+      start((stored) => Math.max(stored, records.drop.generation, oldest.get(name) ?? 0))
+    );
+    return {
+      primary: (shard) => log.primary(shard),
+      notReady: () => log.notReady(),
+      [Symbol.asyncDispose]: () => {
+        isDisposed = true;
+        return log[Symbol.asyncDispose]();
+      },
+    };
   }
 
   get #operationDependencies(): OperationDependencies {
@@ -206,12 +244,14 @@ export class Logs implements ReplicationLog, AsyncDisposable {
 
   #closed(name: string): void {
     this.hosted.delete(name);
+    this.#sweeper.restart();
     if (this.hosted.size > 0) return;
     this.#ticks?.[Symbol.dispose]();
     this.#ticks = undefined;
   }
 
-  #receive({ peer }: PeerLink, name: string, body: Uint8Array): void {
+  #receive({ peer }: PeerLink, route: string, body: Uint8Array): void {
+    const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
     const log = this.hosted.get(name);
     if (log === undefined && this.#inquirers.size === 0) return;
@@ -223,6 +263,6 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     for (const inquirer of this.#inquirers) {
       for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
     }
-    log?.receive(peer.id, messages);
+    if (log?.generation === generation) log.receive(peer.id, messages);
   }
 }

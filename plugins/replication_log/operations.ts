@@ -13,6 +13,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { formatRecord } from "../shared/cluster_format.ts";
+import { generationName } from "../shared/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import type { LogHost } from "./hosted_log.ts";
 import { LogRecords } from "./records.ts";
@@ -22,6 +23,7 @@ import { copiesOf, shardProblem } from "./status.ts";
 const inquiries = { times: 10, pauseMs: 300 };
 /** Keeps an abandoned record above any that a member still knows from before a restore. */
 const versionGap = 1_000_000;
+const remedy = "`mycnet sessions` lists the names and their shards.";
 
 /** The dependencies of the operations. */
 export interface OperationDependencies {
@@ -35,8 +37,21 @@ export interface OperationDependencies {
   readonly signal: AbortSignal;
 }
 
-/** Reads the records of all logs. */
-async function readLogs(
+/** Reads the records of all logs that have shards. */
+async function readLogs(dependencies: OperationDependencies): Promise<LogRecords[]> {
+  return (await readRecords(dependencies)).filter((it) => it.shards !== undefined);
+}
+
+/** Returns the error for a name that none of these logs has. */
+export function noSuchLog(name: string, logs: readonly LogRecords[]): MycnetError {
+  const hint = didYouMean(name, logs.map((it) => it.name));
+  return new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
+    remedy,
+  });
+}
+
+/** Reads the records of all names, including those of dropped logs. */
+export async function readRecords(
   { host, coordination, signal }: OperationDependencies,
 ): Promise<LogRecords[]> {
   const [view, marks, formats] = await Promise.all([
@@ -50,7 +65,7 @@ async function readLogs(
     records.setRecovery(marks.entries[0]?.revision ?? 0);
     records.setFormat(formats.entries[0]);
     return records;
-  }).filter((it) => it.shards !== undefined).sort((a, b) => a.name < b.name ? -1 : 1);
+  }).sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
 /** Lists all logs. Lag and most problems are known only for the shards that this node holds. */
@@ -96,13 +111,7 @@ export async function acceptLoss(
   }
   const logs = await readLogs(dependencies);
   const records = logs.find((it) => it.name === name);
-  const remedy = "`mycnet sessions` lists the names and their shards.";
-  if (records === undefined) {
-    const hint = didYouMean(name, logs.map((it) => it.name));
-    throw new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
-      remedy,
-    });
-  }
+  if (records === undefined) throw noSuchLog(name, logs);
   if (only !== undefined && records.get(only) === undefined) {
     const message = `"${name}" has no shard ${only}; it has 0 to ${records.shards! - 1}`;
     throw new MycnetError("not_found", message, { remedy });
@@ -142,6 +151,7 @@ async function findStuck(
   records: LogRecords,
   shards: readonly number[],
 ): Promise<number[]> {
+  const route = generationName(records.name, records.drop.generation);
   const found = new Set<number>();
   const inquirer = (log: string, _node: string, { copy }: ShardReport) => {
     if (log === records.name) found.add(copy);
@@ -164,7 +174,7 @@ async function findStuck(
       );
       for (const [node, asked] of Map.groupBy(questions, (it) => it.node)) {
         const messages = asked.map(({ shard }) => ({ kind: "inquiry", shard } as const));
-        if (node !== self.id) channel.sendBatch(node, records.name, messages);
+        if (node !== self.id) channel.sendBatch(node, route, messages);
       }
       await host.sleep(inquiries.pauseMs, signal);
     }

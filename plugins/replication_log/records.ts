@@ -1,15 +1,20 @@
 /**
  * A log's records in the coordination store: one for each shard, and one for each host.
  *
- * Keys are `<log>/<shard>` and `<log>/@<node>`. A watch keeps this node's view current. Every write
- * compares the record's revision, the latest recovery and the cluster's format, so a stale view
- * changes nothing.
+ * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for drop.ts. A watch keeps this node's
+ * view current. Every write compares the record's revision, the drop record, the latest recovery and
+ * the cluster's format, so a stale view changes nothing.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import { type ShardHost, shardOfKey, type ShardRecord } from "@mycnet/protocols/replication";
 import { z } from "zod";
-import type { Coordination, TableChanges, TableRange } from "../../core/contracts/coordination.ts";
+import type {
+  Coordination,
+  TableChanges,
+  TableComparison,
+  TableRange,
+} from "../../core/contracts/coordination.ts";
 import { logLimits, type LogRoutes, shardsTable } from "../../core/contracts/replication_log.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { backOff } from "../../core/kit/time.ts";
@@ -18,6 +23,8 @@ import { describeShard } from "./status.ts";
 
 const table = shardsTable;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
+/** The records that one transaction deletes. By default, etcd allows 128 operations. */
+const maxDeletes = 64;
 
 const id = z.int().min(1);
 const recordSchema = z.object({
@@ -35,6 +42,33 @@ const recordSchema = z.object({
   abandoned: z.boolean().optional(),
 });
 const hostSchema = z.object({ datacenter: z.string().optional(), rack: z.string().optional() });
+
+/** The state of a log's drops. See drop.ts. */
+export interface DropRecord {
+  readonly generation: number;
+  readonly phase?: "proposed" | "deleting" | undefined;
+  /** The host that has refused the last proposal. */
+  readonly vetoedBy?: string | undefined;
+}
+
+const dropSchema = z.lazy(() =>
+  z.object({
+    generation: z.int().min(0),
+    phase: z.enum(["proposed", "deleting"]).optional(),
+    vetoedBy: z.string().optional(),
+  })
+);
+const neverDropped: DropRecord = { generation: 0 };
+
+/** Returns the key of a log's drop record. */
+export function dropKey(log: string): string {
+  return `${log}/drop`;
+}
+
+/** Decodes a drop record, which may be absent. */
+export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
+  return parse(dropSchema, bytes) ?? neverDropped;
+}
 
 function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array | undefined): T | undefined {
   try {
@@ -63,6 +97,9 @@ export class LogRecords implements LogRoutes {
   readonly #listeners = new Set<() => void>();
   #hosts: readonly ShardHost[] = [];
   #count: number | undefined;
+  #drop = neverDropped;
+  #dropRevision = 0;
+  #isWatched = false;
   #isLoaded = false;
   #recovery: number | undefined;
   #format: { readonly value: number; readonly revision: number } | undefined;
@@ -95,6 +132,15 @@ export class LogRecords implements LogRoutes {
 
   get shards(): number | undefined {
     return this.#count;
+  }
+
+  get drop(): DropRecord {
+    return this.#drop;
+  }
+
+  /** True if any shard has a record that is known to be its latest. */
+  get hasConfirmed(): boolean {
+    return this.#shards.values().some(({ record }) => record && !this.isUnconfirmed(record));
   }
 
   /** Returns a shard's record. */
@@ -136,6 +182,7 @@ export class LogRecords implements LogRoutes {
 
   /** Follows the cluster's format and the log's records until the signal aborts. */
   watch(signal: AbortSignal): void {
+    this.#isWatched = true;
     void this.#follow(formatRecord.table, {}, signal, ({ kind, entries: [entry] }) => {
       if (kind === "view" || entry !== undefined) this.setFormat(entry);
     });
@@ -170,6 +217,7 @@ export class LogRecords implements LogRoutes {
       this.#shards.clear();
       this.#hosts = [];
       this.#isLoaded = true;
+      this.#setDrop(neverDropped, 0);
     }
     const prefix = `${this.name}/`;
     for (const { key, value, revision } of entries) {
@@ -182,8 +230,10 @@ export class LogRecords implements LogRoutes {
           .concat(place ? [{ node, ...place }] : []);
       } else if (/^\d{1,4}$/.test(rest)) {
         this.#set(Number(rest), parse(recordSchema, value), revision, value !== undefined);
-      }
+      } else if (key === dropKey(this.name)) this.#setDrop(decodeDrop(value), value ? revision : 0);
     }
+    if (this.#drop.phase === "deleting") this.#shards.clear();
+    if (this.#drop.generation > 0 && this.#shards.size === 0) this.#count = undefined;
     this.#changed();
   }
 
@@ -193,19 +243,38 @@ export class LogRecords implements LogRoutes {
    */
   async write(shard: number, record: ShardRecord, signal: AbortSignal): Promise<boolean> {
     const key = `${this.name}/${shard}`;
-    const { recovery } = this;
+    const { recovery, drop } = this;
+    if (drop.phase !== undefined || signal.aborted) return false;
     const { held, revision } = await this.#engine.commit({
       if: [
         { table, key, revision: this.#shards.get(shard)?.revision ?? 0 },
-        { ...recoveryMark, revision: recovery },
-        { ...formatRecord, revision: this.#format?.revision ?? 0 },
+        ...this.#fences,
       ],
       then: [{ table, key, value: encodeRecord(record) }],
     }, { signal });
-    if (!held || recovery !== this.recovery) return false;
+    if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
+      return false;
+    }
     this.#set(shard, record, revision, true);
     this.#changed();
     return true;
+  }
+
+  /** Like `write`, for the drop record. */
+  writeDrop(drop: DropRecord, signal: AbortSignal): Promise<boolean> {
+    return this.#writeDrop(drop, this.#fences, signal);
+  }
+
+  /** Deletes the other records during the phase `deleting`, and ends it, unless another node does. */
+  async finishDrop(signal: AbortSignal): Promise<void> {
+    const [{ generation }, fences] = [this.#drop, this.#fences];
+    const { entries } = await this.#engine.read(table, { prefix: `${this.name}/`, signal });
+    const deletes = entries.filter(({ key }) => key !== dropKey(this.name))
+      .map(({ key }) => ({ table, key }));
+    while (deletes.length > 0) {
+      await this.#engine.commit({ if: fences, then: deletes.splice(0, maxDeletes) }, { signal });
+    }
+    await this.#writeDrop({ generation }, fences, signal);
   }
 
   /** Returns the version for the record that follows `record`. */
@@ -224,6 +293,33 @@ export class LogRecords implements LogRoutes {
     // It is written in any format. The comparison only tells the Raft leader that this node is new.
     const compared = [{ ...formatRecord, revision: 0 }];
     await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
+  }
+
+  /** The comparisons that fail if this node has missed a drop, a recovery or a new format. */
+  get #fences(): TableComparison[] {
+    return [
+      { table, key: dropKey(this.name), revision: this.#dropRevision },
+      { ...recoveryMark, revision: this.recovery },
+      { ...formatRecord, revision: this.#format?.revision ?? 0 },
+    ];
+  }
+
+  async #writeDrop(
+    drop: DropRecord,
+    fences: TableComparison[],
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    // Readers of the whole table expect members in every record that is not a host's.
+    const write = { table, key: dropKey(this.name), value: encode({ ...drop, members: [] }) };
+    const { held, revision } = await this.#engine.commit({ if: fences, then: [write] }, { signal });
+    // A watched view must not get ahead of the deletions that precede this write.
+    if (held && !this.#isWatched) this.#setDrop(drop, revision);
+    return held;
+  }
+
+  #setDrop(drop: DropRecord, revision: number): void {
+    this.#drop = drop;
+    this.#dropRevision = revision;
   }
 
   #set(shard: number, record: ShardRecord | undefined, revision: number, exists: boolean): void {

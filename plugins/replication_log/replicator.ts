@@ -17,6 +17,7 @@ import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { withoutCallContext } from "../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../core/kit/timeout.ts";
+import { generationName } from "../shared/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import { LogDisk } from "./disk.ts";
 import { Shard, type ShardOwner } from "./shard.ts";
@@ -57,6 +58,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   /** Shards with entries for which the disk had no room. */
   readonly #waitingForDisk = new Set<Shard>();
   #outbox = new Map<string, ShardMessage[]>();
+  #generation = 0;
   #isFlushDue = false;
   #disk: LogDisk | undefined;
   /** Why the journal could not be read to its end. */
@@ -92,7 +94,8 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   }
 
   /** Reads the journal, up to any damage. @throws as {@linkcode LogDisk.open}; `invalid_argument`. */
-  async open(): Promise<void> {
+  async open(generation: number): Promise<void> {
+    this.#generation = generation;
     await this.#openDisk().catch((error) => {
       if (codeOf(error) !== "corrupted") throw error;
       this.#damage = error;
@@ -108,7 +111,11 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     if (this.#damage !== undefined) {
       // Until the states have what was readable, only the damaged journal has it.
       for (const shard of this.shards) await shard.checkpoint();
-      const kept = await LogDisk.keepDamaged(this.#dependencies.store!, this.name);
+      const kept = await LogDisk.keepDamaged(
+        this.#dependencies.store!,
+        this.name,
+        this.#generation,
+      );
       await this.#openDisk();
       const line = "The journal of a replication log is damaged, and its copies are rebuilt.";
       this.host.log.error(line, { log: this.name, kept, ...errorFields(this.#damage) });
@@ -215,7 +222,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   async #openDisk(): Promise<void> {
     const { host, store, name, shards } = this.#dependencies;
     if (store === undefined) return;
-    this.#disk = await LogDisk.open(host, store, name, {
+    this.#disk = await LogDisk.open(host, store, name, this.#generation, {
       replay: (write) => {
         if (write.shard < shards) return this.shards[write.shard].copy.replay(write);
         const message = `"${name}" is defined with ${shards} shards, but was stored with more`;
@@ -265,7 +272,11 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     const outbox = this.#outbox;
     this.#outbox = new Map();
     for (const [node, messages] of outbox) {
-      this.#dependencies.channel.sendBatch(node, this.name, messages);
+      this.#dependencies.channel.sendBatch(
+        node,
+        generationName(this.name, this.#generation),
+        messages,
+      );
     }
     for (const shard of shards) this.#advance(shard);
   };

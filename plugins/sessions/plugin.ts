@@ -18,6 +18,7 @@ import { isRunning, type OpenShards, sessionShards } from "../shared/backup/shar
 import { sessionClients } from "./client.ts";
 import { openShards } from "./data/client.ts";
 import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
+import { dropRoutes } from "./drop.ts";
 import { SessionHost } from "./host/session_host.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
 import { diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
@@ -64,6 +65,8 @@ const plugin: Plugin<Sessions> = definePlugin({
     own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(access)));
     contribute(sessionShards, open);
     contribute(adminRoutes, dataRoutes(open, () => host.id()));
+    contribute(adminRoutes, dropRoutes(access));
+    if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const statistics = () => hosting.statistics();
     contribute(healthSources, () => hosting.health());

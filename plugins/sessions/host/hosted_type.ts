@@ -17,6 +17,7 @@ import {
   type SessionCallContext,
 } from "../../../core/kit/session_call.ts";
 import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
+import { generationName } from "../../shared/log_generation.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import type { Counters } from "./calls.ts";
@@ -100,7 +101,7 @@ export class HostedType implements AsyncDisposable {
     this.#served = node.services.serve(service, this.#handlers() as never, { allow, rate });
     try {
       this.#routes = node.log.routes(name);
-      const open = (shard: number): Promise<Shard> => this.#open(node, shard);
+      const open = (shard: number, generation = 0) => this.#open(node, shard, generation);
       const version = type.deployVersion;
       this.#hostLog = () => node.log.host({ name, shards, durability, ifLost, version }, open);
       this.#hosted = this.#hostLog();
@@ -173,11 +174,13 @@ export class HostedType implements AsyncDisposable {
     }
   }
 
-  async #open(node: HostedTypeDependencies, number: number): Promise<Shard> {
+  async #open(node: HostedTypeDependencies, number: number, generation: number): Promise<Shard> {
     const { name, host } = this.#type;
+    this.#shards[number]?.copy[Symbol.dispose](); // It is of a generation that was dropped.
+    this.#shards[number] = undefined;
     const database = node.database();
     await encryptAll(database, host.log);
-    const stored = new StoredShard(database, name, number);
+    const stored = new StoredShard(database, generationName(name, generation), number);
     const copy = new ShardCopy(stored, await stored.open(), host, node.budget, node.changed);
     return this.#shards[number] = new Shard(this.#dependencies, copy);
   }

@@ -9,14 +9,16 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../core/kit/define_service.ts";
+import { parseGenerationName } from "../../shared/log_generation.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
-import { openInMemory, type SessionDatabase } from "./database.ts";
+import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
 import { RowBudget } from "./row_budget.ts";
 import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
+import { tablesOf } from "./shard_table.ts";
 import { Shrinker } from "./shrinker.ts";
 
 /** The dependencies of {@linkcode SessionHost}. */
@@ -89,6 +91,24 @@ export class SessionHost implements AsyncDisposable {
   /** Returns a type that this node hosts. */
   find(name: string): HostedType | undefined {
     return this.#hosted.entries().find(([, { type }]) => type.name === name)?.[0];
+  }
+
+  /** Deletes the stored shards of a type's generations before `generation`. */
+  async erase(type: string, generation: number): Promise<void> {
+    const { host, databases } = this.#node;
+    if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
+    const database = this.#openDurable()();
+    await encryptAll(database, host.log); // It would write rows back.
+    for (const table of tablesOf(database)) {
+      const stored = parseGenerationName(table.type);
+      if (stored.log !== type || !(stored.generation < generation)) continue;
+      await database.write(["rows", "shards", "checksums"].map((name) => ({
+        sql: `DELETE FROM ${name} WHERE type = ? AND shard = ?`,
+        width: 2,
+        values: [table.type, table.shard],
+      })));
+      this.#shrinker.changed();
+    }
   }
 
   /** Returns the statistics of each hosted type. */
