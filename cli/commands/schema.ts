@@ -48,7 +48,7 @@ const columns = ["setting", "type", "default", "description"];
 /** The plugins that a schema defines, in order. */
 function pluginsOf(definitions: Readonly<Record<string, SchemaOutline>>): string[] {
   return Object.keys(definitions)
-    .flatMap((it) => /^(?:plugin|instance)\.([^.]+)$/.exec(it)?.[1] ?? []).sort();
+    .flatMap((it) => /^(?:plugin|instance)\.((?:mycnet\.)?[^.]+)$/.exec(it)?.[1] ?? []).sort();
 }
 
 function settingsOf(

@@ -70,7 +70,7 @@ const plugin: Plugin<Backups> = definePlugin({
     shards: live(sessionShards),
     audits: live(auditLogs),
   },
-  config: config.meta({ "x-remote": ["schedule", "maxAge"] }),
+  config: config.meta({ "x-remote": [] }),
   permissions: ({ folder }) => folder === undefined ? {} : { read: [folder], write: [folder] },
   setup({ config, needs, host, signal, own, contribute }): Backups {
     const dependencies = { ...needs, host, signal };

@@ -151,7 +151,8 @@ function busy(what: string): CallError {
   return new CallError("unavailable", message);
 }
 
-async function untilIdle({ term }: Primary): Promise<void> {
+async function untilIdle({ term, participant }: Primary): Promise<void> {
+  if (term.restore.phase !== "open") participant.dropUnprepared("the shard is being restored");
   await term.beforeDeadline(term.locks.idle(), lockWaitMs, () => busy("a session"));
   await term.answer(null);
 }

@@ -2,7 +2,8 @@
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type Change, idempotencyRow, type Receipt } from "@mycnet/protocols/sessions";
+import { type Change, idempotencyRow, type Receipt, recordRow } from "@mycnet/protocols/sessions";
+import { logLimits } from "../../../core/contracts/replication_log.ts";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { BackgroundCall, runInBox } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
@@ -26,6 +27,7 @@ const graceMs = 10_000;
 const maxRetentionMs = 60 * 60_000;
 /** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
 const maxAheadBytes = 1024 * 1024;
+const largeStateBytes = 16 * 1024;
 
 /**
  * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
@@ -215,6 +217,7 @@ export class Calls {
     }
     const { key } = context.sessionCall;
     const record = this.#term.recordOf(key);
+    if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
     const effects = new Effects(record?.timers ?? []);
     const invocation = { key, method, input, call: context, record, effects };
     const keepsOutcome = context.sessionCall.isPipelined && this.#type.format() >= outcomesFormat;
@@ -233,6 +236,15 @@ export class Calls {
       this.#keep(encodeResult(outcome.result), context);
     }
     return outcome.result;
+  }
+
+  /** Saving many large states can fill the log. Before the handler has run, a call can be retried. */
+  #saveForBackup(key: string): void {
+    const { beforeWrite, pendingBytes } = this.#term;
+    if (beforeWrite !== undefined && pendingBytes > logLimits.pendingBytes / 2) {
+      throw notOwner("the shard is saving large states for a backup", false);
+    }
+    beforeWrite?.({ key: recordRow(key) });
   }
 
   /** Stores the outcome of a call that changed nothing, so that the next one may run ahead. */

@@ -119,7 +119,7 @@ export class CutRows {
     void withoutCallContext(() => this.#cleanUp(marker));
   }
 
-  readonly #save = ({ key }: Row): void => {
+  readonly #save = ({ key }: Pick<Row, "key">): void => {
     const { read } = this.#term;
     if (!rowsOfCut.test(key)) return;
     if (this.#markSaved(key) || read(this.#prefix + key) === undefined) this.set(key, read(key));

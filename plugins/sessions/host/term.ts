@@ -52,7 +52,7 @@ export class Term {
   pendingBytes = 0;
   restore: RestoreState;
   /** Called before each write is appended. It may append other rows. */
-  beforeWrite: ((row: Row) => void) | undefined;
+  beforeWrite: ((row: Pick<Row, "key">) => void) | undefined;
   readonly #type: string;
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();

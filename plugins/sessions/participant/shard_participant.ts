@@ -179,10 +179,15 @@ export class ShardParticipant {
     return { prepared: [...this.#prepared.keys()], decided: [...this.#store.decisions.keys()] };
   }
 
+  /** Aborts the transactions that are not prepared. Their bodies run again. */
+  dropUnprepared(why: string): void {
+    for (const id of [...this.#branches.keys()]) this.#drop(id, why);
+  }
+
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
   close(): void {
     const moved = () => this.#dependencies.term.notOwner(true);
-    for (const id of [...this.#branches.keys()]) this.#drop(id, "the shard is moving");
+    this.dropUnprepared("the shard is moving");
     for (const id of this.#prepared.keys()) this.#locks.release(id, moved);
     this.outcomes.close();
     this.#recovery?.dispose();

@@ -36,8 +36,8 @@ function prefixOf(table: string): string {
 /** Returns the values of all latent stores, except those that expire with their node. */
 export function lastingEntries(spores: Spores): Pick<TableEntry, "table" | "key" | "value">[] {
   return [...spores.table.tier("latent").values()].flatMap(({ spore }) => {
-    const [, name, key] = /^([^/]+)\/(.+)$/s.exec(spore.subject) ?? [];
-    if (spore.kind !== kind || !key || spore.bound || spore.body.length === 0) return [];
+    const [, name, key] = /^([^/]+)\/(.*)$/s.exec(spore.subject) ?? [];
+    if (spore.kind !== kind || !name || spore.bound || spore.body.length === 0) return [];
     const table = `${kind}/${name.replace(/%25|%2F/g, decodeURIComponent)}`;
     return [{ table, key, value: spore.body }];
   });

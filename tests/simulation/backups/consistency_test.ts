@@ -124,6 +124,17 @@ scenario(
   },
 );
 
+scenario("large states that change together during a backup do not fail", once, async (sim) => {
+  const definition = { ...account, session: { ...account.session, shards: 1 } };
+  const bank = await Bank.start(sim, "a", { definition });
+  for (const key of accounts) await bank.session(key).note("x".repeat(1_000_000));
+  await bank.fill(accounts, 100);
+  const parts = bank.node.get(backups).take();
+  const start = (await parts.next()).value;
+  await bank.fill(accounts);
+  await checkConsistent([start, ...await Array.fromAsync(parts)]);
+});
+
 scenario("the saved rows are deleted when the backup's node has crashed", once, async (sim) => {
   const bank = await Bank.start(sim, "abc");
   await bank.fill(numbered(200));

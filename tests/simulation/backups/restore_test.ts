@@ -180,6 +180,33 @@ scenario("a paused restore fires nothing until it is unpaused", once, async (sim
   await assertHeals(sim, bank.hosts);
 });
 
+scenario("a latent store's empty key is restored", once, async (sim) => {
+  const bank = await Bank.start(sim, "a");
+  await flags(bank).set("", 1);
+  const file = await bank.backUp();
+  await flags(bank).delete("");
+  await bank.restore(file);
+  assert.equal(await flags(bank).get(""), 1);
+});
+
+scenario(
+  "a long transaction does not hold up a restore, and runs again after it",
+  once,
+  async (sim) => {
+    const bank = await Bank.start(sim, "a");
+    await bank.fill(["ada", "bob"], 10);
+    const file = await bank.backUp();
+    const transfer = bank.node.transaction(async (tx) => {
+      await tx.session(account, "ada").add(-1);
+      await sim.run(1000);
+      await tx.session(account, "bob").add(1);
+    }, patient);
+    await sim.run(100);
+    await Promise.all([bank.restore(file, { overwrite: true }), transfer]);
+    assert.deepEqual(await bank.balances(), { ada: 9, bob: 11 });
+  },
+);
+
 scenario("a type that no node hosts is refused before anything changes", once, async (sim) => {
   const old = await Bank.start(sim, "a");
   await prices(old).set("tea", 3);
