@@ -16,7 +16,7 @@ const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-nod
 const pathOf = (node: string) => `/api/v1/cluster/nodes/${encodeURIComponent(node)}`;
 
 function valueAt(config: unknown, key: string): unknown {
-  return key.split(".").reduce((value, part) => {
+  return key.split(/(?<!^plugins\.mycnet)\./).reduce((value, part) => {
     if (isRecord(value) && Object.hasOwn(value, part)) return value[part];
     const hint = didYouMean(part, isRecord(value) ? Object.keys(value) : []);
     const remedy = "`mycnet schema` shows the keys and their defaults.";

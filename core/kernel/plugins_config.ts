@@ -146,7 +146,10 @@ async function byName(
   // `mycnet config set plugins.mycnet.locks` arrives as "mycnet": its keys cannot name such plugins.
   const known = [...Object.keys(values), ...Object.keys(builtIns)]
     .filter((it) => name.startsWith("mycnet.") || !it.startsWith("mycnet."));
-  const hint = didYouMean(name, known);
+  const prefixed = `mycnet.${name}`;
+  const hint = Object.hasOwn(builtIns, prefixed)
+    ? didYouMean(prefixed, [prefixed])
+    : didYouMean(name, known);
   throw new MycnetError("plugin_unknown", `${at}: unknown plugin "${name}"${hint}`);
 }
 
