@@ -8,7 +8,7 @@ import { scenario } from "../harness.ts";
 scenario("one damaged disk loses nothing, and all heals", { ...options, seeds: 10 }, diskFaults);
 
 /** A seed that shows the planted fault. After a change to the runtime, a later one may be needed. */
-const firstSeed = 26;
+const firstSeed = 109;
 
 Deno.test("the check catches a copy that truncates its journal and carries on", async () => {
   const original = Object.getOwnPropertyDescriptor(ShardCopy.prototype, "isVerified")!;
