@@ -214,7 +214,8 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
   // If the body is no problem document, only the status is reported.
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
-  if (errorReason(error) === "no_route") {
+  // Some route groups of release 3 answer an unknown path without a problem document.
+  if (errorReason(error) === "no_route" || (status === 404 && document === undefined)) {
     return new MycnetError("not_found", error.message, {
       details: { reason: "no_route" },
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",

@@ -105,8 +105,13 @@ export const backup: Command = defineCommand({
     if (!first || isVerb !== (file !== undefined)) {
       throw new MycnetError("usage", "backup: expected a file, or verify or export and a file");
     }
-    if (!isVerb) await take(context, first);
-    else if (first === "export") await exportLines(context, file);
+    if (!isVerb) {
+      await take(context, first).catch((cause) => {
+        if (!context.signal.aborted) throw cause;
+        const remedy = "Nothing was saved. An earlier file of that name is unchanged.";
+        throw new MycnetError("cancelled", "the backup was interrupted", { cause, remedy });
+      });
+    } else if (first === "export") await exportLines(context, file);
     else showSummary(context.out, "Verified", await summarize(blocksOf(context, file)));
     return exitCodes.ok;
   },
@@ -143,6 +148,9 @@ export const restore: Command = defineCommand({
     const hasMore = type.length > 0 || overwrite || paused || (file ?? key) !== undefined;
     if (unpause ? hasMore : !file) {
       throw new MycnetError("usage", "restore: expected a file, or only --unpause");
+    }
+    if (key !== undefined && (type.length !== 1 || paused)) {
+      throw new MycnetError("usage", "--key: needs exactly one --type, and no --paused");
     }
     const client = await AdminClient.open(context);
     if (unpause) {

@@ -4,6 +4,7 @@ import { shardOfKey } from "@mycnet/protocols/replication";
 import { textOf } from "@mycnet/protocols/text";
 import type { Identity } from "../../../core/contracts/identity.ts";
 import type { Messenger, RequestOptions } from "../../../core/contracts/messenger.ts";
+import type { Peers } from "../../../core/contracts/peers.ts";
 import type { LogRoutes } from "../../../core/contracts/replication_log.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -19,8 +20,16 @@ import type {
   ShardsOptions,
   TypeShards,
 } from "../../shared/backup/shard_requests.ts";
-import { answer, type DataRequest, type DataResponse, type ServerDependencies } from "./server.ts";
+import {
+  answer,
+  type DataRequest,
+  type DataResponse,
+  notHosted,
+  type ServerDependencies,
+} from "./server.ts";
 
+/** The first release whose hosts answer these requests. */
+const firstRelease = 4;
 const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
@@ -39,6 +48,7 @@ export interface ClientDependencies extends ServerDependencies {
   readonly host: Host;
   readonly identity: Identity;
   readonly messenger: Messenger;
+  readonly peers: Peers;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
@@ -183,10 +193,15 @@ class ShardClient implements TypeShards {
       );
     } catch (cause) {
       if (codeOf(cause) === "too_large") throw cause;
-      const why = codeOf(cause) === "unhandled"
-        ? "it is starting, or runs release 3 and must be upgraded first"
-        : textOf(cause);
-      throw new MycnetError("unavailable", `on "${owner}": ${why}`, { cause });
+      const release = this.#dependencies.peers.get(owner)?.release ?? firstRelease;
+      if (codeOf(cause) === "unhandled" && release < firstRelease) {
+        const message = `"${owner}" hosts "${this.type}" with release ${release}, which can ` +
+          "neither list nor back up sessions";
+        throw new MycnetError("conflict", message, {
+          remedy: "Upgrade the nodes that `mycnet upgrade` lists.",
+        });
+      }
+      throw new MycnetError("unavailable", `on "${owner}": ${textOf(cause)}`, { cause });
     }
   }
 
@@ -201,8 +216,9 @@ class ShardClient implements TypeShards {
     const message = `shard ${shard} of "${this.type}" did not answer within ${timeoutMs} ms ` +
       `(${textOf(cause)}); ${this.#routes.describe(shard)}`;
     return new MycnetError(this.#routes.isLost(shard) ? "state_lost" : "unavailable", message, {
-      remedy: `See \`mycnet sessions ${this.type}\`. If no program hosts the type any more, host ` +
-        "it again or delete it with `mycnet sessions drop`.",
+      remedy: textOf(cause).endsWith(notHosted)
+        ? "Host the type again. If its data is no longer needed, run `mycnet sessions drop`."
+        : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
     });
   }
 }

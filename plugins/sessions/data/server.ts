@@ -23,6 +23,9 @@ export interface ServerDependencies {
   readonly audits: LiveList<AuditSink>;
 }
 
+/** The message of a node whose program does not host a type, or not yet. */
+export const notHosted = "that node does not host the type";
+
 const handlers: ShardHandlers<keyof ShardRequests> = {
   ...shardReads,
   ...shardBackup,
@@ -99,7 +102,7 @@ function resultsOf(
   if (hosted === undefined) {
     throw log.hosts?.(type)
       ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
-      : new MycnetError("unavailable", "that node does not host the type");
+      : new MycnetError("unavailable", notHosted);
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
   if (audited[request] !== undefined) {
