@@ -1,16 +1,16 @@
 /** `mycnet backup` and `mycnet restore`. */
-import { dirname, resolve } from "node:path";
+import { resolve } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { readBlocks } from "../../plugins/shared/backup/file.ts";
 import { summarize } from "../../plugins/shared/backup/summary.ts";
-import { privateMode, syncFolder, writeFileAtomic } from "../../plugins/shared/state_files.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import type { CliWriter } from "../io.ts";
 import { exitCodes, printable, printableJson } from "../output.ts";
 import { progressBar, showSummary } from "./backup/display.ts";
 import { linesOf } from "./backup/lines.ts";
+import { saveFile } from "./backup/save.ts";
 import { download, stalledMs, upload } from "./backup/transfer.ts";
 import { formatBytes } from "./cp/progress.ts";
 
@@ -46,17 +46,6 @@ async function writeOutput(stdout: CliWriter, parts: AsyncIterable<Uint8Array>):
   }
 }
 
-async function writeFile(path: string, parts: AsyncIterable<Uint8Array>): Promise<void> {
-  const existing = await Deno.stat(path).catch(() => undefined);
-  if (existing?.isFile === false) {
-    const message = `${path} is a folder or a device: name a file, or - for standard output`;
-    throw new MycnetError("usage", message);
-  }
-  const target = existing === undefined ? path : await Deno.realPath(path);
-  await writeFileAtomic(target, ReadableStream.from(parts), privateMode, `${Deno.pid}`);
-  await syncFolder(dirname(target));
-}
-
 async function take(context: Context, file: string): Promise<void> {
   const { io, out } = context;
   if (file === "-" && out.json) throw new MycnetError("usage", "backup -: cannot go with --json");
@@ -71,9 +60,7 @@ async function take(context: Context, file: string): Promise<void> {
       yield part;
     }
   }
-  await (file === "-"
-    ? writeOutput(io.stdout, parts())
-    : writeFile(resolve(io.cwd, file), parts()));
+  await (file === "-" ? writeOutput(io.stdout, parts()) : saveFile(resolve(io.cwd, file), parts()));
   if (out.json) return out.value(result);
   const place = file === "-" ? "standard output" : printable(file);
   out.note(

@@ -75,7 +75,7 @@ async function printPages(
   let after: string | undefined = context.options.after ?? "";
   while (after !== undefined && left > 0 && !io.stdout.broken) {
     const limit = `${Math.min(left, pageKeys)}`;
-    const query = new URLSearchParams({ prefix, after, limit, ...more });
+    const query: URLSearchParams = new URLSearchParams({ prefix, after, limit, ...more });
     const { sessions, next }: SessionPage = await ask(context, "GET", `/keys?${query}`);
     if (out.json) sessions.forEach((it) => out.value(it));
     else if (sessions.length === 0) out.note("None were found.");

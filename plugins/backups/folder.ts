@@ -17,17 +17,20 @@ export interface FolderTarget {
   readonly keep: number;
   /** The wall-clock time, for the file's name. */
   readonly time: number;
+  /** Older files stay: they are those of a lost cluster that this one, still empty, may replace. */
+  readonly scheduledAt: number;
 }
 
 const suffix = "partial";
 
 /** Writes a backup, and only then deletes the oldest ones. Returns its path. */
 export async function saveBackup(
-  { folder, cluster, keep, time }: FolderTarget,
+  { folder, cluster, keep, time, scheduledAt }: FolderTarget,
   parts: AsyncIterable<Uint8Array>,
 ): Promise<string> {
   const prefix = `${encodeURIComponent(cluster)}-`;
-  const name = `${prefix}${new Date(time).toISOString().replace(/[-:]|\.\d+/g, "")}.backup`;
+  const [name, oldest] = [time, scheduledAt]
+    .map((it) => `${prefix}${new Date(it).toISOString().replace(/[-:]|\.\d+/g, "")}.backup`);
   const ownFiles = async (ending: string) =>
     (await entriesIn(folder)).map((it) => it.name).filter((it) =>
       it.startsWith(prefix) &&
@@ -39,7 +42,7 @@ export async function saveBackup(
   await writeFileAtomic(join(folder, name), ReadableStream.from(parts), privateMode, suffix);
   await syncFolder(folder);
   // The new file stays even if a wrong clock has given others a later name.
-  const others = (await ownFiles(".backup")).filter((it) => it !== name);
+  const others = (await ownFiles(".backup")).filter((it) => it !== name && it >= oldest);
   for (const old of others.reverse().slice(keep - 1)) await remove(old);
   return join(folder, name);
 }

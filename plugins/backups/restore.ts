@@ -17,6 +17,7 @@ import { cronPaused, cronRestoring } from "../shared/coordination/cron_records.t
 import { checkLatentRoom, latentKeys, replaceLatent } from "./latent.ts";
 import { checkSelection, planRestore, type RestorePlan } from "./restore_plan.ts";
 import {
+  checkNotInterrupted,
   progressRecord,
   progressWrite,
   readProgress,
@@ -69,6 +70,7 @@ export async function unpause(
   options: RunOptions,
 ): Promise<void> {
   await using run = await startRun(dependencies, "restore", options);
+  await checkNotInterrupted(run);
   for (const shards of (await findTypes(run)).types) await shards.askAll("unpause", null);
   await commit(run, [cronPaused]);
 }
@@ -95,13 +97,14 @@ async function untilHosted(run: Run, type: string): Promise<TypeShards> {
 }
 
 async function restoreSession(
-  { host }: Run,
+  run: Run,
   shards: TypeShards,
   image: SessionImage,
   { overwrite = false }: Options,
 ): Promise<void> {
+  await checkNotInterrupted(run, shards.type);
   const [key] = image;
-  const input = { id: host.id(), key, image, overwrite };
+  const input = { id: run.host.id(), key, image, overwrite };
   const existed = await shards.ask(shards.shardOf(key), "replace", input);
   if (existed && !overwrite) {
     throw hasData(`"${shards.type}" has the session ${JSON.stringify(key)}`);

@@ -1,6 +1,7 @@
 /** The record of an unfinished restore, by which it can be run again. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { TableWrite } from "../../core/contracts/coordination.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import { backupsTable } from "../shared/backup/records.ts";
 import type { Run } from "./run.ts";
 
@@ -26,6 +27,15 @@ export async function readProgress({ engine, signal }: Run): Promise<RestoreProg
   const { table, key } = progressRecord;
   const { entries: [entry] } = await engine.read(table, { key, signal });
   return entry && decode(entry.value) as RestoreProgress;
+}
+
+/** @throws `conflict` if a restore is unfinished; with `type`, only if it covers that type. */
+export async function checkNotInterrupted(run: Run, type?: string): Promise<void> {
+  const progress = await readProgress(run);
+  if (progress === undefined || type !== undefined && !progress.types.includes(type)) return;
+  throw new MycnetError("conflict", "a restore was interrupted, so the data is not whole", {
+    remedy: "Run that `mycnet restore` again first.",
+  });
 }
 
 /** Returns the write that stores the record. */

@@ -24,9 +24,10 @@ export interface ScheduleConfig {
 
 /** It is stored, so that all nodes agree and no restart makes a missing backup look recent. */
 interface Status {
-  /** When the last good backup started, or else when backups were first scheduled. */
-  readonly since: number;
-  readonly hasBackup: boolean;
+  /** When this cluster first scheduled backups. */
+  readonly scheduledAt: number;
+  /** When the last good backup started. */
+  readonly takenAt?: number;
   /** Why the latest backup failed, if it did. */
   readonly error?: string;
 }
@@ -43,7 +44,7 @@ export class ScheduledBackups implements AsyncDisposable {
   constructor(dependencies: BackupDependencies, cron: Cron, config: ScheduleConfig) {
     const { host, engine, identity } = this.#dependencies = dependencies;
     this.#config = config;
-    this.#status = { since: host.wallTime(), hasBackup: false };
+    this.#status = { scheduledAt: host.wallTime() };
     let isDrained = false;
     this.#job = cron.schedule(
       { engine, owner: identity.self.id, drains: () => isDrained },
@@ -69,9 +70,10 @@ export class ScheduledBackups implements AsyncDisposable {
 
   health(): HealthReport {
     if (this.#ageMs <= this.#config.maxAge) return { status: "healthy" };
-    const { since, hasBackup, error } = this.#status;
-    const what = hasBackup ? "the last good backup is from" : "no backup has succeeded since";
-    const reason = `${what} ${new Date(since).toISOString()}, which exceeds maxAge` +
+    const { scheduledAt, takenAt, error } = this.#status;
+    const what = takenAt ? "the last good backup is from" : "no backup has succeeded since";
+    const since = new Date(takenAt ?? scheduledAt).toISOString();
+    const reason = `${what} ${since}, which exceeds maxAge` +
       (error === undefined ? "" : `; the latest failed ${error}`);
     return { status: "degraded", reason };
   }
@@ -82,7 +84,8 @@ export class ScheduledBackups implements AsyncDisposable {
   }
 
   get #ageMs(): number {
-    return Math.max(0, this.#dependencies.host.wallTime() - this.#status.since);
+    const { scheduledAt, takenAt = scheduledAt } = this.#status;
+    return Math.max(0, this.#dependencies.host.wallTime() - takenAt);
   }
 
   async #take(signal: AbortSignal): Promise<void> {
@@ -92,12 +95,13 @@ export class ScheduledBackups implements AsyncDisposable {
       engine.commit({ then: [{ ...statusRecord, value: encode(status) }] });
     try {
       const parts = takeBackup(this.#dependencies, new BackupWriter(host), { signal });
-      const path = await saveBackup({ ...this.#config, cluster: self.cluster, time }, parts);
+      const target = { ...this.#config, ...this.#status, cluster: self.cluster, time };
+      const path = await saveBackup(target, parts);
       host.log.info("Took a backup.", { path });
     } catch (error) {
       await store({ ...this.#status, error: `on "${self.id}": ${textOf(error)}` }).catch(() => {});
       throw error;
     }
-    await store({ since: time, hasBackup: true });
+    await store({ scheduledAt: this.#status.scheduledAt, takenAt: time });
   }
 }

@@ -1,11 +1,10 @@
 /** Streams a backup: its header, the stores, and then the shards as of the cut. */
-import { MycnetError } from "../../core/kernel/errors.ts";
 import { onAbort } from "../../core/kit/timeout.ts";
 import { blockBytes, packBlock, type PackedBlock } from "../shared/backup/blocks.ts";
 import type { BackupWriter } from "../shared/backup/file.ts";
 import { currentRelease } from "../shared/release.ts";
 import { type ClusterCut, takeCut } from "./cut.ts";
-import { readProgress } from "./restore_progress.ts";
+import { checkNotInterrupted } from "./restore_progress.ts";
 import { type BackupDependencies, type RunOptions, startRun } from "./run.ts";
 import { recordBlocks } from "./tables.ts";
 import { CongestionWindow } from "./window.ts";
@@ -22,11 +21,7 @@ export async function* takeBackup(
   await using run = await startRun(dependencies, "backup", options);
   // A consumer that has cancelled may never resume this generator.
   using _cancelled = onAbort(run.signal, () => void run[Symbol.asyncDispose]());
-  if (await readProgress(run) !== undefined) {
-    throw new MycnetError("conflict", "a restore was interrupted, so the data is not whole", {
-      remedy: "Run `mycnet restore` again first.",
-    });
-  }
+  await checkNotInterrupted(run);
   await run.spores.loaded;
   const cut = await takeCut(run);
   const records = recordBlocks(cut.entries, run.spores);

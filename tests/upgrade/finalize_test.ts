@@ -120,6 +120,7 @@ Deno.test("an upgrade shows each node's release, and finalizing shuts older host
   assert.match(restarted, /b, after .* \(release 3 -> 4\)/);
   assert.match(restarted, /c, after .* \(release 3, unchanged\)/);
   assert.match(restarted, /Still older than this command's release 4: c\./);
+  assert.match(await nodes.mycnet("a", "sessions count account", 1), /older release/);
   for (const id of ["a", "b"]) {
     const listed = await nodes.mycnet(id, "upgrade");
     assert.match(listed, /^a .* 3 +needed\nb .* 4 +done\nc .* 3 +needed\n.* 1 of 3/m);

@@ -33,7 +33,7 @@ export function showSummary(out: Output, verb: string, summary: BackupSummary): 
   if (out.json) return out.value(summary);
   const { cluster, takenAt, encrypted, types, stores, cronJobs, routingRules } = summary;
   const what = `the ${encrypted ? "encrypted " : ""}backup of "${cluster}"`;
-  out.line(printable(`${verb} ${what} from ${timeJson(takenAt)}.`));
+  out.line(printable(`${verb} ${what} from ${timeJson(takenAt)} (id ${summary.id}).`));
   out.table(["KIND", "NAME", "COUNT"], [
     ...types.map((it) => ["sessions", it.name, `${it.sessions}`]),
     ...stores.map((it) => ["store", it.name, `${it.keys}`]),

@@ -17,7 +17,8 @@ import { keyMissing, sealerFor } from "../sealing.ts";
 import { type Block, type PackedBlock, unpackBlock } from "./blocks.ts";
 import { isBlock } from "./validation.ts";
 
-const magic = new TextEncoder().encode("MYCNETBK");
+/** The first bytes of every backup. */
+export const magic: Uint8Array = new TextEncoder().encode("MYCNETBK");
 const [idBytes, startBytes, headBytes, crcBytes] = [16, 26, 9, 4];
 const maxPayloadBytes = 16 * 1024 * 1024;
 /** A `failure` ends a stream whose backup has failed, and holds the error as JSON. */

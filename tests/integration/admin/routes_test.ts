@@ -6,11 +6,15 @@ type Paths = Record<string, Record<string, { security: { token: string[] }[] }>>
 
 /** The routes whose scope is not the default, which is `read` for GET and otherwise `operate`. */
 const exceptions: Readonly<Record<string, string>> = {
+  "GET /api/v1/backup": "operate",
+  "GET /api/v1/backup/restore": "operate",
   "GET /api/v1/coordination/state": "operate",
   "GET /api/v1/files/{node}": "operate",
   "GET /api/v1/network/events": "operate",
   "GET /api/v1/network/gossip/keyring": "operate",
   "GET /api/v1/network/partition": "operate",
+  "GET /api/v1/sessions/{type}/keys": "operate",
+  "GET /api/v1/sessions/{type}/session": "operate",
   "GET /api/v1/stores/latent/record": "operate",
   "GET /api/v1/stores/latent/watch": "operate",
   "GET /api/v1/stores/primary/record": "operate",

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineSession } from "../../../mod.ts";
+import { identity } from "../../../plugin.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { clusterTest } from "../../harness/leaks.ts";
@@ -120,6 +121,12 @@ clusterTest("an encrypted backup is verified, exported and restored by the comma
   const good = Deno.readFileSync(file);
   assert.match(await old.sh("mycnet backup shop.backup --token $(cat viewer.token)"), /exit 4/);
   assert.deepEqual(Deno.readFileSync(file), good);
+  assert.match(
+    await old.sh("echo code >main.ts; mycnet backup main.ts; cat main.ts"),
+    /^code\n.*is not a backup/s,
+  );
+  assert.match(await old.sh("mycnet backup missing/x"), /the folder .*missing does not exist/);
+  assert.match(await old.sh(":>empty; mycnet backup empty && mycnet backup empty"), /exit 0/);
 
   await using it = await start();
   assert.match(await it.sh('head -c 200 "$1" | mycnet restore -', file), /truncated.*exit 1/s);
@@ -141,15 +148,17 @@ clusterTest("scheduled backups keep their number, and health reports when they f
   await using it = await start({ "mycnet.backups": schedule });
   const folder = `${it.folder}/saved`;
   Deno.mkdirSync(folder, { recursive: true });
-  const foreign = "test-2-20200101T000000Z.backup";
-  Deno.writeTextFileSync(`${folder}/${foreign}`, "");
+  // Those of another cluster, and of an earlier one with this name.
+  const { cluster } = it.node.get(identity).self;
+  const foreign = [`${cluster}-2`, cluster].map((it) => `${it}-20200101T000000Z.backup`);
+  for (const name of foreign) Deno.writeTextFileSync(`${folder}/${name}`, "");
   const seen = new Set<string>();
   const names = await waitFor(
     "old backups are deleted",
     () => Array.from(Deno.readDirSync(folder), (it) => it.name).filter((it) => /backup$/.test(it)),
-    (names) => (names.forEach((it) => seen.add(it)), seen.size > 4 && names.length === 3),
+    (names) => (names.forEach((it) => seen.add(it)), seen.size > 5 && names.length <= 4),
   );
-  assert.ok(names.includes(foreign));
+  assert.deepEqual(names.sort().slice(0, 2), foreign);
   Deno.renameSync(folder, `${folder}.old`);
   Deno.writeTextFileSync(folder, "a file is in the way");
   assert.match(await it.sh(`mycnet backup verify saved.old/${names.sort().at(-1)}`), /exit 0/);

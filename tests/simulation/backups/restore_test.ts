@@ -111,6 +111,9 @@ scenario("an interrupted restore serves nothing, and can be run again", once, as
   await assert.rejects(prices(bank).get("tea"), /are being restored/);
   await assert.rejects(bank.backUp(), /restore was interrupted/);
   await assert.rejects(bank.restore(another), { code: "conflict" });
+  const oneKey = { types: ["account"], key: "k00001" };
+  await assert.rejects(bank.restore(file, oneKey), /restore was interrupted/);
+  await assert.rejects(bank.hosts[0].value.get(backups).unpause(), /restore was interrupted/);
   assert.match(reasons(bank), /run it again/);
   const waiting = bank.session("k01999").add(0, patient);
   await bank.restore(file);
