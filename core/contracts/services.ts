@@ -401,7 +401,7 @@ export interface RouteOptions {
   readonly metadata?: RoutedCall["metadata"];
   /** The headers of the call's gateway request, for routing rules. */
   readonly headers?: RoutedCall["headers"];
-  /** The call's input, for routing rules. */
+  /** The call's input, for routing rules and for balancers that use its size. */
   readonly input?: unknown;
 }
 
@@ -476,6 +476,8 @@ export interface RouteCandidate extends Partial<Omit<Candidate, "id">> {
   readonly calls?: number;
   /** The balancer's cost for the node; lower is better. Absent if the balancer has no costs. */
   readonly cost?: number | undefined;
+  /** The latency that the balancer predicts for the call, in ms. Absent if it has no prediction. */
+  readonly predictedMs?: number;
 }
 
 /** Options of {@linkcode Services.serve}. */
@@ -695,6 +697,8 @@ export interface Selection {
   readonly priority?: Priority;
   /** The call's fencing token. */
   readonly fencingEpoch?: number;
+  /** The size of the encoded input. Set only for calls that {@linkcode Balancer.observeAttempt} sees. */
+  readonly inputBytes?: number;
 }
 
 /** A load balancing strategy. It must be synchronous and cheap, and need no durable state. */
@@ -714,6 +718,29 @@ export interface Balancer {
   among?(selection: Selection): "all" | "linked";
   /** Returns a candidate's cost, shown in routing explanations. Lower is better. */
   cost?(candidate: Candidate, selection: Selection): number;
+  /**
+   * Called right after `select` has chosen a candidate for a call. The returned function is called
+   * once, with the attempt's outcome. Streams, uploads and calls with only one candidate are not
+   * observed.
+   */
+  observeAttempt?(
+    candidate: Candidate,
+    selection: Selection,
+  ): ((outcome: AttemptOutcome) => void) | undefined;
+  /** Returns a candidate's predicted latency in ms, if known. Shown in routing explanations. */
+  predictLatency?(candidate: Candidate, selection: Selection): number | undefined;
+}
+
+/** The outcome of one attempt of a call, for {@linkcode Balancer.observeAttempt}. */
+export interface AttemptOutcome {
+  /**
+   * `failed` for `internal`, `unavailable`, `overloaded`, `rate_limited` and the method's own
+   * timeout. Any other end without a result is `inconclusive`, such as a declared error, a lost
+   * link or a cancellation.
+   */
+  readonly status: "answered" | "failed" | "inconclusive";
+  /** The time since the candidate was chosen, in ms. */
+  readonly tookMs: number;
 }
 
 /** The capability token of {@linkcode Balancer}. A node may have several, chosen by instance id. */

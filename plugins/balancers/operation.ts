@@ -37,8 +37,22 @@ const plugin: Plugin<Balancer> = definePlugin({
         "then its methods use adaptive balancing";
       return { status: "degraded", reason };
     });
+    const observeAttempt: Balancer["observeAttempt"] = (candidate, selection) =>
+      ruleOf(selection).observeAttempt?.(candidate, selection);
+    let known: unknown;
+    let isObserving = false;
     return {
       id,
+      // Observed calls cost more, so this is absent unless one of the named balancers needs it.
+      get observeAttempt() {
+        if (known !== balancers.entries()) {
+          known = balancers.entries();
+          isObserving = [...rules.values(), otherwise].some((it) => running(it)?.observeAttempt);
+        }
+        return isObserving ? observeAttempt : undefined;
+      },
+      predictLatency: (candidate, selection) =>
+        ruleOf(selection).predictLatency?.(candidate, selection),
       among: (selection) => ruleOf(selection).among?.(selection) ?? "linked",
       select: (candidates, selection) => ruleOf(selection).select(candidates, selection),
       cost: (candidate, selection) => ruleOf(selection).cost?.(candidate, selection) ?? 0,

@@ -42,7 +42,7 @@ import { ItemQueue } from "./items.ts";
 import { CancellableIterator, sourceOnDemand } from "../../core/kit/item_source.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { StreamCall } from "./stream_call.ts";
-import { UnaryCall } from "./unary_call.ts";
+import { startUnaryCall } from "./observed_call.ts";
 import { routingTarget } from "./ranking.ts";
 import { RouteProbe } from "./route_probe.ts";
 import type { RouteRules } from "./route_rules.ts";
@@ -238,7 +238,7 @@ export class Caller {
     if (args.session !== undefined) return new UnarySessionCall(this.#deps, plan, args).result;
     const body = encodeInput(args.input);
     return plan.hedge === undefined
-      ? new UnaryCall(this.#deps, plan, args, body).result
+      ? startUnaryCall(this.#deps, plan, args, body).result
       : hedgedCall(this.#deps, plan, args, body);
   }
 

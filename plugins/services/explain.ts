@@ -9,13 +9,14 @@ interface RoutingFacts {
   readonly isOffered: boolean;
   readonly givenWeight: number | undefined;
   readonly cost: number | undefined;
+  readonly predictedMs: number | undefined;
   readonly vitals: HealthStatistics | undefined;
 }
 
 /** Returns a server's status, and the reasons against it. */
 export function explainServer(
   { node, rank, offer: { leaving, trouble } }: RankedNode,
-  { isOffered, givenWeight, cost, vitals }: RoutingFacts,
+  { isOffered, givenWeight, cost, predictedMs, vitals }: RoutingFacts,
 ): RouteCandidate {
   const { id, inFlight, latencyMs, load, distance, bandwidth, weight } = node;
   const breakers = node.breakerNotes();
@@ -40,5 +41,6 @@ export function explainServer(
     : rankLabels[rank];
   const facts = { inFlight, latencyMs, load, distance, bandwidth, weight };
   const { health, usage: { asks: calls } } = node;
-  return { node: id, standing, why, health, quality, calls, cost, ...facts };
+  const prediction = Number.isFinite(predictedMs) && { predictedMs };
+  return { node: id, standing, why, health, quality, calls, cost, ...prediction, ...facts };
 }

@@ -8,7 +8,8 @@
  */
 import { LatencyQuantile, RetryAllowance } from "@mycnet/protocols/balancing";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
-import { UnaryCall } from "./unary_call.ts";
+import { startUnaryCall } from "./observed_call.ts";
+import type { UnaryCall } from "./unary_call.ts";
 
 /** The number of responses that earn one hedge. */
 const answersPerHedge = 20;
@@ -31,7 +32,7 @@ export function hedgedCall(
   const { target, timeoutMs } = plan;
   const usual = target.usualTime ??= new LatencyQuantile();
   const beganMs = clock.now();
-  const first = new UnaryCall(deps, plan, args, body);
+  const first = startUnaryCall(deps, plan, args, body);
   const hedgeMs = plan.hedge === "usual" ? usual.ms : plan.hedge;
   // Related calls must stay on one node.
   const afterMs = plan.related === undefined ? hedgeMs : undefined;
@@ -59,7 +60,7 @@ export function hedgedCall(
     if (!first.offered(asked, true) || !hedges.spend(target.service)) return;
     if (target.isCounted) counts.hedged++;
     const again = { ...plan, timeoutMs: leftMs, attempts: 1, takeOver: undefined };
-    const second = new UnaryCall(deps, again, args, body, { asked, route: first.route });
+    const second = startUnaryCall(deps, again, args, body, { asked, route: first.route });
     calls.add(second);
     void follow(second);
   });

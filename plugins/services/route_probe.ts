@@ -13,6 +13,7 @@ import type { Offer } from "./offers.ts";
 import { type RoutingTarget, routingTarget } from "./ranking.ts";
 import type { RouteRules } from "./route_rules.ts";
 import type { Route } from "./rules/method_routes.ts";
+import { encodeInput } from "./wire.ts";
 
 type RouteProbeDependencies = Pick<CallDependencies, "host" | "routing" | "router"> & {
   readonly rules: RouteRules;
@@ -57,7 +58,9 @@ export class RouteProbe {
     }
     this.#matching = routes?.table.matching(call) ?? [];
     this.#stage = this.#route && router.stage(this.#route, now, {});
-    const selection = this.#selection = { ...this.#target.selection, affinity };
+    const size = balancer.observeAttempt !== undefined && call.input !== undefined &&
+      { inputBytes: encodeInput(call.input).length };
+    const selection = this.#selection = { ...this.#target.selection, affinity, ...size };
     if (this.#failure !== undefined) return;
     this.chosen = routing.choose(this.#target, now, { balancer, selection })?.id;
   }

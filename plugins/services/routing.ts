@@ -241,7 +241,8 @@ export class Routing {
       explainServer(it, {
         isOffered: offered.includes(it.node),
         givenWeight: weights[it.node.id],
-        cost: this.#costOf(balancer, it.node, selection),
+        cost: this.#ask(balancer, () => balancer.cost?.(it.node, selection)),
+        predictedMs: this.#ask(balancer, () => balancer.predictLatency?.(it.node, selection)),
         vitals: this.#peers.healthStatistics!(it.node.id),
       })
     );
@@ -277,12 +278,12 @@ export class Routing {
       if (chosen !== undefined) return chosen;
       // An async balancer returns a promise, whose unhandled rejection would end the process.
       asPromise<unknown>(index)?.catch(() => {});
-      this.#failed(
+      this.balancerFailed(
         balancer,
         new TypeError(`the balancer returned the invalid index ${index} for ${nodes.length} nodes`),
       );
     } catch (error) {
-      this.#failed(balancer, error);
+      this.balancerFailed(balancer, error);
     }
     return nodes[cheaperOfTwo(nodes, adaptiveExponents, () => this.#host.random())];
   }
@@ -291,21 +292,22 @@ export class Routing {
     try {
       return balancer.among?.(selection) === "all";
     } catch (error) {
-      this.#failed(balancer, error);
+      this.balancerFailed(balancer, error);
       return false;
     }
   }
 
-  #costOf(balancer: Balancer, node: ServerNode, selection: Selection): number | undefined {
+  #ask(balancer: Balancer, read: () => number | undefined): number | undefined {
     try {
-      return balancer.cost?.(node, selection);
+      return read();
     } catch (error) {
-      this.#failed(balancer, error);
+      this.balancerFailed(balancer, error);
       return undefined;
     }
   }
 
-  #failed({ id: balancer }: Balancer, error: unknown): void {
+  /** Logs an error that a balancer threw. */
+  balancerFailed({ id: balancer }: Balancer, error: unknown): void {
     const message = "Balancer failed; the affected calls use adaptive balancing.";
     this.#log.say("error", message, { balancer, ...errorFields(error) }, balancer);
   }

@@ -24,7 +24,7 @@ export const fullLoad = 0xffff;
  */
 const loadLastsMs = 10_000;
 /** Failures that are attributed to the server, because another one might have succeeded. */
-const serverFailures: ReadonlySet<string> = new Set([
+export const serverFailures: ReadonlySet<string> = new Set([
   "unavailable",
   "overloaded",
   "internal",
