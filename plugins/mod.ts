@@ -66,6 +66,7 @@ export const builtIns: BuiltIns = {
   "round_robin": () => import("./balancers/round_robin.ts"),
   "sticky": () => import("./balancers/sticky.ts"),
   "weighted": () => import("./balancers/weighted.ts"),
+  "mycnet.learned": () => import("./balancers/learned/plugin.ts"),
   "raft": () => import("./coordination/raft.ts"),
   "etcd-coordination": () => import("./coordination/etcd.ts"),
   "sessions": () => import("./sessions/plugin.ts"),

@@ -18,6 +18,7 @@ import adaptive from "./adaptive.ts";
 import adaptiveBandwidth from "./adaptive_bandwidth.ts";
 import consistentHash from "./consistent_hash.ts";
 import latency from "./latency.ts";
+import learned from "./learned/plugin.ts";
 import leastConnections from "./least_connections.ts";
 import load from "./load.ts";
 import locality from "./locality.ts";
@@ -27,7 +28,7 @@ import sticky from "./sticky.ts";
 import weighted from "./weighted.ts";
 
 const byCost = [adaptive, adaptiveBandwidth, latency, leastConnections, load, locality];
-for (const plugin of [...byCost, consistentHash, roundRobin, sticky, weighted]) {
+for (const plugin of [...byCost, consistentHash, learned, roundRobin, sticky, weighted]) {
   balancerConformance({ plugin });
 }
 balancerConformance({ plugin: operation, needs: { balancers: { entries: () => [] } } });
