@@ -66,7 +66,7 @@ function weightsOf(pairs: readonly string[]): Readonly<Record<string, number>> {
   }));
 }
 
-function row(it: RouteCandidate, chosen: string | undefined): readonly Cell[] {
+function row(it: RouteCandidate, chosen: string | undefined, predicts: boolean): readonly Cell[] {
   const number = (value: number | undefined, digits = 0) => value?.toFixed(digits) ?? "-";
   return [
     printable(it.node),
@@ -74,7 +74,7 @@ function row(it: RouteCandidate, chosen: string | undefined): readonly Cell[] {
     it.health === undefined ? "-" : [healthStyle(it.health), it.health],
     number(it.quality, 2),
     number(it.calls),
-    it.cost === undefined ? "-" : it.cost.toPrecision(3),
+    predicts ? number(it.predictedMs, 2) : it.cost === undefined ? "-" : it.cost.toPrecision(3),
     number(it.inFlight),
     it.latencyMs === 0 ? "-" : number(it.latencyMs, 2),
     number(it.load, 2),
@@ -87,7 +87,8 @@ function row(it: RouteCandidate, chosen: string | undefined): readonly Cell[] {
 function showExplanation(out: Output, found: RouteExplanation): void {
   if (found.rules !== undefined) showOutcome(out, found.rules);
   const compares = found.nodes.some(({ cost }) => cost !== undefined);
-  const how = compares ? ": the cheaper of two random candidates" : "";
+  const predicts = found.nodes.some(({ predictedMs }) => predictedMs !== undefined);
+  const how = compares && !predicts ? ": the cheaper of two random candidates" : "";
   out.note(`Chosen by ${found.balancer}${how}.`);
   out.table(
     [
@@ -96,7 +97,7 @@ function showExplanation(out: Output, found: RouteExplanation): void {
       "HEALTH",
       "QUALITY",
       "CALLS",
-      "COST",
+      predicts ? "PREDICTED MS" : "COST",
       "IN FLIGHT",
       "LATENCY MS",
       "LOAD",
@@ -104,7 +105,7 @@ function showExplanation(out: Output, found: RouteExplanation): void {
       "WEIGHT",
       "REASON",
     ],
-    found.nodes.map((it) => row(it, found.chosen)),
+    found.nodes.map((it) => row(it, found.chosen, predicts)),
   );
 }
 

@@ -12,7 +12,7 @@ clusterTest(
     );
     // So that a busy machine makes nobody look ill.
     const peers = { healthCheck: { timeout: "20s", maxLatency: "20s" } };
-    await cluster.declare("a", [], { plugins: { peers } });
+    await cluster.declare("a", [], { plugins: { peers, "mycnet.learned": {} } });
     await cluster.declare("b", ["a"], { plugins: { peers } });
     await using a = await cluster.start("a");
     await using _b = await cluster.start("b");
@@ -40,5 +40,10 @@ clusterTest(
     assert.match(await route("--balancer", "best"), /^[12] .*round_robin/);
     assert.equal(await answering(), "bbbbbb");
     assert.match(await route("--explain"), /its weight is 0/);
+
+    assert.match(await route("--balancer", "mycnet.learned"), /^0 /);
+    await answering();
+    const predictions = await route("--explain", "--method", "who", "--input", "{}");
+    assert.match(predictions, /PREDICTED MS/);
   },
 );
