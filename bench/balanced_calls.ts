@@ -17,7 +17,7 @@ import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
-const balancers = ["adaptive", "least_connections", "round_robin"];
+const balancers = ["adaptive", "least_connections", "mycnet.learned", "round_robin"];
 
 const work = defineService("work", {
   version: 1,
@@ -27,7 +27,7 @@ const work = defineService("work", {
 /** Measures calls by balancer. */
 export async function benchBalancedCalls({ seconds, rounds }: BenchOptions): Promise<Report> {
   await using cluster = await createTestCluster(10, {
-    node: () => ({ plugins: { least_connections: {} } }),
+    node: () => ({ plugins: { "least_connections": {}, "mycnet.learned": {} } }),
   });
   const [client, ...servers] = cluster.nodes;
   for (const node of servers) node.serve(work, { run: () => undefined });

@@ -4,7 +4,8 @@
  *     deno run -A bench/balancer_overhead.ts [--seconds 3] [--rounds 10] [--json]
  *
  * Each balancer runs as the plugin that a node has. Beside them stands what one would write first:
- * a look at every server for the one with the least under way.
+ * a look at every server for the one with the least under way. `mycnet.learned` also looks at every
+ * server, and its time includes learning from the outcome.
  */
 import type { Balancer, Candidate } from "../core/contracts/services.ts";
 import { balancer } from "../core/contracts/services.ts";
@@ -24,6 +25,7 @@ const names = [
   "weighted",
   "consistent_hash",
   "sticky",
+  "mycnet.learned",
 ];
 const sizes = [10, 100, 1000];
 /** Decisions between two looks at the processor time. */
@@ -77,7 +79,11 @@ function decide(by: Balancer, among: readonly Candidate[], ms: number): Decision
   while (us < ms * 1000) {
     const heap = Deno.memoryUsage().heapUsed;
     const began = cpuUs();
-    for (let at = 0; at < stride; at++) by.select(among, selections[at % selections.length]);
+    for (let at = 0; at < stride; at++) {
+      const selection = selections[at % selections.length];
+      const chosen = among[by.select(among, selection)];
+      by.observeAttempt?.(chosen, selection)?.({ status: "answered", tookMs: chosen.latencyMs });
+    }
     us += cpuUs() - began;
     grown.push(Deno.memoryUsage().heapUsed - heap);
   }

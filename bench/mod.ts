@@ -19,6 +19,7 @@ import { benchBulk } from "./bulk.ts";
 import { benchCalls } from "./calls.ts";
 import { benchCoordination } from "./coordination.ts";
 import { benchDashboard } from "./dashboard.ts";
+import { benchLearned } from "./learned.ts";
 import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchFalsePositives } from "./false_positives.ts";
@@ -72,6 +73,7 @@ if (import.meta.main) {
     benchPriorities,
     benchBalancerOverhead,
     benchBalancing,
+    benchLearned,
     benchBalancedCalls,
     benchAffinity,
     benchRoutingRules,
