@@ -42,8 +42,10 @@ export interface NodeDescription extends Principal {
   readonly datacenter?: string;
   /** The node's rack within the datacenter. */
   readonly rack?: string;
-  /** The node's resources. */
+  /** The node's configured resources. Balancers weight by its `cpus`. */
   readonly capacity?: NodeCapacity;
+  /** The node's measured CPUs and memory. Only a hello carries them, from release 4 on. */
+  readonly resources?: NodeCapacity;
   /** Up to 32 free-form labels, with names of at most 63 characters and values of at most 255. */
   readonly metadata?: Readonly<Record<string, string>>;
 }
@@ -140,8 +142,10 @@ export function checkDescription(value: unknown, path = ""): CheckResult<NodeDes
       return fail(`${field}: at most ${descriptionLimits.placeLength} characters expected`);
     }
   }
-  const capacity = checkCapacity(value.capacity);
+  const capacity = checkCapacity("capacity", value.capacity);
   if (!capacity.ok) return fail(capacity.message);
+  const resources = checkCapacity("resources", value.resources);
+  if (!resources.ok) return fail(resources.message);
   const metadata = checkMetadata(value.metadata);
   if (!metadata.ok) return fail(metadata.message);
   return {
@@ -155,20 +159,21 @@ export function checkDescription(value: unknown, path = ""): CheckResult<NodeDes
       ...(datacenter === undefined ? {} : { datacenter: datacenter as string }),
       ...(rack === undefined ? {} : { rack: rack as string }),
       ...(capacity.value === undefined ? {} : { capacity: capacity.value }),
+      ...(resources.value === undefined ? {} : { resources: resources.value }),
       ...(metadata.value === undefined ? {} : { metadata: metadata.value }),
     },
   };
 }
 
-function checkCapacity(value: unknown): CheckResult<NodeCapacity | undefined> {
+function checkCapacity(name: string, value: unknown): CheckResult<NodeCapacity | undefined> {
   if (value === undefined) return { ok: true, value };
-  if (!isRecord(value)) return { ok: false, message: "capacity: an object expected" };
+  if (!isRecord(value)) return { ok: false, message: `${name}: an object expected` };
   const capacity: { -readonly [K in keyof NodeCapacity]: number } = {};
   for (const field of ["cpus", "memoryBytes", "diskBytes"] as const) {
     const amount = value[field];
     if (amount === undefined) continue;
     if (typeof amount !== "number" || !(amount >= 0) || amount === Infinity) {
-      return { ok: false, message: `capacity.${field}: a number of at least 0 expected` };
+      return { ok: false, message: `${name}.${field}: a number of at least 0 expected` };
     }
     capacity[field] = amount;
   }

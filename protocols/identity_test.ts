@@ -72,6 +72,7 @@ const good = {
   version: "0.1.0",
   datacenter: "ams",
   rack: "r1",
+  resources: { cpus: 0.5, diskBytes: 1e12 },
   capacity: { cpus: 2, memoryBytes: 1e9 },
   metadata: { a: "b" },
 };
@@ -92,6 +93,7 @@ Deno.test("a description that is wrong says in which field", () => {
     [{ version: "" }, /^node\.version/],
     [{ datacenter: 3 }, /^node\.datacenter/],
     [{ rack: "x".repeat(64) }, /^node\.rack/],
+    [{ resources: { cpus: "2" } }, /^node\.resources\.cpus/],
     [{ capacity: [] }, /^node\.capacity: an object/],
     [{ capacity: { cpus: -1 } }, /^node\.capacity\.cpus/],
     [{ capacity: { diskBytes: NaN } }, /^node\.capacity\.diskBytes/],

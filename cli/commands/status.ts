@@ -1,6 +1,7 @@
 /**
  * `mycnet status`, `peers`, `services` and `version`: the state of a node, its links and services.
  */
+import type { NodeCapacity } from "@mycnet/protocols/identity";
 import type { NetworkHealth } from "../../plugins/admin/summaries.ts";
 import type { StallSummary } from "../../plugins/shared/loop_stalls.ts";
 import type { PeerInfo } from "../../core/contracts/peers.ts";
@@ -24,6 +25,10 @@ interface Stats {
   readonly release?: number;
   readonly uptimeMs: number;
   readonly addresses: readonly string[];
+  /** Measured. Absent from earlier releases. */
+  readonly resources?: NodeCapacity;
+  /** Configured. */
+  readonly capacity?: NodeCapacity;
   readonly encryptedAtRest: boolean;
   /** Whether Raft files and spores are encrypted too. Absent from earlier releases. */
   readonly recordsEncrypted?: boolean;
@@ -77,6 +82,16 @@ function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): s
     "run `mycnet upgrade finalize`";
 }
 
+function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
+  const size = (bytes: number): string =>
+    bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+  return [
+    cpus && `${Number(cpus.toFixed(3))} ${cpus === 1 ? "CPU" : "CPUs"}`,
+    memoryBytes && `${size(memoryBytes)} memory`,
+    diskBytes && `${size(diskBytes)} disk`,
+  ].filter(Boolean).join(", ");
+}
+
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
@@ -109,6 +124,8 @@ export const status: Command = defineCommand({
       ["release", releaseText(stats, upgrade)],
       ["addresses", stats.addresses.join(", ") || "none (outbound links only)"],
       ["admin", client.address],
+      ["resources", capacityText(stats.resources)],
+      ["capacity", capacityText(stats.capacity)],
       [
         "on disk",
         stats.recordsEncrypted
@@ -124,7 +141,9 @@ export const status: Command = defineCommand({
         `${links.messagesSent} sent, ${links.messagesReceived} received over these links`,
       ],
     ];
-    for (const [name, value] of rows) out.line(`${out.style("dim", name.padEnd(9))}  ${value}`);
+    for (const [name, value] of rows) {
+      if (value !== "") out.line(`${out.style("dim", name.padEnd(9))}  ${value}`);
+    }
     const stalled = stats.eventLoop && stallReason(stats.eventLoop);
     if (stalled) out.line(`  - ${stalled}`);
     for (const reason of health.reasons) out.line(`  - ${printable(reason)}`);

@@ -56,6 +56,10 @@ export interface Host {
   wallTime(): number;
   /** Returns the CPU time used by all threads of this process. Constant in a simulation. */
   processorTime(): number;
+  /** Measures the usable CPUs and memory, and the disk of `folder`. A simulation measures nothing. */
+  resources?(
+    folder?: string,
+  ): { cpus?: number; memoryBytes?: number; diskBytes?: number } | undefined;
   /** Returns a random number in [0, 1). Not for secrets. */
   random(): number;
   /** Returns cryptographically secure random bytes (seeded in the simulator). */

@@ -428,6 +428,7 @@ function hostFor(id: string, host: Host): Host {
     now: () => host.now(),
     wallTime: () => host.wallTime(),
     processorTime: () => host.processorTime(),
+    resources: (folder) => host.resources?.(folder),
     random: () => host.random(),
     randomBytes: (length) => host.randomBytes(length),
     id: () => host.id(),

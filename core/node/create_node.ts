@@ -14,7 +14,7 @@ import {
   resolveDeclaration,
 } from "../kernel/plugins_config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
-import { completeHost, errorFields, type Host, raceTimeout } from "../kernel/host.ts";
+import { completeHost, errorFields, type Host, type LogSink, raceTimeout } from "../kernel/host.ts";
 import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
@@ -31,6 +31,7 @@ import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
 import { checkRemoteChange } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
+import { measureResources } from "./resources.ts";
 import { Startup } from "./startup.ts";
 
 /**
@@ -92,6 +93,11 @@ function processorTime(): number {
   return (user + system) / 1000;
 }
 
+/** Creates the host of a real node, which measures its process and machine. */
+function processHost(log: LogSink | undefined): Host {
+  return Object.assign(createHost({ log, processorTime }), { resources: measureResources });
+}
+
 /** @throws `deno_too_old`. */
 function checkDenoVersion(): void {
   const problem = unsupportedDeno();
@@ -118,7 +124,7 @@ export async function createNodeWith(
   checkDenoVersion();
   const over = declaredIn(options);
   const { config: given, cwd = Deno.cwd(), watch = true } = options;
-  const baseHost = completeHost(options.host ?? createHost({ log: options.log, processorTime }));
+  const baseHost = completeHost(options.host ?? processHost(options.log));
   const recorder: Recorder = new Recorder(
     baseHost,
     options.logLevel,

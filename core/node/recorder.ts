@@ -76,6 +76,7 @@ export class Recorder {
       now: host.now.bind(host),
       wallTime: host.wallTime.bind(host),
       processorTime: host.processorTime.bind(host),
+      resources: (folder) => host.resources?.(folder),
       random: host.random.bind(host),
       randomBytes: host.randomBytes.bind(host),
       id: host.id.bind(host),

@@ -231,6 +231,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
       settings: needs.settings,
       control: needs.control,
       wallTime: () => host.wallTime(),
+      resources: () => host.resources?.(needs.settings.stateDir),
       encrypted: hasStateKey,
       secretsOnly: isSecretsOnly,
       peers: () => first(needs.peers),

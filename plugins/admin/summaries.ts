@@ -1,4 +1,5 @@
 /** Computes the admin endpoint's network summaries from the node's current state. Stateless. */
+import type { NodeCapacity } from "@mycnet/protocols/identity";
 import type { Delivery } from "../../core/contracts/messenger.ts";
 import type { HealthStatus, NodeHealth } from "../../core/contracts/telemetry.ts";
 import type { NodeControl, Settings } from "../../core/contracts/node.ts";
@@ -26,6 +27,8 @@ export interface NodeView {
   services(): Services | undefined;
   /** Where this node can be dialled. */
   addresses(): readonly string[];
+  /** Measures this node's CPUs, memory and disk. */
+  resources?(): NodeCapacity | undefined;
   /** The recent stalls of this node's event loop, if they are measured. */
   stalls?(): StallSummary | undefined;
 }
@@ -204,6 +207,8 @@ export function stats(view: NodeView): Record<string, unknown> {
     startedAt: control.startedAt,
     uptimeMs: Math.max(0, view.wallTime() - control.startedAt),
     addresses: view.addresses(),
+    resources: view.resources?.(),
+    capacity: settings.capacity,
     encryptedAtRest: view.encrypted(),
     recordsEncrypted: view.encrypted() && !view.secretsOnly(),
     links: {

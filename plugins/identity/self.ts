@@ -41,15 +41,15 @@ export class LocalDescription implements Disposable {
   #linkedAtMs: number | undefined;
 
   constructor(dependencies: LocalDescriptionDependencies) {
-    const { host, settings, generation } = dependencies;
+    const { host, generation } = dependencies;
     this.#dependencies = dependencies;
-    this.description = describe(settings, generation);
+    this.description = describe(dependencies, generation);
     this.#listening = host.on(linkUp, () => void (this.#linkedAtMs ??= host.now()));
   }
 
   /** Applies changed settings. */
   update(): void {
-    this.#update(describe(this.#dependencies.settings, this.description.generation));
+    this.#update(describe(this.#dependencies, this.description.generation));
   }
 
   /** See `Identity.surpass`. */
@@ -87,8 +87,12 @@ export class LocalDescription implements Disposable {
   }
 }
 
-function describe(settings: Settings, generation: number): NodeDescription {
+function describe(
+  { host, settings }: LocalDescriptionDependencies,
+  generation: number,
+): NodeDescription {
   const { cluster, type, id, datacenter, rack, capacity, metadata } = settings;
+  const resources = host.resources?.();
   return {
     cluster,
     type,
@@ -98,6 +102,7 @@ function describe(settings: Settings, generation: number): NodeDescription {
     ...(datacenter === undefined ? {} : { datacenter }),
     ...(rack === undefined ? {} : { rack }),
     ...(capacity === undefined ? {} : { capacity }),
+    ...(resources === undefined ? {} : { resources }),
     ...(Object.keys(metadata).length === 0 ? {} : { metadata }),
   };
 }

@@ -155,6 +155,26 @@ function logs({ id }) {
   );
 }
 
+/** @param {ClusterNode} node */
+function resourceFigures({ id }) {
+  const { resources, capacity } = view("stats", id, 10_000).value ?? {};
+  /** @param {number | undefined} it */
+  const cpus = (it) => it === undefined ? count(it) : `${Math.round(it * 1000) / 1000}`;
+  /** @type {[string, "cpus" | "memoryBytes" | "diskBytes", typeof cpus][]} */
+  const kinds = [["CPUs", "cpus", cpus], ["Memory", "memoryBytes", bytes], [
+    "Disk",
+    "diskBytes",
+    bytes,
+  ]];
+  return kinds.map(([label, key, format]) =>
+    figure(
+      label,
+      format(resources?.[key]),
+      capacity?.[key] !== undefined && h("span.quiet", `configured: ${format(capacity[key])}`),
+    )
+  );
+}
+
 const tabs = new Map(Object.entries({ "": links, calls, plugins, configuration, logs }));
 
 /** @param {string} id */
@@ -193,6 +213,7 @@ export function node(id) {
             h("span.quiet", own.supervised ? "supervised" : "not supervised"),
           ),
           figure("Log level", own.logLevel),
+          resourceFigures(node),
         ),
         switches("tab", Object.fromEntries([...tabs].map(([key, { name }]) => [key, name]))),
         (tabs.get(chosen("tab")) ?? links)(node),

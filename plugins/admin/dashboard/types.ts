@@ -54,6 +54,7 @@ export interface ViewTypes {
   routing: { balancers: readonly string[]; routes: readonly RouteExplanation[] };
   services: { services: readonly ServiceListing[] };
   spores: SporesView;
+  stats: Pick<PeerInfo, "capacity" | "resources">;
   "store-counts": { stores: readonly StoreCount[] };
   views: { views: readonly string[] };
 }

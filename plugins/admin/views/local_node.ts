@@ -167,6 +167,7 @@ export function viewsOf(
     settings,
     control,
     wallTime: () => host.wallTime(),
+    resources: () => host.resources?.(settings.stateDir),
     encrypted: hasStateKey,
     secretsOnly: isSecretsOnly,
     peers: () => peers,

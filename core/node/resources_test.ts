@@ -1,0 +1,41 @@
+import assert from "node:assert/strict";
+import { cgroupLimits } from "./resources.ts";
+
+/** Returns the CPUs and memory for the contents of /proc/self/cgroup and /sys/fs/cgroup. */
+function limits(cgroup: string | undefined, files: Record<string, string>): number[] {
+  return Object.values(
+    cgroupLimits((path) =>
+      path === "/proc/self/cgroup" ? cgroup : files[path.replace("/sys/fs/cgroup/", "")]
+    ),
+  );
+}
+
+Deno.test("cgroup v2: the lowest limit of the cgroup and its ancestors applies", () => {
+  const files = {
+    "pod/cpu.max": "150000 100000\n",
+    "pod/memory.max": "8192\n",
+    "pod/a:b/cpu.max": "max 100000\n",
+    "pod/a:b/memory.max": "4096\n",
+  };
+  assert.deepEqual(limits("0::/pod/a:b\n", files), [1.5, 4096]);
+});
+
+Deno.test("cgroup v1: a container has the host's path, and its own files at the root", () => {
+  const cgroup = "5:cpuset:/other\n4:memory:/docker/1\n3:cpu,cpuacct:/docker/1\n0::/\n";
+  const files = {
+    "cpu/cpu.cfs_quota_us": "10000\n",
+    "cpu/cpu.cfs_period_us": "50000\n",
+    "memory/memory.limit_in_bytes": "4096\n",
+  };
+  assert.deepEqual(limits(cgroup, files), [0.2, 4096]);
+});
+
+Deno.test("unlimited, unreadable, malformed and foreign cgroups set no limit", () => {
+  const none = [Infinity, Infinity];
+  const v1 = { "cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n" };
+  assert.deepEqual(limits("1:cpu:/\n", v1), none);
+  assert.deepEqual(limits("0::/\n", { "cpu.max": "max 100000\n", "memory.max": "max\n" }), none);
+  assert.deepEqual(limits(undefined, {}), none);
+  assert.deepEqual(limits("0::/\n", { "cpu.max": "5 0", "memory.max": "" }), none);
+  assert.deepEqual(limits("0::/../other\n", { "memory.max": "4096\n" }), none);
+});
