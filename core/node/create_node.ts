@@ -29,7 +29,7 @@ import { type ControlDependencies, controlPlugin } from "./control.ts";
 import { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
-import { checkRemoteChange } from "./config/remote_changes.ts";
+import { checkBalancers, checkRemoteChange } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
 import { measureResources } from "./resources.ts";
 import { Startup } from "./startup.ts";
@@ -178,6 +178,7 @@ export async function createNodeWith(
         const entriesOf = (config: MycnetConfig) =>
           resolveEntries(catalog, config, base, (it) => loadWithin(host, it));
         const entries = await entriesOf(wanted);
+        if (set?.value !== undefined) checkBalancers(set.key, entries);
         if (wanted !== next) checkRemoteChange(await entriesOf(next), entries);
         return await kernel.apply(adapt([
           ...await withoutUnusedNetwork(entries, wanted),

@@ -11,9 +11,11 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { authenticator } from "../../contracts/identity.ts";
+import { balancer } from "../../contracts/services.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Entry } from "../../kernel/plan.ts";
 import type { Permissions } from "../../kernel/plugin.ts";
+import { isRecord } from "../../kernel/plugins_config.ts";
 import { changedOutside, remoteFieldsOf } from "./remote_fields.ts";
 
 const machinePermissions = ["read", "write", "env", "run", "ffi"] as const;
@@ -97,5 +99,28 @@ export function checkRemoteChange(declared: readonly Entry[], wanted: readonly E
       `${entry.id}: cannot be set remotely, because it could change or expose the files, ` +
         "environment variables or programs that the plugin uses",
     );
+  }
+}
+
+/**
+ * Checks the balancers that are named at or below the changed `key`. An unknown one elsewhere only
+ * degrades the node's health, and must not block other changes.
+ * @throws `config_invalid` if no entry provides one of them.
+ */
+export function checkBalancers(key: string, entries: readonly Entry[]): void {
+  const known = entries.filter((it) => it.plugin.provides.id === balancer.id).map((it) => it.id);
+  const check = (path: string, name: unknown): void => {
+    if (typeof name !== "string" || !`${path}.`.startsWith(`${key}.`)) return;
+    // Adaptive balancing works without its plugin.
+    if (name === "adaptive" || known.includes(name)) return;
+    throw new MycnetError("config_invalid", `${path}: unknown balancer ${JSON.stringify(name)}`, {
+      remedy: `Name a built-in balancer, or a configured one: ${known.join(", ") || "none"}.`,
+    });
+  };
+  const config = entries.find(({ id }) => id === "services")?.config;
+  if (!isRecord(config)) return;
+  check("plugins.services.balancer", config.balancer);
+  for (const [service, route] of Object.entries(config.routes ?? {})) {
+    if (isRecord(route)) check(`plugins.services.routes.${service}.balancer`, route.balancer);
   }
 }

@@ -79,6 +79,34 @@ Deno.test("without a token nothing is told, one that reads changes nothing, and 
   assert.equal(await code('mutation { updateConfig(key: "", value: 1) }'), "invalid_argument");
 });
 
+Deno.test("updateConfig refuses an unknown balancer, and changes nothing", async () => {
+  // An unknown balancer in the node's own configuration must not block other changes.
+  const services = { routes: { old: { balancer: "gone" } } };
+  await using it = await lab(2, {}, { plugins: { graphql: {}, services, mine: { use: "load" } } });
+  const update = async (key: string, value: string, id = "node-1") => {
+    const query =
+      `mutation { updateConfig(nodeId: "${id}", key: "plugins.${key}", value: ${value}) }`;
+    return (await it.ask("POST /graphql", bearer(token), { query })).body.errors?.[0];
+  };
+  for (
+    const [key, value, id] of [
+      ["services.balancer", '"best"'],
+      ["services.balancer", '"mine"', "node-2"],
+      ["services.balancer", '"graphql"'],
+      ["services.routes.orders.balancer", '"best"'],
+      ["services.routes", '{ orders: { balancer: "best" } }'],
+      ["services", '{ balancer: "best" }'],
+    ]
+  ) {
+    const error = await update(key, value, id);
+    assert.equal(error?.extensions.code, "config_invalid", `${key}: ${value}`);
+    assert.match(error.message, /balancer: unknown balancer "/);
+  }
+  assert.deepEqual((await it.ask("/api/v1/cluster/nodes/node-1/config")).body.changes, []);
+  assert.equal(await update("services.balancer", '"sticky"'), undefined);
+  assert.equal(await update("services.balancer", '"mine"'), undefined);
+});
+
 Deno.test("documents that are deep, dear, long or that multiply are refused, and introspection is not", async () => {
   await using it = await open(1);
   const many = (count: number, part: (at: number) => string) =>
