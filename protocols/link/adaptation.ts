@@ -12,6 +12,7 @@
  * The thresholds for going up and down are far apart, and a change that has to be undone doubles
  * the time that the next one waits.
  */
+import type { NodeDescription } from "../identity.ts";
 import type {
   AdaptationMode,
   AdaptationStrategy,
@@ -100,15 +101,22 @@ export interface AdaptationPlan {
   readonly steps: readonly CompressionStep[];
   /** The highest step of each mode. */
   readonly ceiling: Readonly<Record<AdaptationMode, number>>;
+  /**
+   * The fraction of a core that the CPU limits refer to. Capacity must not lower `ceiling` instead:
+   * release 3 ignores it, and a proposal above the ceiling closes the link.
+   */
+  readonly cpus: number;
 }
 
 /**
  * Returns the plan of a profile, or undefined if it does not adapt.
  * @param algorithms those that both ends support and want, in order of preference, without `none`.
+ * @param ends the two nodes, whose capacity the `capability-based` strategy uses.
  */
 export function adaptationPlan(
   wanted: Profile,
   algorithms: readonly string[],
+  ends: readonly Pick<NodeDescription, "capacity" | "resources">[] = [],
 ): AdaptationPlan | undefined {
   if (wanted.adaptation === undefined && !wanted.negotiationEnabled) return undefined;
   const { base, fallback, strategy } = wanted.adaptation ??
@@ -124,7 +132,11 @@ export function adaptationPlan(
     ? zstdAt(wanted.compression)
     : Math.min(1, algorithms.length);
   const minimal = Math.max(standard, zstdAt(rules.densest));
-  return { base, fallback, rules, steps, ceiling: { standard, minimal } };
+  // Compression runs on one thread, so more than one core does not help.
+  const cpus = strategy === "capability-based"
+    ? Math.min(1, ...ends.map((it) => it.capacity?.cpus || it.resources?.cpus || 1))
+    : 1;
+  return { base, fallback, rules, steps, ceiling: { standard, minimal }, cpus };
 }
 
 /** Turns the samples of one link into proposals. */
@@ -190,7 +202,7 @@ export class AdaptationPolicy {
   }
 
   #count({ durationMs, plainBytes, queueDelayMs, backlogged, cpuShare }: Sample): void {
-    const { rules } = this.#plan;
+    const { rules, cpus } = this.#plan;
     const rate = plainBytes / durationMs;
     const pressed = rate >= leastBytesPerMs &&
       (queueDelayMs >= rules.queueDelayMs || rules.backlog && backlogged);
@@ -202,7 +214,7 @@ export class AdaptationPolicy {
     const gain = this.#rate / (this.#rateBeforeDensest ?? Infinity);
     const pays = gain >= speedup.least && gain <= speedup.most && this.#calmMs < sustainMs.network;
     const limit = pays ? densestHighCpuShare : highCpuShare;
-    this.#cpuMs = cpuShare > limit ? this.#cpuMs + countedMs : 0;
+    this.#cpuMs = cpuShare / cpus > limit ? this.#cpuMs + countedMs : 0;
     this.#sinceChangeMs += durationMs;
     if (this.#sinceChangeMs > forgetMs) this.#penalty = 1;
   }
@@ -226,9 +238,9 @@ export class AdaptationPolicy {
 
   /** Estimates the CPU share of a step, from its nominal cost and from the measured share. */
   #cpuShareOf(step: number, current: Setting, { cpuShare }: Sample): number {
-    const { steps } = this.#plan;
+    const { steps, cpus } = this.#plan;
     const { costNs } = steps[step]!;
     const scaled = current.step === 0 ? 0 : cpuShare * costNs / steps[current.step]!.costNs;
-    return Math.max(scaled, costNs * this.#rate / 1e6);
+    return Math.max(scaled, costNs * this.#rate / 1e6) / cpus;
   }
 }

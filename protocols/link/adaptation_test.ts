@@ -11,7 +11,7 @@ import {
 } from "../negotiation/mod.ts";
 import { adaptationPlan, AdaptationPolicy, type Sample, type Setting } from "./adaptation.ts";
 import { Renegotiation } from "./renegotiation.ts";
-import { capabilities, control, Pair } from "./testing.ts";
+import { capabilities, control, node, Pair } from "./testing.ts";
 import type { LinkOptions } from "./types.ts";
 
 const adaptive = defaultProfile("sclerotia", "rhizomorph");
@@ -117,6 +117,23 @@ Deno.test("strategy, base, fallback and algorithms each change the outcome", () 
   assert.equal(by(strategy, {}, []).run(9000, backlog), "minimal none none");
 });
 
+Deno.test("capability-based keeps compression within the CPUs of the smaller end", () => {
+  const [large, small] = [{ resources: { cpus: 8 } }, { resources: { cpus: 0.25 } }];
+  const load = ({ step }: Setting) => ({ ...congested, cpuShare: [0, 0.08, 0.12, 0.32][step]! });
+  const between = (ends: object[], profile = adaptive) => {
+    const plan = adaptationPlan(profile, ["zstd"], ends)!;
+    assert.deepEqual(plan.ceiling, planOf().ceiling, "release 3 may propose up to this ceiling");
+    return follower(plan).run(9000, load);
+  };
+  assert.equal(between([large, large]), "minimal zstd high");
+  assert.equal(between([large, small]), "minimal zstd low");
+  assert.equal(between([small, large]), "minimal zstd low");
+  assert.equal(between([large, { resources: { cpus: 0.01 } }]), "standard none none");
+  assert.equal(between([large, { ...large, capacity: { cpus: 0.25 } }]), "minimal zstd low");
+  assert.equal(between([{}, { resources: { cpus: 0 } }]), "minimal zstd high");
+  assert.equal(between([small, small], { ...adaptive, adaptation }), "minimal zstd high");
+});
+
 Deno.test("a load that the fallback itself relieves causes ever fewer changes", () => {
   const link = follower();
   link.run(600_000, ({ mode }) => mode === "minimal" ? calm : congested);
@@ -206,6 +223,39 @@ Deno.test("a backlog at the end that may not propose makes the leader fall back 
   for (const { profile } of [pair.dialer, pair.acceptor]) {
     assert.deepEqual(profile!.adapted, { ...fallen, mode: "standard", epoch: 2, batchDelayMs: 0 });
   }
+});
+
+Deno.test("a link stops compressing if either hello shows too few CPUs for it", () => {
+  const compressionWith = (dialerCpus: number, acceptorCpus: number) => {
+    const codec = {
+      compress: () => undefined,
+      decompress: (it: Uint8Array) => it,
+      use() {},
+      cpuMs: 0,
+    };
+    const end = (id: string, cpus: number): Partial<LinkOptions> => ({
+      self: node(id, { resources: { cpus } }),
+      renegotiates: true,
+      capabilities: {
+        ...capabilities,
+        compressions: ["zstd", "none"],
+        reliabilities: ["best-effort", "high"],
+      },
+      profiles: { "sclerotia-sclerotia": { compression: "low", adaptation: adaptive.adaptation! } },
+      compression: () => codec,
+    });
+    const pair = Pair.up(end("a", dialerCpus), end("b", acceptorCpus));
+    for (let i = 0; i < 8; i++) {
+      codec.cpuMs += 26; // A tenth of a core at each end.
+      pair.acceptor.streams.send(0x03ff, noFields, new Uint8Array(100));
+      pair.dialer.streams.send(0x03ff, noFields, new Uint8Array(100));
+      pair.advance(260);
+    }
+    return pair.acceptor.profile!.inForce.compression;
+  };
+  assert.equal(compressionWith(4, 4), "zstd");
+  assert.equal(compressionWith(4, 0.25), "none");
+  assert.equal(compressionWith(0.25, 4), "none");
 });
 
 Deno.test("only negotiationEnabled lets the other end propose", () => {

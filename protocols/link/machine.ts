@@ -468,7 +468,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     self: NodeDescription,
   ): void {
     const { peer, slot, profile: { wanted, inForce } } = this.#agreement!;
-    const plan = adaptationPlan(wanted, algorithms);
+    const plan = adaptationPlan(wanted, algorithms, [self, peer]);
     if (plan === undefined) return;
     compression?.accept(algorithms);
     const counters = this.#counters;
