@@ -29,7 +29,7 @@ const linkBytesPerSecond = 1e9 / 8;
  * for garbage than is usual; and what lives for a moment has 32 MiB in which to die.
  */
 const flags = [
-  "--v8-flags=--heap-growing-percent=60,--min-semi-space-size=32,--max-semi-space-size=32",
+  "--v8-flags=--expose-gc,--heap-growing-percent=60,--min-semi-space-size=32,--max-semi-space-size=32",
 ];
 
 /** Measures membership. */
@@ -52,11 +52,13 @@ export async function benchMembership(options: BenchOptions): Promise<Report> {
       { key: "dead", title: "dead" },
       { key: "half", title: "half heard" },
       { key: "all", title: "all heard" },
+      { key: "known", title: "dead at all" },
       { key: "packets", title: "packets/member/s" },
       { key: "bytes", title: "B/member/s" },
       { key: "crashBytes", title: "with crashes" },
       { key: "syncBytes", title: "push/pull B/member/s" },
       { key: "share", title: "% of 1 Gbit/s" },
+      { key: "memory", title: "KiB/member" },
       { key: "wall", title: "real s for 60" },
       { key: "peak", title: "peak MiB" },
       { key: "falseDeaths", title: "false deaths" },
@@ -80,6 +82,7 @@ async function measure(members: number, crashes: number): Promise<Row> {
     runs.push(await process.ask<RunFindings>("findings"));
   }
   const peak = await process.ask<number>("peak");
+  const memberBytes = await process.ask<number>("memberBytes");
   const suspectedMs: number[] = [];
   for (let seed = 1; suspectedMs.length < crashes; seed++) {
     suspectedMs.push(...await process.ask<number[]>("detect", seed));
@@ -102,11 +105,13 @@ async function measure(members: number, crashes: number): Promise<Row> {
     dead: seconds((it) => it.deadMs),
     half: seconds((it) => it.halfHeardMs),
     all: seconds((it) => it.allHeardMs),
+    known: seconds((it) => it.deadMs + it.allBuriedMs),
     packets: cost((it) => it.quiet.packets),
     bytes: cost((it) => it.quiet.bytes),
     crashBytes: cost((it) => it.whole.bytes),
     syncBytes: cost((it) => it.whole.streamBytes),
     share: whole / linkBytesPerSecond * 100,
+    memory: memberBytes / 1024,
     wall: median(wall),
     peak: peak / 1024 / 1024,
     falseDeaths: cost((it) => it.falseDeaths) * runs.length,
