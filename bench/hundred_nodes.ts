@@ -2,7 +2,7 @@
  * A hundred real nodes on one machine, with default settings: three sclerotia and workers.
  *
  *     deno run -A bench/hundred_nodes.ts [--live 100] [--seeds 1] [--busy 0] [--start-only]
- *       [--minutes 10] [--seconds 60] [--json]
+ *       [--minutes 10] [--seconds 60] [--fast-detection] [--json]
  *
  * One `mycnet node` starts every 1.2 s, beside `--busy` busy loops. Unless `--start-only` is given,
  * the cluster then idles for `--minutes`, one worker calls every node, and one is killed. Last, 50
@@ -20,6 +20,7 @@ import {
   unstableFlags,
 } from "../tests/harness/processes.ts";
 import { makeCluster } from "./lib/cluster.ts";
+import { fastDetection } from "./lib/detection.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
@@ -133,7 +134,7 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
   await using running = new AsyncDisposableStack();
   const config = `${cluster.stateDir}/bench.json`;
   const seeds = Array.from({ length: options.seeds }, (_, at) => `${hostOf(at)}:7000`);
-  const plugins = { static: { seeds } };
+  const plugins = { static: { seeds }, ...options.fastDetection && { swim: fastDetection } };
   const mycnet = { node: { stateDir: cluster.stateDir }, plugins };
   await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
   const command = [`${rootPath}mod.ts`, ...nodeArguments, app];
@@ -153,7 +154,8 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
   await loops[Symbol.asyncDispose]();
   const report: Report = {
     bench: "hundred_nodes",
-    what: `${members.length} real nodes with default settings; ` +
+    what: `${members.length} real nodes with ` +
+      `${options.fastDetection ? "fast failure detection" : "default settings"}; ` +
       `seeds: ${options.seeds}, ` +
       `busy loops during the start: ${options.busy}`,
     columns: [{ key: "what", title: "what" }, { key: "value", title: "result" }],

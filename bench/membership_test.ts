@@ -1,7 +1,8 @@
 // Test weight: 0.5
 import assert from "node:assert/strict";
 import { benchFalsePositives } from "./false_positives.ts";
-import { CrashRun, detect, expectedProbeMs } from "./lib/detection.ts";
+import { benchFastDetection } from "./fast_detection.ts";
+import { CrashRun, detect, expectedProbeMs, fastDetection } from "./lib/detection.ts";
 import { jsonLine, serfLine } from "./lib/live_members.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
 import { benchMembership } from "./membership.ts";
@@ -21,6 +22,7 @@ Deno.test("the bench of membership tells detection, dissemination and cost for e
   const report = await benchMembership(tiny);
   assert.deepEqual(report.rows.map((it) => it.members), [5, 20]);
   assertFigures(report, ["probe", "suspect", "dead", "all", "packets", "bytes", "wall", "peak"]);
+  assertFigures(report, ["known", "memory"]);
   for (const row of report.rows) {
     assert.equal(row.falseDeaths, 0);
     // Not more than a period and the verdict's, on average, by far.
@@ -52,6 +54,14 @@ Deno.test("slow members make plain SWIM err, and Lifeguard not", async () => {
   assert.ok(Number(row.plain) > 50 * Number(row.lifeguard), JSON.stringify(row));
   assert.ok(Number(row.plainVictims) > 50 * Number(row.victims), JSON.stringify(row));
   assert.match(String(row.proven), /^[0-9.]+\/[0-9.]+$/);
+});
+
+Deno.test("with the guide's settings, 100 members know of a crash within 5 s", async () => {
+  const guide = await Deno.readTextFile(new URL("../docs/gossip.md", import.meta.url));
+  assert.ok(guide.replaceAll(" ", "").includes(JSON.stringify(fastDetection)));
+  const { rows } = await benchFastDetection({ ...tiny, crashes: 10 });
+  const row = rows.find(({ what }) => what === "% known to all within 5 s");
+  assert.deepEqual([row?.default, row?.fast], [0, 100]);
 });
 
 Deno.test("live members are stopped, killed, missed and taken back", async () => {

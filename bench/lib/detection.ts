@@ -2,7 +2,7 @@
  * What is measured of simulated clusters of bare SWIM machines: how soon a crash
  * is noticed, how the word of it spreads, and what membership costs.
  */
-import { swimPresets } from "@mycnet/protocols/swim";
+import { type SwimConfig, swimPresets } from "@mycnet/protocols/swim";
 import { SwimCluster } from "../../tests/harness/swim/cluster.ts";
 import type { Site } from "../../tests/harness/swim/site.ts";
 
@@ -16,6 +16,13 @@ export const periodMs = preset.probeIntervalMs;
  * which leaves the processor free for more crashes.
  */
 const shared = { ...preset, compressStreams: false };
+
+/** The `swim` settings of docs/gossip.md that detect a crash within 5 s among 100 nodes. */
+export const fastDetection = {
+  probeInterval: "300ms",
+  probeTimeout: "150ms",
+  suspicionMaxMult: 20,
+} as const;
 
 /** How many of so many members crash: 1%, at least one. */
 export function crashesOf(members: number): number {
@@ -38,12 +45,12 @@ export function expectedProbeMs(members: number, crashes: number): number {
 function formed(
   members: number,
   seed: number | string,
-  gossip: boolean,
+  config: SwimConfig,
   onEvent: (site: Site, type: string, about: string) => void,
 ): SwimCluster {
   const cluster = new SwimCluster({
     seed,
-    config: gossip ? shared : { ...shared, gossipNodes: 0, pushPullIntervalMs: 0 },
+    config,
     shareCards: true,
     onEvent: (site, event) => {
       if (event.type === "suspected" || event.type === "failed") {
@@ -73,7 +80,8 @@ function crashSome(cluster: SwimCluster, afterMs: number): Map<string, number> {
 /** From each crash to the first suspicion anywhere, in ms. */
 export function detect(members: number, seed: number | string): number[] {
   const suspectedMs: number[] = [];
-  const cluster = formed(members, seed, false, (_site, _type, about) => {
+  const silent = { ...shared, gossipNodes: 0, pushPullIntervalMs: 0 };
+  const cluster = formed(members, seed, silent, (_site, _type, about) => {
     const atMs = crashedAt.get(about);
     if (atMs === undefined) return;
     crashedAt.delete(about);
@@ -134,9 +142,14 @@ export class CrashRun {
   #falseDeaths = 0;
 
   /** @param quietMs how long nothing happens first. */
-  constructor(members: number, seed: number | string, quietMs: number) {
+  constructor(
+    members: number,
+    seed: number | string,
+    quietMs: number,
+    config: SwimConfig = shared,
+  ) {
     this.#quietMs = quietMs;
-    this.#cluster = formed(members, seed, true, (_site, type, about) => {
+    this.#cluster = formed(members, seed, config, (_site, type, about) => {
       const heard = this.#heard.get(about);
       if (heard === undefined) return void (type === "failed" && this.#falseDeaths++);
       (type === "failed" ? heard.deadMs : heard.suspectMs).push(this.#cluster.now);
@@ -157,6 +170,13 @@ export class CrashRun {
       this.#quiet = this.#cost();
     }
     this.#cluster.run(left);
+  }
+
+  /** Runs until all members know of every crash, for at most ten minutes. */
+  finish(): void {
+    const others = this.#cluster.sites.length - this.#heard.size;
+    const isKnown = () => this.#heard.values().every((it) => it.deadMs.length >= others);
+    while (!isKnown() && this.#cluster.now < 600_000) this.advance(periodMs);
   }
 
   /** What it has shown so far. @throws if a crash is not known to all yet. */

@@ -51,6 +51,8 @@ export interface BenchOptions {
   readonly busy: number;
   /** End once a live cluster has started. Default false. */
   readonly startOnly: boolean;
+  /** Run a live cluster with the settings for detection within 5 s. Default false. */
+  readonly fastDetection: boolean;
   /** Print JSON instead of a table. Default false. */
   readonly json: boolean;
 }
@@ -75,6 +77,7 @@ export const defaultOptions: BenchOptions = {
   seeds: 1,
   busy: 0,
   startOnly: false,
+  fastDetection: false,
   json: false,
 };
 
@@ -102,6 +105,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       seeds: { type: "string" },
       busy: { type: "string" },
       "start-only": { type: "boolean" },
+      "fast-detection": { type: "boolean" },
       json: { type: "boolean" },
     },
   });
@@ -135,6 +139,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(seeds !== undefined && { seeds: number("seeds", seeds, 1, 3) }),
     ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
     ...(values["start-only"] && { startOnly: true }),
+    ...(values["fast-detection"] && { fastDetection: true }),
     ...(values.transports !== undefined && {
       transports: choices("transports", values.transports, transports),
     }),

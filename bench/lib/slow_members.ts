@@ -56,13 +56,16 @@ export interface SlowRun {
   readonly falseDeathsAtHealthy: number;
   /** Members that were healthy and that anybody declared dead. */
   readonly victims: number;
+  /** How often one healthy member saw a slow member declared dead. */
+  readonly slowDeaths: number;
   /** In the order of the crashes, which is the same for all detectors. */
   readonly crashes: readonly CrashStory[];
 }
 
 /** Members of the cluster. */
 export const members = 100;
-const runMs = 120_000;
+/** The length of a run. */
+export const runMs = 120_000;
 const crashes = 8;
 /** A block lasts between these, ms, each magnitude as likely: from a hiccup to beyond the suspicion time. */
 const blockMs = [128, 32_768] as const;
@@ -72,14 +75,15 @@ const wellMs = [16, 4096] as const;
 type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
 /** Runs two minutes with so many slow members. The same seed has the same slow members, blocks and crashes for each detector. */
-export function runSlow(slow: number, detector: Detector, seed: number): SlowRun {
+export function runSlow(slow: number, detector: Detector | SwimConfig, seed: number): SlowRun {
   const crashed = new Map<Site, Writable<CrashStory> & { readonly atMs: number }>();
   const victims = new Set<string>();
+  let slowDeaths = 0;
   let falseDeaths = 0;
   let falseDeathsAtHealthy = 0;
   const cluster = new SwimCluster({
     seed,
-    config: detectors[detector],
+    config: typeof detector === "string" ? detectors[detector] : detector,
     shareCards: true,
     onEvent: (site, event) => {
       if (event.type !== "suspected" && event.type !== "failed") return;
@@ -99,7 +103,7 @@ export function runSlow(slow: number, detector: Detector, seed: number): SlowRun
         falseDeaths++;
         if (healthy) falseDeathsAtHealthy++;
         victims.add(about.name);
-      }
+      } else if (event.type === "failed" && site === cluster.sites[slow]) slowDeaths++;
     },
   });
   for (let i = 0; i < members; i++) cluster.add(`m${i}`);
@@ -131,6 +135,7 @@ export function runSlow(slow: number, detector: Detector, seed: number): SlowRun
     falseDeaths,
     falseDeathsAtHealthy,
     victims: victims.size,
+    slowDeaths,
     crashes: [...crashed.values()],
   };
 }
