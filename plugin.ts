@@ -93,6 +93,7 @@ export {
   route,
   routeGroup,
 } from "./plugins/shared/http/router.ts";
+export * from "./plugins/transports/secure.ts";
 export * from "./core/contracts/admin.ts";
 export * from "./core/contracts/backups.ts";
 export * from "./core/contracts/bulk.ts";

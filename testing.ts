@@ -1,5 +1,6 @@
 /**
- * Real nodes inside your own `deno test`: no sockets, no keys, no processes.
+ * Real nodes inside your own `deno test`: no sockets, no keys, no processes. It also has the
+ * conformance suite of each kind of plugin.
  *
  * @example Your service on three nodes.
  * ```ts
@@ -46,6 +47,15 @@ import { catalog } from "./plugins/mod.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";
 
 export * from "@mycnet/protocols/linearizability";
+export { balancerConformance } from "./conformance/balancer.ts";
+export { discoveryConformance, type DiscoveryConformanceOptions } from "./conformance/discovery.ts";
+export { memoryExchangeConformance } from "./conformance/memory_exchange.ts";
+export {
+  sporeExchangeConformance,
+  type SporeExchangeConformanceOptions,
+} from "./conformance/spore_exchange.ts";
+export type { ConformanceFixture, ConformanceOptions } from "./conformance/suite.ts";
+export { transportConformance, type TransportConformanceOptions } from "./conformance/transport.ts";
 
 /** How long the Raft group may take to form, in ms, unless `linkTimeoutMs` is longer. */
 const formationMs = 10_000;

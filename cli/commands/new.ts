@@ -3,13 +3,21 @@ import { textOf } from "@mycnet/protocols/text";
 import { cp } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 import { MycnetError } from "../../core/kernel/errors.ts";
+import { builtIns } from "../../plugins/mod.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { linkPath } from "../new/link.ts";
+import { pluginFiles, pluginTemplate } from "../new/plugin_template.ts";
 import { namedSource, ownSource, type Source } from "../new/source.ts";
 import { type Dependency, projectFiles } from "../new/template.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
 const options = {
+  plugin: {
+    type: "string",
+    value: "KIND",
+    description:
+      "Create a plugin: transport, discovery, balancer, spore-exchange or memory-exchange.",
+  },
   from: {
     type: "string",
     value: "SOURCE",
@@ -91,17 +99,32 @@ function projectName(folder: string): string {
   return basename(folder).toLowerCase().match(/[a-z0-9]+/g)?.join("-") ?? "app";
 }
 
+/** The name is also the plugin's instance id, which would replace a built-in plugin of that name. */
+function checkPluginName(name: string): void {
+  const isTaken = Object.hasOwn(builtIns, name) || ["settings", "deno", "ws", "zod"].includes(name);
+  if (!isTaken && /^[a-z].{0,62}$/.test(name)) return;
+  const problem = isTaken
+    ? "is taken by a built-in plugin or a dependency"
+    : "must start with a letter, and have at most 63 characters";
+  throw new MycnetError("usage", `new: the name "${name}" ${problem}`, {
+    remedy: "Name another folder.",
+  });
+}
+
 async function run(context: CommandContext<typeof options>): Promise<number> {
-  const { io, out, runtime, signal, positionals: [given], options: { from } } = context;
+  const { io, out, runtime, signal, positionals: [given], options: { from, plugin } } = context;
   if (!given) throw new MycnetError("usage", "new: name the folder of the project");
+  const template = plugin === undefined ? undefined : pluginTemplate(plugin);
   const source = from === undefined
     ? ownSource(runtime.invocation.entry)
     : namedSource(from, io.cwd);
   const folder = resolve(io.cwd, given);
+  const name = projectName(folder);
+  if (template) checkPluginName(name);
   await checkEmpty(folder);
   await Deno.mkdir(folder, { recursive: true });
   const dependency = await dependOn(source, folder, signal);
-  const files = projectFiles(projectName(folder), dependency);
+  const files = template ? pluginFiles(template, name, dependency) : projectFiles(name, dependency);
   for (const [name, text] of Object.entries(files)) {
     await Deno.writeTextFile(join(folder, name), text, { createNew: true });
   }
@@ -129,21 +152,26 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   out.line(`  cd ${/^[\w./-]+$/.test(given) ? given : `'${given.replaceAll("'", "'\\''")}'`}`);
   if (usesNpm && !installs) out.line("  npm install");
   out.line(`  ${task} test`);
+  if (template) {
+    out.line("README.md shows how a project loads the plugin.");
+    return exitCodes.ok;
+  }
   out.line(`  ${task} dev`);
   out.line(`  ${usesNpm ? "npx" : task} mycnet call greeter/hello '"Ada"'   # in another terminal`);
   return exitCodes.ok;
 }
 
 export const newProject: Command = defineCommand({
-  summary: "Create a project with a service, a test and a Dockerfile.",
+  summary: "Create a project with a service, a test and a Dockerfile, or a plugin.",
   usage: [
     "new <folder> [options]",
+    "new --plugin <kind> <folder>",
     "new shop --from git+https://example.com/mycnet.git",
   ],
   details:
     "With a tarball or a git URL, the project has a package.json, and npm installs it. A tarball is\n" +
     "copied to vendor/. With a clone, its deno.json links to the clone, and it needs only Deno.\n" +
-    "The tasks are dev, test and compile.",
+    "The tasks are dev, test and compile. A plugin has test, which runs its conformance suite.",
   maxPositionals: 1,
   options,
   run,

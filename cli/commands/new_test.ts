@@ -39,6 +39,8 @@ Deno.test("new overwrites nothing, and writes nothing after a mistake", () =>
     assert.match((await run(folder, "new")).err, /name the folder/);
     assert.match((await run(folder, "new", "a", "--from", "no.tgz")).err, /no\.tgz does not exist/);
     assert.match((await run(folder, "new", "a", "--from", ".")).err, /neither a \.tgz file nor/);
+    assert.match((await run(folder, "new", "--plugin", "transprt", "a")).err, /mean "transport"/);
+    assert.match((await run(folder, "new", "--plugin", "transport", "tls")).err, /is taken/);
     assert.deepEqual(Array.from(Deno.readDirSync(folder), ({ name }) => name), ["app.ts"]);
   }));
 

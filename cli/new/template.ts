@@ -52,7 +52,8 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
   };
 }
 
-function json(value: unknown): string {
+/** Formats a JSON file. */
+export function json(value: unknown): string {
   // Arrays on one line, as `deno fmt` has them.
   const text = JSON.stringify(value, null, 2).replace(
     /\[\n[^\]]*\n *\]/g,

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { balancerConformance, candidates } from "../../conformance/balancer.ts";
 import type { Balancer, Candidate, Selection } from "../../core/contracts/services.ts";
 import {
   healthSources,
@@ -7,13 +8,7 @@ import {
 } from "../../core/contracts/telemetry.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
 import { seeded } from "../../protocols/testing.ts";
-import {
-  type BalancerCase,
-  balancerConformance,
-  candidates,
-  startBalancer,
-} from "../../tests/conformance/balancer.ts";
-import { startPlugin } from "../../tests/harness/start_plugin.ts";
+import { type StartOptions, startPlugin } from "../../tests/harness/start_plugin.ts";
 import adaptive from "./adaptive.ts";
 import adaptiveBandwidth from "./adaptive_bandwidth.ts";
 import consistentHash from "./consistent_hash.ts";
@@ -29,9 +24,15 @@ import weighted from "./weighted.ts";
 
 const byCost = [adaptive, adaptiveBandwidth, latency, leastConnections, load, locality];
 for (const plugin of [...byCost, consistentHash, learned, roundRobin, sticky, weighted]) {
-  balancerConformance({ plugin });
+  balancerConformance(plugin);
 }
-balancerConformance({ plugin: operation, needs: { balancers: { entries: () => [] } } });
+balancerConformance(operation);
+
+type BalancerCase = { plugin: Plugin<Balancer> } & StartOptions;
+
+function startBalancer({ plugin, ...options }: BalancerCase) {
+  return startPlugin(plugin, { ...options, host: { random: seeded(1) } });
+}
 
 /** How many of so many calls each node gets while nothing changes. */
 async function shares(

@@ -1,7 +1,7 @@
 // Test weight: 0.25
 import assert from "node:assert/strict";
 import {
-  discoveryConformance,
+  discoveryServerTests,
   hastyHost,
   healthOf,
   serverTest,
@@ -18,7 +18,7 @@ import consul from "./consul.ts";
 // Consul is in no current Debian, so these tests alone may be left out where others must run.
 const subject = { name: "consul", missing: consulMissing(), optional: true };
 
-discoveryConformance({ ...subject, plugin: consul, start: () => ConsulAgent.start() });
+discoveryServerTests({ ...subject, plugin: consul, start: () => ConsulAgent.start() });
 
 const start = (config: object) =>
   startPlugin(consul, { config, needs: { settings: testSettings() }, host: hastyHost() });

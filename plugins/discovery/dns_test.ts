@@ -6,7 +6,7 @@ import { createHost } from "../../core/kernel/real_host.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import {
   addressesOf,
-  discoveryConformance,
+  discoveryServerTests,
   hastyHost,
   serverTest,
   untilHealth,
@@ -22,7 +22,7 @@ import { ask, parseResolvConf, qualifiedNames, searchDomains } from "./dns/resol
 const missing = dnsmasqMissing();
 const subject = { name: "dns", missing };
 
-discoveryConformance({
+discoveryServerTests({
   ...subject,
   plugin: dns,
   start: () => NameServer.start(),

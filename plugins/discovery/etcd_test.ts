@@ -1,7 +1,7 @@
 // Test weight: 0.25
 import assert from "node:assert/strict";
 import {
-  discoveryConformance,
+  discoveryServerTests,
   hastyHost,
   healthOf,
   untilHealth,
@@ -17,7 +17,7 @@ import { waitFor } from "../../tests/harness/wait.ts";
 import etcd from "./etcd.ts";
 
 for (const version of etcdVersions()) {
-  discoveryConformance({
+  discoveryServerTests({
     name: `etcd ${version.name}`,
     missing: version.missing,
     plugin: etcd,

@@ -3,8 +3,8 @@ import { parseHostPort } from "../../core/kit/address.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { createNode } from "../../mod.ts";
 import {
-  discoveryConformance,
   type DiscoveryServer,
+  discoveryServerTests,
   hastyHost,
   untilHealth,
   untilListed,
@@ -73,7 +73,7 @@ async function startForConformance(): Promise<DiscoveryServer> {
   };
 }
 
-discoveryConformance({
+discoveryServerTests({
   ...subject,
   plugin: kubernetes,
   start: startForConformance,

@@ -2,7 +2,10 @@ import assert from "node:assert/strict";
 import { type DiscoveredNode, discovery } from "../../core/contracts/discovery.ts";
 import { Kernel } from "../../core/kernel/kernel.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
+import { discoveryConformance } from "../../testing.ts";
 import staticPlugin from "./static.ts";
+
+discoveryConformance(staticPlugin, { setNodes: (nodes) => ({ seeds: Object.values(nodes) }) });
 
 /** The plugin in a kernel, which can be told another configuration. */
 class Fixture implements AsyncDisposable {

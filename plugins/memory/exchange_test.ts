@@ -4,12 +4,24 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { writeChunkHead } from "@mycnet/protocols/pages";
 import { memoryExchange } from "../../core/contracts/memory.ts";
 import { peers } from "../../core/contracts/peers.ts";
-import { createTestCluster } from "../../testing.ts";
-import { memoryExchangeConformance } from "../../tests/conformance/memory_exchange.ts";
+import { createTestCluster, memoryExchangeConformance } from "../../testing.ts";
+import { waitFor } from "../../tests/harness/wait.ts";
+import plugin from "./exchange.ts";
 import { zstd } from "./exchange/zstd.ts";
 
-memoryExchangeConformance("straight", { "memory-exchange": { compression: "never" } });
-memoryExchangeConformance("relayed", { "memory-exchange": { compression: "always" }, "relay": {} });
+for (const config of [{ compression: "never", maxRelays: 0 }, { compression: "always" }]) {
+  const test = (name, run) => Deno.test(`${name}, with ${JSON.stringify(config)}`, run);
+  memoryExchangeConformance(plugin, { config, test });
+}
+
+Deno.test("a checkpoint that fails names its pages", async () => {
+  await using cluster = await createTestCluster(2, {
+    node: () => ({ plugins: { "memory-exchange": {} }, log() {} }),
+  });
+  const { signal } = new AbortController();
+  using channel = await cluster.nodes[0].get(memoryExchange).connect("node-2", "id", signal);
+  await assert.rejects(channel.checkpoint(1, new Uint8Array(8 * 4096), [3, 4]), /pages 3-4/);
+});
 
 Deno.test("private links are not listed; a node may dial 64 to another, a client none", async () => {
   await using cluster = await createTestCluster(3, {
@@ -17,9 +29,11 @@ Deno.test("private links are not listed; a node may dial 64 to another, a client
   });
   const [a, b, client] = cluster.nodes;
   const dial = (from = b) => from.get(peers).dialPrivate(a.id, a.addresses[0], 30_000);
-  const links = await Promise.all(Array.from({ length: 64 }, () => dial()));
-  for (const from of [b, client]) await dial(from).then((it) => it.gone, () => {});
-  assert.ok(links.every((it) => it.usable && it.info.compression === undefined));
+  // A dial resolves before the other end has counted its link, so any one of the 65 may be closed.
+  const dials = await Promise.allSettled([...Array(65).fill(b), client].map(dial));
+  const usable = () => dials.map((it) => it.value).filter((it) => it?.usable);
+  await waitFor("two links are closed", () => usable().length, (it) => it === 64);
+  assert.ok(!dials[65].value?.usable && usable().every((it) => it.info.compression === undefined));
   assert.ok(a.members().every((it) => it.links.length <= 4));
 });
 

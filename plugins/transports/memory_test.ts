@@ -1,17 +1,15 @@
 import assert from "node:assert/strict";
 import type { Connection } from "../../core/contracts/transport.ts";
-import { RecordingEnd } from "../../tests/conformance/connection_ends.ts";
+import { RecordingEnd } from "../../conformance/connection_ends.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
-import { transportConformance } from "../../tests/conformance/transport.ts";
+import { transportConformance } from "../../testing.ts";
 import memory, { MemoryNetwork } from "./memory.ts";
 
-transportConformance({
-  name: "memory",
-  plugin: memory,
+transportConformance(memory, {
+  test: clusterTest,
   config: { network: new MemoryNetwork() },
-  nobody: () => "nobody",
   listenAt: (address) => ({ address }),
 });
 

@@ -1,20 +1,13 @@
 import assert from "node:assert/strict";
 import { type AddressInfo, createServer } from "node:net";
-import { RecordingEnd } from "../../tests/conformance/connection_ends.ts";
+import { RecordingEnd } from "../../conformance/connection_ends.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
-import { freePort } from "../../tests/harness/ports.ts";
-import { transportConformance } from "../../tests/conformance/transport.ts";
+import { transportConformance } from "../../testing.ts";
 import tcp from "./tcp.ts";
 
-transportConformance({
-  name: "tcp",
-  plugin: tcp,
-  config: { insecure: true },
-  nobody: () => `127.0.0.1:${freePort()}`,
-  listenAt: (bindAddress) => ({ bindAddress }),
-});
+transportConformance(tcp, { test: clusterTest, config: { insecure: true } });
 
 Deno.test("tcp is switched on by insecure: true and by nothing else", () => {
   for (const config of [{}, { insecure: false }, { insecure: "true" }]) {

@@ -5,12 +5,11 @@ import type { Credentials } from "../../core/contracts/identity.ts";
 import type { Connection, Transport } from "../../core/contracts/transport.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { maxHandshakes } from "./tls/listener.ts";
-import { RecordingEnd } from "../../tests/conformance/connection_ends.ts";
-import { transportConformance } from "../../tests/conformance/transport.ts";
+import { RecordingEnd } from "../../conformance/connection_ends.ts";
+import { transportConformance } from "../../testing.ts";
 import { bareIdentity, type TestAuthority, testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { patienceMs } from "../../tests/harness/wait.ts";
-import { freePort } from "../../tests/harness/ports.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { type StartedPlugin, startPlugin } from "../../tests/harness/start_plugin.ts";
 import tls from "./tls.ts";
@@ -18,13 +17,7 @@ import tls from "./tls.ts";
 const cluster = await testAuthority(["node-a", "node-b"]);
 Deno.test.afterAll(() => cluster[Symbol.asyncDispose]());
 
-transportConformance({
-  name: "tls",
-  plugin: tls,
-  needs: async (id) => ({ identity: bareIdentity(await cluster.credentials(id)) }),
-  nobody: () => `127.0.0.1:${freePort()}`,
-  listenAt: (bindAddress) => ({ bindAddress }),
-});
+transportConformance(tls, { test: clusterTest });
 
 /** Starts the transport with a node's certificate as it is, good or bad. */
 async function start(

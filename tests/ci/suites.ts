@@ -35,6 +35,7 @@ export const quickSample: readonly string[] = [
 export const longTests: readonly string[] = [
   "tests/deployment/package/npm_test.ts",
   "tests/deployment/package/npm_clone_test.ts",
+  "tests/deployment/package/plugins_test.ts",
   "tests/integration/services/failure_test.ts",
   "tests/deployment/compose/cluster_test.ts",
   "tests/integration/delivery/kill_test.ts",

@@ -1,14 +1,14 @@
 /**
- * What every discovery plugin must do beside its real server, as one suite. A plugin's
- * own test says how that server is run:
+ * Runs the discovery suite beside a real server, and tests outages of that server:
  *
- *     discoveryConformance({ name: "etcd", plugin: etcd, missing: etcdMissing(), start: EtcdServer.start });
+ *     discoveryServerTests({ name: "etcd", plugin: etcd, missing: etcdMissing(), start: EtcdServer.start });
  *
  * Where there is no such server the tests are left out, loudly, and count as failed
  * with MYCNET_REQUIRE_SERVERS=1.
  */
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { addressesOf, discoveryConformance } from "../../conformance/discovery.ts";
 import type { DiscoveredNode, Discovery } from "../../core/contracts/discovery.ts";
 import type { HealthSource } from "../../core/contracts/telemetry.ts";
 import { type Host, sleepOn } from "../../core/kernel/host.ts";
@@ -19,7 +19,7 @@ import { clusterTest } from "../harness/leaks.ts";
 import { freePort } from "../harness/ports.ts";
 import { type Child, startDeno } from "../harness/processes.ts";
 import { testSettings } from "../harness/settings.ts";
-import { type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
+import { overlay, type StartedPlugin, startPlugin } from "../harness/start_plugin.ts";
 import { patienceMs, showLogOnTimeout, waitFor } from "../harness/wait.ts";
 
 const greeter = defineService("greeter", {
@@ -81,10 +81,7 @@ export function sayMissing(name: string, missing: string | undefined): void {
   if (missing !== undefined) console.error(`LEFT OUT: the tests beside ${name}: ${missing}`);
 }
 
-/** The addresses of a list, without their schemes, in order. */
-export const addressesOf = (nodes: readonly DiscoveredNode[]): string =>
-  nodes.flatMap(({ addresses }) => addresses.map((it) => it.replace(/^\w+:\/\//, ""))).sort()
-    .join(" ");
+export { addressesOf };
 
 /** Reads a source's lists until one has these addresses. */
 export async function untilListed(source: Discovery, wanted: string): Promise<void> {
@@ -123,7 +120,7 @@ export async function untilHealth(
 }
 
 /** Declares the suite's tests. */
-export function discoveryConformance(subject: DiscoveryCase): void {
+export function discoveryServerTests(subject: DiscoveryCase): void {
   sayMissing(subject.name, subject.missing);
   const test = (behaviour: string, body: () => Promise<void>) =>
     serverTest(subject, behaviour, body);
@@ -136,6 +133,17 @@ export function discoveryConformance(subject: DiscoveryCase): void {
       needs: { settings: testSettings({ id, cluster }) },
       host: hastyHost(),
     });
+
+  const { plugin } = subject;
+  const hasty: typeof plugin = {
+    ...plugin,
+    setup: (scope) => plugin.setup({ ...scope, host: overlay(scope.host, hastyHost()) }),
+  };
+  discoveryConformance(hasty, {
+    test: (name, run) => test(name.slice(plugin.name.length + 1), run),
+    setup: subject.start,
+    ...subject.registers === false && { setNodes: (nodes, server) => server.enter(nodes) },
+  });
 
   test("lists who is there, and tells of every change, an address's too", async () => {
     await using server = await subject.start();

@@ -83,7 +83,7 @@ export async function startPlugin<P>(
 }
 
 /** A host with some of its methods replaced. */
-function overlay(host: Host, over: Partial<Host>): Host {
+export function overlay(host: Host, over: Partial<Host>): Host {
   return new Proxy(host, {
     get: (target, key) => {
       const from = (key in over ? over : target) as unknown as Record<PropertyKey, unknown>;

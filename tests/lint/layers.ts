@@ -25,9 +25,11 @@ const layers: readonly Layer[] = [
   { name: "plugins", holds: /^plugins\/(?!adapters\/)([^/]+)\//, packages: ["*"] },
   { name: "the plugin table", holds: /^plugins\//, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
+  { name: "conformance", holds: /^conformance\//, packages: ["*"] },
   { name: "cli", holds: /^cli\//, packages: ["*"] },
   { name: "compat", holds: /^compat\//, packages: ["*"] },
   { name: "entry points", holds: /^(?:bin\/|packaging\/)?[^/]+\.tsx?$/, packages: ["*"] },
+  { name: "templates", holds: /^templates\//, packages: ["*"] },
 ];
 
 /** The Node object and its factory. A plugin uses capabilities instead. */
@@ -149,7 +151,11 @@ export function checkLayers(
       const folderOf = (path: string) => layers[layer].holds.exec(path)?.[1];
       const isOtherPlugin = layers[below]?.name === "plugins" &&
         byPath.get(target)?.hasDefaultExport;
-      if (below > layer) {
+      if (relative && layers[layer].name === "templates") {
+        say(`imports "${target}" by path: a template uses only public exports`);
+      } else if (file.path.startsWith("cli/new/") && layers[below]?.name === "templates") {
+        continue; // As text.
+      } else if (below > layer) {
         say(`imports "${target}" from a higher layer: pass it in from there, or move it down`);
       } else if (file.path.startsWith("plugins/") && nodeObject.test(target)) {
         say(`imports "${target}": a plugin needs a capability, not the Node object`);

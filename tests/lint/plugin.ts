@@ -191,7 +191,10 @@ function isCaught(node: Deno.lint.Node): boolean {
 const thrownValues: Deno.lint.Rule = {
   create(context) {
     const path = pathOf(context.filename);
-    if (isTest(path) || !/^(cli|compat|core|plugins|protocols|simulator)\/|^[^/]+$/.test(path)) {
+    if (
+      isTest(path) ||
+      !/^(cli|compat|conformance|core|plugins|protocols|simulator)\/|^[^/]+$/.test(path)
+    ) {
       return {};
     }
     const report = (node: Deno.lint.Node) =>

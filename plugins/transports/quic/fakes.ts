@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { Connection, Transport } from "../../../core/contracts/transport.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
-import { pattern, RecordingEnd } from "../../../tests/conformance/connection_ends.ts";
+import { pattern, RecordingEnd } from "../../../conformance/connection_ends.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
 import {
   type StartedPlugin,

@@ -1,6 +1,6 @@
 // Test weight: 0.5
 import assert from "node:assert/strict";
-import { assertSameBytes, pattern } from "../../../tests/conformance/connection_ends.ts";
+import { assertSameBytes, pattern } from "../../../conformance/connection_ends.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { UdpProxy } from "../../../tests/harness/udp_proxy.ts";

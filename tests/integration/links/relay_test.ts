@@ -15,7 +15,12 @@ import {
 } from "../../../core/contracts/transport.ts";
 import { definePlugin } from "../../../core/kernel/plugin.ts";
 import { quiet } from "../../../plugins/peers/links/fakes.ts";
-import { assertSameBytes, echo, pattern, RecordingEnd } from "../../conformance/connection_ends.ts";
+import {
+  assertSameBytes,
+  echo,
+  pattern,
+  RecordingEnd,
+} from "../../../conformance/connection_ends.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { waitFor } from "../../harness/wait.ts";

@@ -8,7 +8,7 @@ import type { NewNode } from "../../../plugins/identity/authority.ts";
 import { explain } from "../../../plugins/spores/routes.ts";
 import { defineService, type MycnetConfig, type Node } from "../../../mod.ts";
 import { balancer, coordination, providePlugin, spores } from "../../../plugin.ts";
-import { exchange, probe } from "../../conformance/spore_exchange.ts";
+import { exchange, probe } from "./probe.ts";
 import { testAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { Machine } from "../../harness/machine.ts";

@@ -1,6 +1,6 @@
-/** Ends of connections, as transport tests hold them. */
+/** Readers, writers and test data for connections. */
 import assert from "node:assert/strict";
-import type { Connection } from "../../core/contracts/transport.ts";
+import type { Connection } from "../core/contracts/transport.ts";
 
 /** Records what arrives at one end, and writes in turn. */
 export class RecordingEnd {
@@ -61,8 +61,8 @@ export class RecordingEnd {
   }
 
   #data(bytes: Uint8Array): void {
-    assert.ok(bytes.length > 0, "data never brings nothing");
-    assert.equal(this.closedCount, 0, "nothing follows closed");
+    assert.ok(bytes.length > 0, "data was called with no bytes");
+    assert.equal(this.closedCount, 0, "data was called after closed");
     this.#length += bytes.length;
     if (this.#onData === undefined) this.#chunks.push(bytes.slice());
     else this.#onData(bytes);

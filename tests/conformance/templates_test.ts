@@ -1,0 +1,16 @@
+// The templates of `mycnet new --plugin` pass their suites.
+import balancer from "../../templates/balancer.ts";
+import discovery from "../../templates/discovery.ts";
+import memoryExchange from "../../templates/memory_exchange.ts";
+import sporeExchange from "../../templates/spore_exchange.ts";
+import transport from "../../templates/transport.ts";
+import * as suites from "../../testing.ts";
+import { clusterTest as test } from "../harness/leaks.ts";
+
+const config = { folder: "shared", intervalMs: 50 };
+
+suites.transportConformance(transport, { test });
+suites.discoveryConformance(discovery, { test, config });
+suites.balancerConformance(balancer, { test });
+suites.sporeExchangeConformance(sporeExchange, { test, config });
+suites.memoryExchangeConformance(memoryExchange, { test });
