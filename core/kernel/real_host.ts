@@ -246,6 +246,12 @@ export const untrappedNow: () => number = performance.now.bind(performance);
 
 /** Loads a module by an absolute specifier: `file:`, `npm:` or `jsr:`. */
 export function importModule(specifier: string): Promise<unknown> {
+  if (/^(npm|jsr):/.test(specifier) && import.meta.url.includes("/node_modules/")) {
+    // An npm package resolves imports as Node does, without these schemes. A data URL has them.
+    const source = `export * as module from ${JSON.stringify(specifier)}`;
+    return importModule(`data:text/javascript,${encodeURIComponent(source)}`)
+      .then((it) => (it as { module: unknown }).module);
+  }
   return import(specifier).catch((error) => {
     // Deno colours these messages even where they go to a file.
     // deno-lint-ignore no-control-regex -- a colour starts with the escape character.
