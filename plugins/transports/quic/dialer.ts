@@ -7,7 +7,8 @@ import { onAbort, orAborted } from "../../../core/kit/timeout.ts";
 import { attempt, resolveHostPort } from "../../shared/dialling.ts";
 import { bootstrapCa, bootstrapName } from "./certificate.ts";
 import { QuicConnection, type QuicContext } from "./connection.ts";
-import { answerChallenge, requestChallenge } from "./handshake.ts";
+import { receiveGreeting } from "./greeting.ts";
+import { receiveVerdict, sendProof } from "./handshake.ts";
 import { maxStreams, quicOptions, Session } from "./session.ts";
 import { MalformedHandshake } from "./stream.ts";
 
@@ -29,6 +30,8 @@ interface Outbound {
   /** `ip:port`. */
   readonly target: string;
   readonly pin: Uint8Array;
+  /** From the listener's greeting, if it sent one. */
+  seed?: Uint8Array | undefined;
   /** How long the last handshake on it took, in ms. */
   handshakeMs: number;
 }
@@ -109,7 +112,10 @@ export class QuicDialer implements AsyncDisposable {
     this.#pins.set(target, pin);
     if (this.#pins.size > maxPins) this.#pins.delete(this.#pins.keys().next().value!);
     try {
-      const connection = await this.#addStream(outbound, this.#context.handshakeTimeoutMs, true);
+      const { handshakeTimeoutMs } = this.#context;
+      const greeting = await this.#answered(receiveGreeting(session.quic), handshakeTimeoutMs);
+      outbound.seed = greeting?.seed;
+      const connection = await this.#addStream(outbound, handshakeTimeoutMs, true);
       if (this.#current.get(target) === outbound) this.#closePredecessors(outbound);
       return connection;
     } catch (error) {
@@ -144,6 +150,8 @@ export class QuicDialer implements AsyncDisposable {
     const options = { serverName: bootstrapName, caCerts: this.#caCerts, maxIdleTimeout: answerMs };
     const session = new Session(host, await this.#connectQuic(target, options), answerMs);
     try {
+      const greeting = await this.#answered(receiveGreeting(session.quic), handshakeTimeoutMs);
+      if (greeting !== undefined) return greeting.pin;
       const stream = await session.open();
       const answer = stream.send().then(() => stream.receive());
       const [pin] = await this.#answered(answer, handshakeTimeoutMs);
@@ -183,6 +191,7 @@ export class QuicDialer implements AsyncDisposable {
     const connect = async (): Promise<void> => {
       const quic = await Deno.connectQuic<false>({
         ...{ ...quicOptions, maxConcurrentBidirectionalStreams: 0, ...options },
+        maxConcurrentUnidirectionalStreams: 1, // For the greeting.
         ...{ keepAliveInterval: keepAliveMs, hostname, port, endpoint },
       });
       if (!isOver) {
@@ -223,13 +232,13 @@ export class QuicDialer implements AsyncDisposable {
   ): Promise<Connection> {
     const context = this.#context;
     const { host, handshakeTimeoutMs } = context;
-    const { session, pin, target } = outbound;
+    const { session, target } = outbound;
     const startedMs = host.now();
     const stream = await session.open();
     try {
-      const request = requestChallenge(stream, host, pin, target);
+      const request = sendProof(stream, context, outbound, target);
       const challenge = await this.#answered(request, firstAnswerMs);
-      const answer = answerChallenge(stream, context, challenge);
+      const answer = receiveVerdict(stream, context, challenge);
       const { trust, isMutual } = await this.#answered(answer, handshakeTimeoutMs);
       outbound.handshakeMs = host.now() - startedMs;
       if (!isMutual) this.#retire(outbound);

@@ -105,6 +105,7 @@ export class RawClient implements AsyncDisposable {
     const { host: hostname, port } = parseHostPort(this.#address);
     const quic = await Deno.connectQuic<false>({
       ...{ ...quicOptions, hostname, port, endpoint: this.#endpoint },
+      maxConcurrentUnidirectionalStreams: 1,
       ...pin ? pinnedOptions(pin) : { serverName: bootstrapName, caCerts: [bootstrapCa()] },
     });
     this.#closed.push(quic.closed.catch(() => {}));

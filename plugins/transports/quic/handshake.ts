@@ -10,8 +10,19 @@
  * TLS certificate, which the dialer's TLS has verified. That is the channel binding
  * `tls-server-end-point` of RFC 5929. A node in the middle has another pin, so it can forward
  * neither proof. The listener shows its chain only to a dialer that the cluster's CA certified.
+ *
+ * The listener's nonce is the hash of the stream id and a random seed of the connection. A dialer
+ * that has the seed from the greeting (greeting.ts) sends both of its messages at once. Its proof
+ * is still valid for only one stream of one connection.
  */
-import { createPrivateKey, type KeyObject, sign, verify, X509Certificate } from "node:crypto";
+import {
+  createHash,
+  createPrivateKey,
+  type KeyObject,
+  sign,
+  verify,
+  X509Certificate,
+} from "node:crypto";
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { PeerAuthentication } from "../../../core/contracts/transport.ts";
@@ -19,9 +30,10 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { checkChain } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { tlsProblem } from "../../shared/certificates/tls_rules.ts";
+import type { Greeting } from "./greeting.ts";
 import { encodeFields, MalformedHandshake, type QuicStream } from "./stream.ts";
 
-/** The ALPN name. Its number is the version of this handshake. */
+/** The ALPN name of a connection without a greeting, and the label of all proofs. */
 export const alpn = "mycnet-quic/1";
 
 const nonceBytes = 32;
@@ -77,26 +89,35 @@ export interface Challenge {
 
 type Role = "client" | "server";
 
-/** Sends the dialer's first message and reads the answer. `seenAs` is not validated. */
-export async function requestChallenge(
+/**
+ * Sends both of the dialer's messages, and reads the listener's first. `seenAs` is not validated.
+ * @param listener the pin that TLS has verified, and the seed if the listener sent a greeting.
+ */
+export async function sendProof(
   stream: QuicStream,
-  host: Host,
-  pin: Uint8Array,
+  { host, keys }: Party,
+  listener: { readonly pin: Uint8Array; readonly seed?: Uint8Array | undefined },
   remoteAddress: string,
 ): Promise<Challenge & { readonly seenAs: string }> {
+  const { pin, seed } = listener;
   const dialerNonce = host.randomBytes(nonceBytes);
+  const answer = async (listenerNonce: Uint8Array): Promise<Challenge> => {
+    const challenge = { pin, dialerNonce, listenerNonce };
+    await stream.send(...prove("client", challenge, keys()));
+    return challenge;
+  };
   await stream.send(dialerNonce, encode(remoteAddress));
+  const early = seed && await answer(nonceOf(stream, seed));
   const [nonce, seenAs] = await stream.receive();
-  return { pin, dialerNonce, listenerNonce: checkNonce(nonce), seenAs: decode(seenAs) };
+  return { ...early ?? await answer(checkNonce(nonce)), seenAs: decode(seenAs) };
 }
 
 /** Runs the rest of the dialer's side. */
-export async function answerChallenge(
+export async function receiveVerdict(
   stream: QuicStream,
   party: Party,
   challenge: Challenge,
 ): Promise<Outcome> {
-  await stream.send(...prove("client", challenge, party.keys()));
   const [refusal, ...proof] = await stream.receive();
   if (refusal === undefined) throw new MalformedHandshake("the verdict is missing");
   if (proof.length === 0 && refusal.length > 0) {
@@ -114,12 +135,12 @@ export async function answerChallenge(
 export async function challengeDialer(
   stream: QuicStream,
   party: Party,
-  pin: Uint8Array,
+  { pin, seed }: Greeting,
   remoteAddress: string,
   judged: (authentication: PeerAuthentication) => void,
 ): Promise<{ readonly trust: Trust; readonly seenAs: string }> {
   const [nonce, seenAs] = await stream.receive();
-  const listenerNonce = party.host.randomBytes(nonceBytes);
+  const listenerNonce = nonceOf(stream, seed);
   const challenge = { pin, dialerNonce: checkNonce(nonce), listenerNonce };
   await stream.send(listenerNonce, encode(remoteAddress));
   const { trust, isCertified } = judge("client", challenge, await stream.receive(), party);
@@ -138,6 +159,11 @@ export function prove(role: Role, challenge: Challenge, keys: Keys): Uint8Array[
 function transcript(role: Role, challenge: Challenge, chain: readonly Uint8Array[]): Uint8Array {
   const { pin, dialerNonce, listenerNonce } = challenge;
   return encodeFields([encode(`${alpn} ${role} proof`), pin, dialerNonce, listenerNonce, ...chain]);
+}
+
+/** Returns the listener's nonce for a stream. */
+export function nonceOf({ id }: QuicStream, seed: Uint8Array): Uint8Array {
+  return createHash("sha256").update(seed).update(id.toString()).digest();
 }
 
 function checkNonce(nonce: Uint8Array | undefined): Uint8Array {

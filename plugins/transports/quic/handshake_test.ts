@@ -4,7 +4,8 @@ import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { bootstrapName, createListenerCertificate } from "./certificate.ts";
 import { assertCarries, pair, RawClient, reasonOf, startQuic } from "./fakes.ts";
-import { parseKeys, prove, requestChallenge } from "./handshake.ts";
+import { greetingAlpn, receiveGreeting, sendGreeting } from "./greeting.ts";
+import { alpn, nonceOf, parseKeys, prove } from "./handshake.ts";
 import { quicOptions } from "./session.ts";
 import { encodeFields, QuicStream } from "./stream.ts";
 
@@ -100,17 +101,29 @@ clusterTest("quic authenticates each stream with the credentials of its time", a
   await assertCarries(old);
 });
 
-/** A listener that gives out `pin`, or its own, and passes its pinned streams to `serve`. */
-function rawListener(serve: (stream: QuicStream) => Promise<void>, pin?: Uint8Array) {
+/**
+ * A listener that gives out `pin`, or its own, and passes its pinned streams to `serve`. With a
+ * `seed` it sends a greeting, and answers no request for the pin.
+ */
+function rawListener(
+  serve: (stream: QuicStream) => Promise<void>,
+  { pin, seed }: { pin?: Uint8Array; seed?: Uint8Array } = {},
+) {
   const endpoint = new Deno.QuicEndpoint({ hostname: "127.0.0.1" });
   const certificate = createListenerCertificate();
-  const listener = endpoint.listen({ ...quicOptions, ...certificate });
+  const listener = endpoint.listen({
+    ...quicOptions,
+    ...certificate,
+    alpnProtocols: [seed ? greetingAlpn : alpn],
+  });
   const handle = async (incoming: Deno.QuicIncoming): Promise<void> => {
     const quic = await incoming.accept<false>();
+    const isBootstrap = quic.serverName === bootstrapName;
+    if (seed) await sendGreeting(quic, { pin: pin ?? certificate.pin, seed });
     for await (const raw of quic.incomingBidirectionalStreams) {
       const stream = new QuicStream(raw);
-      if (quic.serverName === bootstrapName) await stream.send(pin ?? certificate.pin);
-      else await serve(stream);
+      if (!isBootstrap) await serve(stream);
+      else if (!seed) await stream.send(pin ?? certificate.pin);
     }
   };
   const handled: Promise<void>[] = [];
@@ -149,24 +162,55 @@ clusterTest("quic signs nothing for a listener that claims another's pin", async
   await using toB = new RawClient(b.address);
   await pair(a, b); // Leaves a TLS session that could be resumed.
   let streams = 0;
-  await using middle = rawListener(() => Promise.resolve(void streams++), await toB.pin());
+  await using middle = rawListener(() => Promise.resolve(void streams++), { pin: await toB.pin() });
   await assert.rejects(a.dial(middle.address), { code: "unreachable", message: /certificate/ });
   assert.equal(streams, 0);
 });
 
-clusterTest("quic accepts a proof for one stream only", async () => {
+clusterTest(
+  "quic sends its proof unasked after a greeting, valid only for that listener",
+  async () => {
+    await using a = await startQuic(ofA);
+    await using b = await startQuic(ofB);
+    await using toB = new RawClient(b.address);
+    const onward = await toB.connect(await toB.pin());
+    const { seed } = (await receiveGreeting(onward))!;
+    await using middle = rawListener(async (fromA) => {
+      const stream = new QuicStream(await onward.createBidirectionalStream());
+      for (let i = 0; i < 2; i++) await stream.send(...await fromA.receive());
+      for (let i = 0; i < 2; i++) await fromA.send(...await stream.receive());
+    }, { seed });
+    const [, far] = await pair(a, b, middle.address);
+    assert.match(reasonOf(far), /signature was not made .* for this connection/);
+  },
+);
+
+clusterTest("quic accepts a proof for one stream of one connection only", async () => {
   await using a = await startQuic(ofA);
   await using client = new RawClient(a.address);
   const pin = await client.pin();
-  const quic = await client.connect(pin);
-  const host = Object.assign(createHost(), { randomBytes: (n: number) => new Uint8Array(n) });
+  const [first, second] = [await client.connect(pin), await client.connect(pin)];
+  const { seed } = (await receiveGreeting(first))!;
+  const dialerNonce = new Uint8Array(32);
   let proof: Uint8Array[] | undefined;
-  for (const kind of ["verified", "rejected"]) {
+  const verdicts: string[] = [];
+  for (const quic of [first, first, second]) {
     const stream = new QuicStream(await quic.createBidirectionalStream());
-    const challenge = await requestChallenge(stream, host, pin, a.address);
+    const challenge = { pin, dialerNonce, listenerNonce: nonceOf(stream, seed) };
+    await stream.send(dialerNonce);
     await stream.send(...proof ??= prove("client", challenge, parseKeys(ofB)));
-    assert.equal((await a.next()).connection.authentication.kind, kind);
+    verdicts.push((await a.next()).connection.authentication.kind);
   }
+  assert.deepEqual(verdicts, ["verified", "rejected", "rejected"]);
+});
+
+clusterTest("quic fails a dial whose greeting is truncated", async () => {
+  await using a = await startQuic(ofA);
+  await using broken = rawListener(() => Promise.resolve(), { seed: new Uint8Array(3) });
+  await assert.rejects(a.dial(broken.address), {
+    code: "unreachable",
+    message: /ended the stream/,
+  });
 });
 
 clusterTest(

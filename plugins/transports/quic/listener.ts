@@ -15,6 +15,7 @@ import {
 } from "../../shared/listening.ts";
 import { bootstrapName, createListenerCertificate } from "./certificate.ts";
 import { QuicConnection, type QuicContext } from "./connection.ts";
+import { type Greeting, greetingFieldBytes, sendGreeting } from "./greeting.ts";
 import { challengeDialer } from "./handshake.ts";
 import { maxStreams, quicOptions, Session } from "./session.ts";
 import type { ListeningSocket } from "./socket.ts";
@@ -30,6 +31,7 @@ const wakeMs = 1000;
 /** An inbound session. */
 interface Inbound extends PendingHandshake {
   readonly session: Session;
+  readonly greeting: Greeting;
   readonly deadline: Timer;
   /** The number of steps so far: the first packet, the TLS handshake, then each stream. */
   steps: number;
@@ -122,6 +124,7 @@ export class QuicListener implements AsyncDisposable {
     const late = `not authenticated within ${handshakeTimeoutMs} ms`;
     const inbound: Inbound = {
       session,
+      greeting: { pin: this.#pin, seed: host.randomBytes(greetingFieldBytes) },
       deadline: host.after(handshakeTimeoutMs, () => this.#refuse(session, late)),
       steps: 1,
       from: networkOf(quic.remoteAddr.hostname),
@@ -139,6 +142,7 @@ export class QuicListener implements AsyncDisposable {
 
   async #serve(inbound: Inbound): Promise<void> {
     const { session } = inbound;
+    sendGreeting(session.quic, inbound.greeting).catch(() => {}); // The session reports a close.
     await session.quic.handshake;
     inbound.steps++;
     let streams = 0;
@@ -149,12 +153,12 @@ export class QuicListener implements AsyncDisposable {
       }
       inbound.steps++;
       if (session.failure !== undefined || inbound.isDraining) session.release(stream);
-      else void this.#greet(inbound, stream);
+      else void this.#authenticate(inbound, stream);
     }
   }
 
   /** Runs the handshake of one stream. Never rejects. */
-  async #greet(inbound: Inbound, stream: QuicStream): Promise<void> {
+  async #authenticate(inbound: Inbound, stream: QuicStream): Promise<void> {
     const { session } = inbound;
     const context = this.#context;
     using _ = context.host.after(context.handshakeTimeoutMs, () => session.release(stream));
@@ -167,7 +171,7 @@ export class QuicListener implements AsyncDisposable {
       const { trust, seenAs } = await challengeDialer(
         stream,
         context,
-        this.#pin,
+        inbound.greeting,
         session.remoteAddress,
         (authentication) => {
           if (authentication.kind !== "verified") inbound.isDraining = true;

@@ -2,6 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
 import { formatHostPort, hasIp, isWildcard, parseHostPort } from "../../../core/kit/address.ts";
+import { greetingAlpn } from "./greeting.ts";
 import { alpn, printable } from "./handshake.ts";
 import { QuicStream } from "./stream.ts";
 
@@ -12,7 +13,7 @@ const probeBytes = new Uint8Array(1);
 
 /** The QUIC parameters of both ends. */
 export const quicOptions: Deno.QuicTransportOptions & { alpnProtocols: string[] } = {
-  alpnProtocols: [alpn],
+  alpnProtocols: [greetingAlpn, alpn],
   maxIdleTimeout: 30_000,
   maxConcurrentUnidirectionalStreams: 0,
 };

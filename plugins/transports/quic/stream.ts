@@ -38,10 +38,13 @@ function decodeFields(bytes: Uint8Array): Uint8Array[] {
 
 /** Holds the reader and the writer of one stream. */
 export class QuicStream {
+  /** QUIC's stream id, which a connection never reuses. */
+  readonly id: bigint;
   readonly reader: ReadableStreamBYOBReader;
   readonly writer: WritableStreamDefaultWriter<Uint8Array>;
 
   constructor({ readable, writable }: Deno.QuicBidirectionalStream) {
+    this.id = writable.id;
     this.reader = readable.getReader({ mode: "byob" });
     this.writer = writable.getWriter();
   }
@@ -53,12 +56,12 @@ export class QuicStream {
 
   /** Reads a handshake message, and no byte beyond it. */
   async receive(): Promise<Uint8Array[]> {
-    const [high, low] = await this.#read(2);
+    const [high, low] = await readExactly(this.reader, 2);
     const length = high! * 256 + low!;
     if (length > maxMessageBytes) {
       throw new MalformedHandshake(`a message of ${length} bytes exceeds ${maxMessageBytes}`);
     }
-    return decodeFields(await this.#read(length));
+    return decodeFields(await readExactly(this.reader, length));
   }
 
   /** Ends both directions. The peer still receives what QUIC has buffered, and then a clean end. */
@@ -66,15 +69,19 @@ export class QuicStream {
     this.writer.abort().catch(() => {});
     this.reader.cancel().catch(() => {});
   }
+}
 
-  async #read(length: number): Promise<Uint8Array> {
-    let buffer = new ArrayBuffer(length);
-    for (let at = 0; at < length;) {
-      const { done, value } = await this.reader.read(new Uint8Array(buffer, at));
-      if (done) throw new Error("the peer ended the stream during the handshake");
-      at += value.length;
-      buffer = value.buffer;
-    }
-    return new Uint8Array(buffer);
+/** Reads `length` bytes of a handshake. */
+export async function readExactly(
+  reader: ReadableStreamBYOBReader,
+  length: number,
+): Promise<Uint8Array> {
+  let buffer = new ArrayBuffer(length);
+  for (let at = 0; at < length;) {
+    const { done, value } = await reader.read(new Uint8Array(buffer, at));
+    if (done) throw new Error("the peer ended the stream during the handshake");
+    at += value.length;
+    buffer = value.buffer;
   }
+  return new Uint8Array(buffer);
 }
