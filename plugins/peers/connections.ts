@@ -70,6 +70,8 @@ interface ConnectionsSetup {
   readonly handlers: ReadonlyMap<number, MessageHandler>;
   /** Makes links resumable on other paths. */
   readonly paths: Paths;
+  /** Further hello extensions for a link over this connection. */
+  extensions?(connection: Connection): Hello["extensions"];
   /** This node's current listening addresses. */
   addresses(): readonly string[];
   /** This node's gossip address, if any. */
@@ -338,7 +340,11 @@ export class Connections {
         seeds: this.#setup.seeds?.(),
         seen: seenAt(connection.remoteAddress),
         proofs: this.proofs(),
-        extensions: { ...resumable && paths.extensions, release: `${currentRelease}` },
+        extensions: {
+          ...resumable && paths.extensions,
+          ...this.#setup.extensions?.(connection),
+          release: `${currentRelease}`,
+        },
         nonce,
         digest: sha256,
         limits: { ...limits, handshakeTimeoutMs },

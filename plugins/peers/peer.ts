@@ -13,7 +13,7 @@ import type {
 } from "../../core/contracts/peers.ts";
 import type { HealthStatus } from "../../core/contracts/telemetry.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import type { Link } from "./links/link.ts";
+import { burstSize, type Link } from "./links/link.ts";
 import type { PeerHealthLimits, PoolConfig } from "./config.ts";
 
 /** The most checks that one passed check of a dormant link counts for. */
@@ -97,19 +97,37 @@ export class Peer {
     // The common case, and this method runs for every message.
     if (links.length === 1) {
       const only = links[0]!;
-      return only.usable ? this.ordered = only : undefined;
+      return only.usable && !only.isCallLink ? this.ordered = only : undefined;
     }
     if (!this.#holds(this.ordered)) this.ordered = this.#best(better);
-    if (use === "ordered") return this.ordered;
+    if (use === "ordered" || this.ordered === undefined) return this.ordered;
     if (use !== "bulk" && (strategy === "round_robin" || strategy === "operation")) {
       const link = strategy === "operation" ? this.ordered : this.#next();
       if (link?.health === "healthy" && !link.full && !link.crowded) return link;
     }
     if (use === "spread") return this.#best(isLessLoaded);
-    if (use === "stream") return this.#best(isBetterForStreams);
-    return this.#best((link, than) =>
-      than === this.ordered || link !== this.ordered && isLessLoaded(link, than)
-    );
+    const isApart = (link: Link, than: Link): boolean =>
+      than === this.ordered || link !== this.ordered && isLessLoaded(link, than);
+    const beats = use === "stream" ? isBetterForStreams : isApart;
+    const link = this.#best(beats);
+    // Call links count towards `linksPerPeer`, so they must take the streams that others cannot.
+    return link?.crowded ? this.#best(beats, true) : link;
+  }
+
+  /**
+   * Chooses among the ordered link and the call links. A few calls stay together, and share one
+   * write. Returns undefined if there is no call link, or the choice is full.
+   */
+  pickForCall(): Link | undefined {
+    const { ordered } = this;
+    let best: Link | undefined;
+    for (const link of this.links) {
+      if (!link.isCallLink || !link.usable) continue;
+      if (best === undefined || isLessLoaded(link, best)) best = link;
+    }
+    if (best === undefined || !ordered?.usable) return undefined;
+    if (ordered.streams.size < burstSize || !isLessLoaded(best, ordered)) best = ordered;
+    return best.full ? undefined : best;
   }
 
   /**
@@ -126,9 +144,10 @@ export class Peer {
     return link.usable ? link : undefined;
   }
 
-  #best(beats: (link: Link, than: Link) => boolean): Link | undefined {
+  #best(beats: (link: Link, than: Link) => boolean, withCallLinks = false): Link | undefined {
     let best: Link | undefined;
     for (const link of this.links) {
+      if (link.isCallLink && !withCallLinks) continue;
       if (link.usable && (best === undefined || beats(link, best))) best = link;
     }
     return best;
@@ -232,9 +251,11 @@ function absence(state: NodeState, phi: number, threshold: number): string | und
   return phi < threshold ? undefined : "it is not responding to gossip probes";
 }
 
-/** Returns a reason if all of these links are unhealthy. */
+/** Returns a reason if all of these links are unhealthy. An idle call link may not know yet. */
 function silence(links: readonly Link[]): string | undefined {
-  return links.every(({ health }) => health === "unhealthy") ? "it is not responding" : undefined;
+  const isSilent = links.every((it) => it.health === "unhealthy" || it.isCallLink) &&
+    links.some((it) => it.health === "unhealthy");
+  return isSilent ? "it is not responding" : undefined;
 }
 
 /** Returns the public view of a node that is known only from hints, and was never linked. */
@@ -367,7 +388,7 @@ export class LinkPool {
       if (link.direction !== "dialled") continue;
       if (link.connection.via !== undefined && !this.#setup.managed(link)) {
         left--;
-        void this.#replace(peer, link, up.length);
+        void this.#replace(peer, link, up);
       } else if (
         left > kept && link !== peer.ordered && link.idleMs() >= config.idleTimeout
       ) {
@@ -375,7 +396,7 @@ export class LinkPool {
         void link.goodbye("idle", "the link was idle, and other links remain");
       } else if (config.maxAge > 0 && draining < linksPerPeer && now >= this.#endOf(link)) {
         left--;
-        void this.#replace(peer, link, up.length);
+        void this.#replace(peer, link, up);
       }
     }
     if (up.some(({ direction }) => direction === "dialled")) this.#warm(peer);
@@ -419,10 +440,10 @@ export class LinkPool {
     return endMs;
   }
 
-  async #replace(peer: Peer, link: Link, up: number): Promise<void> {
+  async #replace(peer: Peer, link: Link, up: readonly Link[]): Promise<void> {
     // Keep the next sweep from replacing it again.
     this.#endMs.set(link, this.#setup.host.now() + retryDelayMs);
-    const alone = up === 1;
+    const alone = up.every((it) => it === link || it.isCallLink);
     // Dial first only if this is the only link and the limit allows a second one.
     const waits = alone && (this.#setup.linksPerPeer > 1 || link.connection.via !== undefined);
     if (waits && await this.grow(peer) === undefined) return;

@@ -10,6 +10,7 @@
  * - `PeerTable`: admits peers, and closes duplicate links.
  * - `PeerView`: describes the known nodes.
  * - `LinkPool`: adds further links to a peer.
+ * - `CallLinks`: adds links to a QUIC connection for concurrent calls.
  *
  * A sender gets the peer's usable link for its use (peer.ts). If there is none, the node's
  * addresses are dialled for a bounded number of rounds, unless the node dials in first. A periodic
@@ -38,6 +39,7 @@ import { backoffMs, repeatEvery } from "../../core/kit/time.ts";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
 import { AddressBook } from "./book.ts";
+import { CallLinks } from "./call_links.ts";
 import { healthLimits, linkBounds, type NodePeersSetup } from "./config.ts";
 import { Connections, TrustWatch } from "./connections.ts";
 import { PendingDials, SeedReconnector, Waiters } from "./pending_dials.ts";
@@ -139,6 +141,14 @@ export class NodePeers implements Peers, AsyncDisposable {
       unusable: (id) => this.#waiting.unlinked(id),
     });
     this.#view = new PeerView(setup, this.#table, this.#book, this.#paths);
+    // Reserve the last fifth for nodes that have no link yet.
+    const room = (): boolean => this.#connections.links.size < setup.maxConnections * 0.8;
+    const callLinks = new CallLinks(setup, {
+      room,
+      peer: (id) => this.#table.get(id),
+      dial: (address, id, slot) =>
+        this.#dialler.connect(address, id, setup.connectionTimeoutMs, slot),
+    });
     this.#connections = new Connections({
       host,
       self,
@@ -160,18 +170,20 @@ export class NodePeers implements Peers, AsyncDisposable {
       },
       handlers: this.#handlers,
       paths: this.#paths,
+      extensions: (connection) => callLinks.extensions(connection),
       addresses: () => this.addresses,
       gossip: () => setup.gossip?.(),
       seeds: () => this.#seedReconnector.seedIds(uplinkSource),
       authenticators: () => setup.authenticators?.() ?? [],
       insecurity: (connection) => setup.insecurity?.(connection),
       faults: () => setup.faults?.() ?? [],
-      admit: (hello, name) => this.#table.admit(hello, name),
+      admit: (hello, name) => callLinks.refusal(hello) ?? this.#table.admit(hello, name),
       events: {
         up: (link, hello) => {
           if (link.slot === privateSlot) return this.#dialler.up(link);
           if (hello.node.id === this.#rivalled?.by) this.#rivalled = undefined;
           if (link.connection.via === undefined) this.#advertiser.linked(link, hello.seen);
+          callLinks.up(link, hello);
           this.#table.up(link, hello);
           this.#dialler.up(link);
           const peer = this.#table.get(hello.node.id);
@@ -180,7 +192,10 @@ export class NodePeers implements Peers, AsyncDisposable {
         },
         draining: (link, code, message) => this.#table.draining(link, code, message),
         health: (link) => this.#table.health(link),
-        checked: (link, tookMs) => this.#table.checked(link, tookMs),
+        checked: (link, tookMs) => {
+          this.#table.checked(link, tookMs);
+          callLinks.checked(link);
+        },
         ack: (link, payload) => this.#acks?.(link, payload),
         down: (link, reason) => this.#down(link, reason),
       },
@@ -210,8 +225,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       get linksPerPeer() {
         return config.linksPerPeer;
       },
-      // Reserve the last fifth for nodes that have no link yet.
-      room: () => this.#connections.links.size < setup.maxConnections * 0.8,
+      room,
       wanted: (id) => this.#paths.linksWanted(id),
       managed: (link) => this.#paths.manages(link),
       dial: (id, slot) => this.#dialler.round(this.#addresses(id), id, slot),

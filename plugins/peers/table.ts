@@ -268,8 +268,9 @@ export class PeerTable implements Disposable {
       link.heardAtMs + host.wallTime() - host.now(),
     );
     const unexplained = peer.state === "alive" || peer.state === "suspect";
-    // Draining links do not count: they end with a goodbye, which would hide this break.
-    const wasLast = peer.links.every(({ goodbyeSaid }) => goodbyeSaid !== undefined);
+    // Draining links do not count: they end with a goodbye, which would hide this break. So do
+    // call links.
+    const wasLast = peer.links.every((it) => it.goodbyeSaid !== undefined || it.isCallLink);
     if (wasLast && link.goodbyeSaid === undefined && unexplained) peer.state = "dead";
     host.emit(linkDown, { link, reason: reason.message });
     this.#refresh(peer, reason.message);
@@ -325,8 +326,18 @@ export class PeerTable implements Disposable {
     this.#refresh(older, why);
   }
 
-  /** Emits `peerUp` for the first usable link, and `peerDown` for the loss of the last. */
+  /** Handles a change of a peer's links. */
   #refresh(peer: Peer, reason: string): void {
+    this.#emitConnectivity(peer, reason);
+    if (peer.toldUp) return;
+    // An idle call link would notice a dead connection late, and attract calls until then.
+    for (const link of peer.up) {
+      if (link.isCallLink) void link.goodbye("recycled", "only call links are left");
+    }
+  }
+
+  /** Emits `peerUp` for the first usable link, and `peerDown` for the loss of the last. */
+  #emitConnectivity(peer: Peer, reason: string): void {
     const { host, usable, unusable } = this.#setup;
     const isUp = peer.pick() !== undefined;
     if (isUp === peer.toldUp) return;

@@ -56,6 +56,7 @@ import {
   wireDeadline,
 } from "./attempts.ts";
 import type { NestedCall } from "../../core/kit/call_context.ts";
+import { spreadCall } from "../shared/spreading_link.ts";
 import { CallRoute } from "./call_route.ts";
 import { UploadSender } from "./items.ts";
 import type { Choice } from "./routing.ts";
@@ -349,9 +350,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#openLater(node, deps.routing.connect(node));
   }
 
-  #open(node: ServerNode, given: PeerLink): void {
+  #open(node: ServerNode, cached: PeerLink): void {
     if (this.over) return;
     const items = this.plan.target.streaming || this.plan.target.uploads;
+    const given = items ? cached : spreadCall(cached);
     // Backpressure: a caller that is faster than the link waits here.
     const isFull = given.full && !(this.plan.priority === "critical" && given.takesCritical);
     const link = isFull || (items && given.crowded)

@@ -45,6 +45,7 @@ import { type Deadline, Deadlines, defaultTimeoutMs } from "../../../core/kit/ti
 import { Tracing } from "../../shared/tracing.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
 import { LinkFinder } from "../../shared/link_finder.ts";
+import { spreadCall } from "../../shared/spreading_link.ts";
 import { checkRelation } from "../../shared/relation.ts";
 import { Handlers } from "./handlers.ts";
 
@@ -179,7 +180,7 @@ export class NodeMessenger implements Messenger, Disposable {
       const link = this.#peers.link(node, "spread");
       return link === undefined || link.full
         ? this.#askLater(node, resolved, name, bytes, timeoutMs, options)
-        : this.#ask(link, resolved, name, bytes, timeoutMs, options);
+        : this.#ask(spreadCall(link), resolved, name, bytes, timeoutMs, options);
     } catch (error) {
       this.#failed++;
       return Promise.reject(error);

@@ -33,6 +33,7 @@ import {
   type Timer,
 } from "../../../core/kernel/host.ts";
 import { InputBudget } from "../../shared/input_budget.ts";
+import type { SpreadingLink } from "../../shared/spreading_link.ts";
 import { CachedClock, LazyTimer } from "../../../core/kit/time.ts";
 import { isBackground, sporeGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
@@ -89,6 +90,8 @@ const closeTimeoutMs = 2000;
 const exchangeLoad = 256;
 /** The shortest time between two `heard` events, in ms. */
 const heardEveryMs = 500;
+/** From this many concurrent calls, a link shares them with call links. */
+export const burstSize = 8;
 
 /** One link. Create it with {@linkcode Link.start}. */
 export class Link implements ExchangeLink {
@@ -112,6 +115,11 @@ export class Link implements ExchangeLink {
   heardAtMs: number;
   /** How many of the messages, in both directions, were spore gossip. */
   gossipMessages = 0;
+  /** Requests and responses that arrived in bursts, as they do under load or after a lost packet. */
+  burstCalls = 0;
+  /** True for a link that never carries ordered messages; see call_links.ts. */
+  isCallLink = false;
+  spread: SpreadingLink["spread"];
   /** The longest gap between two reads since the link was last up to date. */
   #silenceMs = 0;
   #caughtUp: PromiseWithResolvers<void> | undefined;
@@ -422,6 +430,8 @@ export class Link implements ExchangeLink {
       this.destroy("internal error");
     }
     this.#receiver.tellAnswers();
+    if (this.#receiver.calls >= burstSize) this.burstCalls += this.#receiver.calls;
+    this.#receiver.calls = 0;
     if (this.#caughtUp !== undefined && !this.#machine.stale) {
       this.#caughtUp.resolve();
       this.#caughtUp = undefined;

@@ -60,6 +60,8 @@ const maxClass = 31;
  * `maxStreams`).
  */
 export class Receiver implements LinkHandler<LinkExchange> {
+  /** The number of requests and responses since the link last reset it. */
+  calls = 0;
   readonly #link: ReceivingLink;
   readonly #handlers: ReadonlyMap<number, MessageHandler>;
   readonly #policy: Policy;
@@ -117,6 +119,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     body: Uint8Array,
     upload: boolean,
   ): LinkExchange | undefined {
+    this.calls++;
     const exchange = new LinkExchange(this.#link);
     exchange.stream = stream;
     const refusal = this.#refusal(type);
@@ -264,6 +267,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     const { heardAtMs } = this.#link;
     const tookMs = heardAtMs - this.#answersAskedMs;
     this.#latency.record(this.#answersType, tookMs, heardAtMs, this.#answers);
+    this.calls += this.#answers;
     this.#answers = 0;
   }
 
