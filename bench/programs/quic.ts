@@ -14,6 +14,8 @@ export interface QuicNode {
   readonly stateDir: string;
   readonly host: string;
   readonly seed?: string;
+  /** The options of the peers plugin. */
+  readonly peers: { readonly linksPerPeer?: number };
 }
 
 /** What the reader of a stream saw. */
@@ -30,14 +32,21 @@ const counter = defineService("counter", {
   methods: { count: { input: z.void(), stream: z.int() } },
 });
 
-const { transport, stateDir, host, seed } = programArgument<QuicNode>();
+const { transport, stateDir, host, seed, peers } = programArgument<QuicNode>();
 await using node = await createNode({
   config: false,
   node: {
     ...{ id: seed === undefined ? "server" : "client", type: "sclerotia", cluster: "bench" },
     ...{ bindAddress: `${host}:0`, stateDir },
   },
-  plugins: { "tls": false, [transport]: {}, "admin": false, "http-gateway": false, "swim": false },
+  plugins: {
+    "tls": false,
+    [transport]: {},
+    "admin": false,
+    "http-gateway": false,
+    "swim": false,
+    peers,
+  },
 });
 
 if (seed === undefined) {
