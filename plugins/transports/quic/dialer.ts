@@ -34,6 +34,8 @@ interface Outbound {
   seed?: Uint8Array | undefined;
   /** How long the last handshake on it took, in ms. */
   handshakeMs: number;
+  /** The number of handshakes in flight. */
+  handshakes: number;
 }
 
 class NoAnswer extends Error {}
@@ -166,7 +168,7 @@ export class QuicDialer implements AsyncDisposable {
   async #connectPinned(target: string, pin: Uint8Array): Promise<Outbound> {
     const quic = await this.#connectQuic(target, pinnedOptions(pin));
     const session = new Session(this.#context.host, quic, this.#context.idleTimeoutMs);
-    const outbound = { session, target, pin, handshakeMs: 0 };
+    const outbound = { session, target, pin, handshakeMs: 0, handshakes: 0 };
     this.#sessions.add(outbound);
     session.closed.then(() => {
       this.#sessions.delete(outbound);
@@ -232,11 +234,15 @@ export class QuicDialer implements AsyncDisposable {
   ): Promise<Connection> {
     const context = this.#context;
     const { host, handshakeTimeoutMs } = context;
-    const { session, target } = outbound;
+    const { session, pin, target } = outbound;
     const startedMs = host.now();
     const stream = await session.open();
+    outbound.handshakes++;
     try {
-      const request = sendProof(stream, context, outbound, target);
+      // A burst of early proofs would delay the first answers until the session seems silent.
+      await host.barrier();
+      const seed = outbound.handshakes === 1 ? outbound.seed : undefined;
+      const request = sendProof(stream, context, { pin, seed }, target);
       const challenge = await this.#answered(request, firstAnswerMs);
       const answer = receiveVerdict(stream, context, challenge);
       const { trust, isMutual } = await this.#answered(answer, handshakeTimeoutMs);
@@ -254,6 +260,8 @@ export class QuicDialer implements AsyncDisposable {
       }
       await host.barrier(); // The peer's reason for closing arrives after the failed read.
       throw session.failure ?? error;
+    } finally {
+      outbound.handshakes--;
     }
   }
 
