@@ -108,12 +108,15 @@ export async function benchBalancerOverhead({ seconds, rounds }: BenchOptions): 
     );
     await alternate(2, sides);
     const results = await alternate(rounds, sides);
-    for (const { id } of balancers) {
+    for (const { id, observeAttempt } of balancers) {
       rows.push({
         among: size,
         balancer: id,
         ns: Math.round(median(results[id].map(({ ns }) => ns))),
-        bytes: Math.round(median(results[id].map(({ bytes }) => bytes))),
+        // A balancer that learns allocates enough for a garbage collection in every stride.
+        bytes: observeAttempt
+          ? undefined
+          : Math.round(median(results[id].map(({ bytes }) => bytes))),
       });
     }
   }

@@ -5,6 +5,7 @@
  *
  * Whole nodes run in virtual time. Each second stands for 2,000 measured calls, after as many to
  * warm up. balancer_overhead.ts and balanced_calls.ts measure the CPU time.
+ * A run takes several minutes, so mod.ts does not include it.
  */
 import {
   differing,

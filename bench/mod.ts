@@ -19,7 +19,6 @@ import { benchBulk } from "./bulk.ts";
 import { benchCalls } from "./calls.ts";
 import { benchCoordination } from "./coordination.ts";
 import { benchDashboard } from "./dashboard.ts";
-import { benchLearned } from "./learned.ts";
 import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchFalsePositives } from "./false_positives.ts";
@@ -73,7 +72,6 @@ if (import.meta.main) {
     benchPriorities,
     benchBalancerOverhead,
     benchBalancing,
-    benchLearned,
     benchBalancedCalls,
     benchAffinity,
     benchRoutingRules,

@@ -697,7 +697,7 @@ export interface Selection {
   readonly priority?: Priority;
   /** The call's fencing token. */
   readonly fencingEpoch?: number;
-  /** The size of the encoded input. Set only for calls that {@linkcode Balancer.observeAttempt} sees. */
+  /** The size of the encoded input. Set only for calls that the balancer's `observeAttempt` sees. */
   readonly inputBytes?: number;
 }
 

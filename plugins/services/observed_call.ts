@@ -1,6 +1,6 @@
 /**
- * Reports the outcomes of a call's attempts to a balancer that has `observeAttempt`. This is a subclass,
- * so that calls with other balancers carry no state for it.
+ * Reports the outcomes of a call's attempts to a balancer that has `observeAttempt`. This is a
+ * subclass, so that calls with other balancers carry no state for it.
  */
 import type { MessageFields } from "@mycnet/protocols/frame";
 import type {
