@@ -150,6 +150,7 @@ export async function runWorkload(
   const took: number[] = [];
   let failed = 0;
   await simulate({ seed }, async (sim) => {
+    took.length = failed = 0; // The simulator runs this twice, to check determinism.
     const sent: Promise<unknown>[] = [];
     await startServers(sim, workload, () => sent.length > calls / 2);
     const plugins = { static: { seeds: ["s0:7000"] }, services: { balancer } };
