@@ -134,7 +134,12 @@ async function concurrentWithLoss(
   await network.lose(1);
   for (const [unit, segments] of [["packets", 1], ["batches", 65_535]]) {
     for (const node of ["server", "client"]) {
-      await runIn(network, node, `ip link set eth0 gso_max_segs ${segments}`);
+      // An open TCP socket keeps its offload settings until it looks its route up again.
+      await runIn(
+        network,
+        node,
+        `ip link set eth0 gso_max_segs ${segments} && ip route flush cache`,
+      );
     }
     for (const what of ["request", "typed"]) {
       const load = { what, inFlight: 64, ms: seconds * 2000 / rounds };
