@@ -77,6 +77,7 @@ export {
   type SchemaResult,
 } from "./core/kernel/schema.ts";
 export { detached } from "./core/kit/call_context.ts";
+export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
 export {
@@ -107,6 +108,7 @@ export * from "./core/contracts/memory.ts";
 export * from "./core/contracts/messenger.ts";
 export * from "./core/contracts/node.ts";
 export * from "./core/contracts/peers.ts";
+export * from "./core/contracts/queues.ts";
 export * from "./core/contracts/replication_log.ts";
 export * from "./core/contracts/services.ts";
 export * from "./core/contracts/sessions.ts";

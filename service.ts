@@ -43,6 +43,23 @@ export type {
   SessionTimer,
   SubscribeInput,
 } from "./core/contracts/sessions.ts";
+export type {
+  AddedJob,
+  JobContext,
+  JobHandler,
+  JobInfo,
+  JobInput,
+  JobLimits,
+  JobOptions,
+  JobResult,
+  JobState,
+  QueueClient,
+  QueueDefinition,
+  QueueParts,
+  QueueStatus,
+  WorkOptions,
+} from "./core/contracts/queues.ts";
+export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
 export {

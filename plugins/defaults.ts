@@ -30,6 +30,7 @@ const statePlugins: PluginsConfig = {
   "transactions": {},
   "sessions": {},
   "mycnet.upgrade": {},
+  "mycnet.queues": {},
   "mycnet.backups": {},
 };
 

@@ -71,6 +71,7 @@ export const builtIns: BuiltIns = {
   "etcd-coordination": () => import("./coordination/etcd.ts"),
   "sessions": () => import("./sessions/plugin.ts"),
   "mycnet.upgrade": () => import("./upgrade/plugin.ts"),
+  "mycnet.queues": () => import("./queues/plugin.ts"),
   "mycnet.backups": () => import("./backups/plugin.ts"),
   "failovers": () => import("./failovers/plugin.ts"),
   "primary": () => import("./spores/primary.ts"),

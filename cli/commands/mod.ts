@@ -32,6 +32,7 @@ export const builtInCommands: Commands = {
   "coordination": () => import("./coordination.ts").then((it) => it.coordination),
   "cron": () => import("./coordination.ts").then((it) => it.cron),
   "store": () => import("./store.ts").then((it) => it.store),
+  "queues": () => import("./queues.ts").then((it) => it.queues),
   "sessions": () => import("./sessions.ts").then((it) => it.sessions),
   "backup": () => import("./backup.ts").then((it) => it.backup),
   "restore": () => import("./backup.ts").then((it) => it.restore),

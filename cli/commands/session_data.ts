@@ -56,8 +56,20 @@ async function ask<T>(context: Context, method: "GET" | "DELETE", path: string):
 }
 
 /** A key that could be mistaken for another is shown as a JSON string. */
-function showKey(key: string): string {
+export function showKey(key: string): string {
   return printable(key) === key && !/^["\s]|\s$/.test(key) ? key : printableJson(key);
+}
+
+/** Returns the value of `--limit`, or its default. */
+export function limitOf(
+  { out, options: { limit: text } }: CommandContext<
+    { limit: { type: "string"; value: string; description: string } }
+  >,
+): number {
+  if (text !== undefined && !/^[1-9]\d{0,14}$/.test(text)) {
+    throw new MycnetError("usage", `--limit: expected a number above 0, not "${text}"`);
+  }
+  return Number(text ?? (out.json ? Infinity : defaultLimit));
 }
 
 /** Prints a listing page by page, as tables or as one JSON object for each session. */
@@ -67,11 +79,8 @@ async function printPages(
   head: readonly string[],
   rowsOf: (session: Listed) => Cell[][],
 ): Promise<void> {
-  const { io, out, options: { prefix = "", limit: text } } = context;
-  if (text !== undefined && !/^[1-9]\d{0,14}$/.test(text)) {
-    throw new MycnetError("usage", `--limit: expected a number above 0, not "${text}"`);
-  }
-  let left = Number(text ?? (out.json ? Infinity : defaultLimit));
+  const { io, out, options: { prefix = "" } } = context;
+  let left = limitOf(context);
   let after: string | undefined = context.options.after ?? "";
   while (after !== undefined && left > 0 && !io.stdout.broken) {
     const limit = `${Math.min(left, pageKeys)}`;

@@ -6,6 +6,7 @@
  */
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
 import type { LogDefinition } from "./replication_log.ts";
 import type {
   AnySchema,
@@ -160,6 +161,10 @@ export interface SessionContext<State, M extends SessionMethods, Event> extends 
   setTimer(name: string, timer: SessionTimer<M> | RepeatingSessionTimer<M>): void;
   /** Cancels a timer, if it exists. */
   clearTimer(name: string): void;
+  /** Returns a queue whose jobs are added if this handler's changes are committed. */
+  queue<D extends QueueDefinition>(
+    definition: D,
+  ): { add(input: JobInput<D>, options?: JobOptions): { readonly id: string } };
   /** Deletes the session with its timers and events when the handler returns. */
   delete(): void;
 }

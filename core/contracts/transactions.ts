@@ -6,6 +6,7 @@
  * store. If it fails, any node that has registered a participant finishes that participant's part.
  */
 import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
+import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
 import type { SessionClient, SessionDefinition } from "./sessions.ts";
 
 /** The limits of transactions. */
@@ -54,6 +55,10 @@ export interface TransactionContext extends TransactionAttempt {
     definition: D,
     key: string,
   ): Omit<SessionClient<D>, "subscribe">;
+  /** Returns a queue whose jobs are added if the transaction commits. It locks nothing. */
+  queue<D extends QueueDefinition>(
+    definition: D,
+  ): { add(input: JobInput<D>, options?: JobOptions): Promise<{ readonly id: string }> };
   /**
    * Adds a participant to the transaction and returns its handle, the same one on each call.
    * @throws `not_found` if it is not registered on this node; `too_large`.

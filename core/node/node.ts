@@ -54,6 +54,16 @@ import {
   locks,
 } from "../contracts/locks.ts";
 import {
+  type JobHandler,
+  type JobInput,
+  type JobResult,
+  type QueueClient,
+  type QueueDefinition,
+  type Queues,
+  queues,
+  type WorkOptions,
+} from "../contracts/queues.ts";
+import {
   type SharedStore,
   type SharedStores,
   sharedStores,
@@ -69,6 +79,7 @@ import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { isSessionType } from "../kit/define_service.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../kit/session_call.ts";
 import { bindAndCacheMethods } from "../kit/bind_methods.ts";
+import { checkQueue } from "../kit/define_queue.ts";
 import { validateOptions, validateStrictly } from "../kit/options.ts";
 import { checkArgument, checkToken } from "./arguments.ts";
 import type { PluginCatalog, ServingContext } from "./catalog.ts";
@@ -81,6 +92,7 @@ import { type Attach, Joiner, type Program, programMembership } from "./program.
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
 import { drainNode } from "./drain.ts";
 import { programClient } from "./program_client.ts";
+import { programQueue } from "./program_queue.ts";
 
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
@@ -373,6 +385,37 @@ export class Node extends NodeMessages implements AsyncDisposable {
       count: async (options) => await current().count(options),
       bytes: async (options) => await current().bytes(options),
     };
+  }
+
+  /**
+   * Returns the client of a job queue: a plain object that adds and manages its jobs.
+   * @throws `plugin_missing` without a coordination plugin.
+   */
+  queue<D extends QueueDefinition>(definition: D): QueueClient<JobInput<D>, JobResult<D>> {
+    checkQueue("node.queue", definition);
+    this.#require("node.queue", queues, "mycnet.queues");
+    return programQueue(this.#program, () => this.get(queues).queue(definition));
+  }
+
+  /**
+   * Runs a queue's jobs on this node until disposed. A job runs at least once, so its effects can
+   * repeat. Disposal and a drain let running jobs finish, or hand them back.
+   * @throws `invalid_argument`; `plugin_missing` without a coordination plugin.
+   */
+  work<D extends QueueDefinition>(
+    definition: D,
+    handler: NoInfer<JobHandler<D>>,
+    options?: WorkOptions,
+  ): Serving {
+    checkQueue("node.work", definition);
+    this.#require("node.work", queues, "mycnet.queues");
+    const attach = (it: Queues) => it.work(definition, handler, options);
+    return this.#catalog.withReadiness(
+      this.#serving,
+      `the worker of "${definition.name}"`,
+      queues,
+      attach,
+    );
   }
 
   /** @throws `plugin_missing` if this node is running and no plugin provides the capability. */

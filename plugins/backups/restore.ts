@@ -10,7 +10,13 @@ import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import type { SessionImage, SessionsBlock } from "../shared/backup/blocks.ts";
 import { type FileBlock, readBlocks } from "../shared/backup/file.ts";
-import { keysEnabled, keyTypeName, storesClosed } from "../shared/backup/records.ts";
+import {
+  keysEnabled,
+  keyTypeName,
+  queuesEnabled,
+  queuesTypeName,
+  storesClosed,
+} from "../shared/backup/records.ts";
 import type { TypeShards } from "../shared/backup/shard_requests.ts";
 import { decodeFormat, formatRecord, notFinalized } from "../shared/cluster_format.ts";
 import { cronPaused, cronRestoring } from "../shared/coordination/cron_records.ts";
@@ -35,6 +41,11 @@ const hostingMs = 20_000;
 /** How long nodes get to see that the stores are closed, in ms. */
 const closingMs = 1000;
 const present = new Uint8Array();
+/** The types that full nodes host once their marker exists. */
+const internalTypes = new Map<string, TableWrite>([[keyTypeName, keysEnabled], [
+  queuesTypeName,
+  queuesEnabled,
+]]);
 
 type Options = RestoreOptions & RunOptions;
 
@@ -52,10 +63,11 @@ export async function restoreBackup(
   if (decodeFormat(format?.value) < restoreFormat) throw notFinalized(restoreFormat, "A restore");
   const types: TypeShards[] = [];
   for (const { name } of plan.summary.types) types.push(await untilHosted(run, name));
-  if (options.types === undefined && !types.some((it) => it.type === keyTypeName)) {
-    // Keys that are newer than the backup would stand for transactions that it undoes.
-    const { entries } = await run.engine.read(keysEnabled.table);
-    if (entries.length > 0) types.push(await untilHosted(run, keyTypeName));
+  for (const [type, marker] of internalTypes) {
+    if (options.types !== undefined || types.some((it) => it.type === type)) continue;
+    // Keys and jobs that are newer than the backup would stand for changes that it undoes.
+    const { entries } = await run.engine.read(marker.table);
+    if (entries.length > 0) types.push(await untilHosted(run, type));
   }
   if (plan.image !== undefined) await restoreSession(run, types[0], plan.image, options);
   else await new Restore(run, plan, types, options).perform(read);
@@ -77,7 +89,8 @@ export async function unpause(
 
 async function untilHosted(run: Run, type: string): Promise<TypeShards> {
   const { host, signal } = run;
-  if (type === keyTypeName) await commit(run, [{ ...keysEnabled, value: present }]);
+  const marker = internalTypes.get(type);
+  if (marker !== undefined) await commit(run, [{ ...marker, value: present }]);
   for (const untilMs = host.now() + hostingMs;; await host.sleep(200, signal)) {
     try {
       return await run.open(type);
@@ -208,7 +221,11 @@ class Restore {
     const { overwrite } = this.#options;
     for (const shards of this.#types) {
       const isEmpty = (await shards.askAll("isEmpty", null)).every(Boolean);
-      if (!isEmpty && !overwrite) throw hasData(`"${shards.type}" has sessions`);
+      if (!isEmpty && !overwrite) {
+        throw hasData(
+          shards.type === queuesTypeName ? "a queue has jobs" : `"${shards.type}" has sessions`,
+        );
+      }
     }
     if (overwrite) return;
     for (const table of this.#plan.tables) {

@@ -18,6 +18,7 @@ import type {
 import { logLimits, type LogRoutes, shardsTable } from "../../core/contracts/replication_log.ts";
 import { errorFields, type Host } from "../../core/kernel/host.ts";
 import { backOff } from "../../core/kit/time.ts";
+import { placementKey } from "../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../shared/cluster_format.ts";
 import { describeShard } from "./status.ts";
 
@@ -154,7 +155,9 @@ export class LogRecords implements LogRoutes {
   }
 
   shardOf(key: string): number | undefined {
-    return this.#count === undefined ? undefined : shardOfKey(key, this.#count);
+    return this.#count === undefined
+      ? undefined
+      : shardOfKey(placementKey(this.name, key), this.#count);
   }
 
   owner(shard: number): string | undefined {

@@ -15,6 +15,7 @@ import { sessionBranches, transactions } from "../../core/contracts/transactions
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { auditLogs } from "../shared/audit.ts";
 import { isRunning, type OpenShards, sessionShards } from "../shared/backup/shard_requests.ts";
+import { jobSinks } from "../shared/jobs.ts";
 import { sessionClients } from "./client.ts";
 import { openShards } from "./data/client.ts";
 import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
@@ -39,6 +40,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     messenger,
     engines: live(coordination),
     audits: live(auditLogs),
+    jobSinks: live(jobSinks),
     transactions: live(transactions),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
@@ -55,6 +57,7 @@ const plugin: Plugin<Sessions> = definePlugin({
         log,
         databases,
         self,
+        jobSinks: needs.jobSinks,
         transactions,
         signal,
         isRunning: (run) => isRunning([...needs.engines][0], run),

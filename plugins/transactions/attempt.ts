@@ -7,6 +7,7 @@ import {
   type TransactionContext,
   transactionLimits,
 } from "../../core/contracts/transactions.ts";
+import type { JobOptions, QueueDefinition } from "../../core/contracts/queues.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import {
@@ -16,6 +17,7 @@ import {
   runIn,
 } from "../../core/kit/call_context.ts";
 import { orAborted } from "../../core/kit/timeout.ts";
+import { type JobSink, settingsOf, sinkOf } from "../shared/jobs.ts";
 import { BodyCalls } from "./body_calls.ts";
 import type { Receipted } from "./failover.ts";
 
@@ -40,6 +42,7 @@ export interface Branch extends Receipted {
 /** The dependencies of {@linkcode Attempt}. */
 export interface AttemptSetup {
   readonly host: Host;
+  readonly jobSinks: Iterable<JobSink>;
   isRegistered(participant: Participant): boolean;
   sessions(context: RemoteBranchContext): TransactionContext["session"];
 }
@@ -186,8 +189,26 @@ export class Attempt implements RemoteBranchContext {
       deadline,
       signal,
       session: (definition, key) => (this.#session ??= this.#setup.sessions(this))(definition, key),
+      queue: (definition) => ({
+        add: (input, options) => this.track(this.#add(definition, input, options)),
+      }),
       use: (participant) => this.track(this.#use(participant)),
     };
+  }
+
+  async #add(
+    definition: QueueDefinition,
+    input: unknown,
+    options?: JobOptions,
+  ): Promise<{ id: string }> {
+    const sink = sinkOf(this.#setup.jobSinks);
+    const job = sink.prepare(definition, input, options);
+    await sink.stage(
+      definition.name,
+      { settings: settingsOf(definition), jobs: [job] },
+      this.#context(),
+    );
+    return { id: job.id ?? job.randomId! };
   }
 
   async #use<Handle>(participant: Participant<Handle>): Promise<Handle> {

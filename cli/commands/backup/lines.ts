@@ -12,7 +12,13 @@ export function linesOf(block: Block): object[] {
     const { type, sessions, results } = block;
     return [
       ...sessions.map((it) => ({ kind: "session", type, ...sessionJson(it) })),
-      ...results.map(([key, idempotencyKey, expiresAt, value]) => ({
+      ...results.filter(([key]) => key === "").map(([, place, , value]) => ({
+        kind: "outbox",
+        type,
+        queue: place.split("/", 1)[0],
+        batch: storedJson((decode(value) as Uint8Array[])[1]),
+      })),
+      ...results.filter(([key]) => key !== "").map(([key, idempotencyKey, expiresAt, value]) => ({
         kind: "idempotency",
         type,
         key,

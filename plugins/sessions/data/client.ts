@@ -13,6 +13,7 @@ import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { abortedError, onAbort, orAborted } from "../../../core/kit/timeout.ts";
+import { placementKey } from "../../shared/backup/records.ts";
 import type {
   InputOf,
   ResultOf,
@@ -96,7 +97,7 @@ class ShardClient implements TypeShards {
   }
 
   shardOf(key: string): number {
-    return shardOfKey(key, this.all.length);
+    return shardOfKey(placementKey(this.type, key), this.all.length);
   }
 
   ownerOf(shard: number): string | undefined {

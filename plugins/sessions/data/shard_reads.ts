@@ -24,9 +24,9 @@ const outcomesMs = 5000;
 
 /** The requests that only read. */
 export const shardReads: ShardHandlers<"isEmpty" | "total" | "list" | "get"> = {
-  async isEmpty({ term }) {
+  async isEmpty({ term, engine }) {
     await term.answer(null);
-    return term.copy.scan(recordRows).next().done === true;
+    return engine?.isEmpty() ?? term.copy.scan(recordRows).next().done === true;
   },
 
   async total(primary, { of }) {

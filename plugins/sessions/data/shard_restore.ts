@@ -32,6 +32,12 @@ type Names = "replace" | "close" | "clear" | "load" | "open" | "unpause";
 export const shardRestore: ShardHandlers<Names> = {
   async replace(primary, { id, key, image, overwrite }) {
     const { type, term, subscriptions } = primary;
+    if (primary.engine !== undefined) {
+      const remedy = "Use `mycnet queues`, or restore the whole type.";
+      throw new MycnetError("invalid_argument", `the rows of ${type.name} depend on each other`, {
+        remedy,
+      });
+    }
     using _lock = await lockKey(primary, key);
     checkServing(primary);
     const earlier = term.resultOf(id, 1);
@@ -133,6 +139,8 @@ function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[
   term.append({ time: type.host.wallTime(), rows: [restoreRow(state), ...rows] });
   term.restore = state;
   scheduler.scanAt(1);
+  primary.outbox.resume();
+  primary.engine?.restart();
 }
 
 function phaseOf({ term: { restore } }: Primary, run: number): RestoreState["phase"] {

@@ -14,6 +14,7 @@ import {
 } from "../../../core/kit/session_call.ts";
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
+import type { Outbox } from "./outbox.ts";
 import type { Eventual, Invocation, Outcome, SessionMethod, SessionType } from "./session_type.ts";
 import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
 import type { Subscriptions } from "./subscriptions.ts";
@@ -52,12 +53,20 @@ export interface Counters {
 
 /** The calls of one term. */
 export class Calls {
+  readonly outbox: Outbox;
   readonly #type: SessionType;
   readonly #term: Term;
   readonly #subscriptions: Subscriptions;
   readonly #counters: Counters;
 
-  constructor(type: SessionType, term: Term, subscriptions: Subscriptions, counters: Counters) {
+  constructor(
+    type: SessionType,
+    term: Term,
+    subscriptions: Subscriptions,
+    counters: Counters,
+    outbox: Outbox,
+  ) {
+    this.outbox = outbox;
     this.#type = type;
     this.#term = term;
     this.#subscriptions = subscriptions;
@@ -131,6 +140,7 @@ export class Calls {
   /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
   store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
     const time = this.#type.host.wallTime();
+    this.outbox.checkRoom(invocation.effects.jobs);
     const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
     if (rows.length === 0) return;
     if (outcome.state === undefined) return this.#tryAppend({ time, rows });

@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { StoredTimer } from "@mycnet/protocols/sessions";
+import type { JobOptions, QueueDefinition } from "../../../core/contracts/queues.ts";
 import type { CallContext } from "../../../core/contracts/services.ts";
 import {
   type RepeatingSessionTimer,
@@ -17,6 +18,8 @@ import { validateOptions } from "../../../core/kit/options.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { notFinalized } from "../../shared/cluster_format.ts";
+import { type JobSink, queuesFormat, settingsOf, sinkOf } from "../../shared/jobs.ts";
+import { AddedJobs } from "./outbox_rows.ts";
 import { scheduleOf, timerPolicyFormat, timerRules } from "./timers.ts";
 
 /** A handler's changes besides those to the state. */
@@ -27,6 +30,7 @@ export class Effects {
   events: Uint8Array[] | undefined;
   /** The number of the last of those events, once their writes have been prepared. */
   lastEvent = 0;
+  jobs: AddedJobs | undefined;
   deleted = false;
   /** True once the handler has returned or has been given up. */
   closed = false;
@@ -40,6 +44,7 @@ export class Effects {
 export interface DraftOwner {
   readonly definition: SessionDefinition;
   readonly host: Pick<Host, "wallTime" | "log">;
+  readonly jobSinks: Iterable<JobSink>;
   /** Returns the cluster's format. */
   format(): number;
 }
@@ -126,10 +131,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }
     const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
-    if (policy !== undefined && this.#owner.format() < timerPolicyFormat) {
-      const { code, message } = notFinalized(timerPolicyFormat, "A timer with every or attempts");
-      throw new CallError(code, message);
-    }
+    if (policy) this.#checkFormat(timerPolicyFormat, "A timer with every or attempts");
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
     const others = effects.timers.filter((it) => it[0] !== name);
@@ -144,8 +146,27 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     if (others.length < effects.timers.length) effects.timers = others;
   }
 
+  queue(
+    definition: QueueDefinition,
+  ): { add(input: unknown, options?: JobOptions): { id: string } } {
+    const add = (input: unknown, options?: JobOptions): { id: string } => {
+      const effects = this.#open("add");
+      this.#checkFormat(queuesFormat, "A queue");
+      const job = sinkOf(this.#owner.jobSinks).prepare(definition, input, options);
+      (effects.jobs ??= new AddedJobs()).add(definition.name, settingsOf(definition), job);
+      return { id: job.id ?? job.randomId! };
+    };
+    return { add };
+  }
+
   delete(): void {
     this.#open("delete").deleted = true;
+  }
+
+  #checkFormat(format: number, feature: string): void {
+    if (this.#owner.format() >= format) return;
+    const { code, message } = notFinalized(format, feature);
+    throw new CallError(code, message);
   }
 
   #open(what: string): Effects {

@@ -7,7 +7,7 @@ import type {
   ReplicationLog,
 } from "../../../core/contracts/replication_log.ts";
 import type { ReadinessProbe, Services } from "../../../core/contracts/services.ts";
-import type { HostSessionOptions, SubscribeInput } from "../../../core/contracts/sessions.ts";
+import type { SubscribeInput } from "../../../core/contracts/sessions.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import {
@@ -18,6 +18,7 @@ import {
 } from "../../../core/kit/session_call.ts";
 import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import { generationName } from "../../shared/log_generation.ts";
+import type { EngineHostOptions } from "../../shared/shard_engine.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import type { Counters } from "./calls.ts";
@@ -73,7 +74,7 @@ export class HostedType implements AsyncDisposable {
   #isStopping = false;
 
   /** @throws as `Services.serve` and `ReplicationLog.host`. */
-  constructor(type: SessionType, node: HostedTypeDependencies, options: HostSessionOptions) {
+  constructor(type: SessionType, node: HostedTypeDependencies, options: EngineHostOptions) {
     const { allow, rate, maxConcurrentTimers = Infinity } = options;
     const { name, host, definition } = type;
     const { shards, durability, ifLost } = definition.session;
@@ -81,6 +82,7 @@ export class HostedType implements AsyncDisposable {
     this.#clock = new CachedClock(host);
     this.#dependencies = {
       type,
+      engine: options.engine,
       self: node.self,
       isRunning: node.isRunning,
       transactions: node.transactions,
@@ -111,11 +113,12 @@ export class HostedType implements AsyncDisposable {
     }
   }
 
-  /** Why the database cannot be written, or what a restore has stopped, if anything. */
+  /** Why the database cannot be written, what a restore has stopped, or why jobs wait. */
   get problem(): string | undefined {
-    const ofRestore = (it: Primary) => restoreProblem(this.#type.name, it.term.restore);
+    const ofPrimary = (it: Primary) =>
+      restoreProblem(this.#type.name, it.term.restore) ?? it.outbox.problem;
     return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem ??
-      this.#shards.map((it) => it?.primary && ofRestore(it.primary)).find(Boolean);
+      this.#shards.map((it) => it?.primary && ofPrimary(it.primary)).find(Boolean);
   }
 
   /** Returns this node's term as a shard's primary. @throws `unavailable` if it has none. */
@@ -216,12 +219,13 @@ export class HostedType implements AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
-    const { calls, reads, participant } = this.#primaryFor(context.sessionCall);
+    const { calls, reads, participant, engine } = this.#primaryFor(context.sessionCall);
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
     if (after !== undefined && !(runner === calls && calls.mayRunAhead(context.sessionCall))) {
       throw outOfTurn();
     }
     this.#hotKeys.count(key, this.#clock.now());
+    if (engine !== undefined && runner !== participant) return engine.call(method, input, context);
     return runner.call(method, input, context);
   }
 

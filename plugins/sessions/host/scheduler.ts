@@ -80,11 +80,6 @@ export class Scheduler {
     this.#timer.by(this.#host.now() + delay);
   }
 
-  get #mayRun(): boolean {
-    const { isOpen, restore } = this.#dependencies.term;
-    return isOpen && restore.phase === "open" && !restore.isPaused;
-  }
-
   /** Reads the wall clock, and notes a jump. */
   #wallTime(): number {
     const [time, nowMs] = [this.#host.wallTime(), this.#host.now()];
@@ -97,7 +92,7 @@ export class Scheduler {
 
   #scan(): void {
     const { term } = this.#dependencies;
-    if (!this.#mayRun) return;
+    if (!term.isActive) return;
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, maxActive - this.#active.size, this.#active);
@@ -170,7 +165,7 @@ export class Scheduler {
     try {
       // This also keeps a former primary that was paused from running handlers.
       await term.answer(null);
-      const record = this.#mayRun ? term.recordOf(key) : undefined;
+      const record = term.isActive ? term.recordOf(key) : undefined;
       if (record === undefined) return;
       const time = this.#host.wallTime();
       const timer = firstTimer(record);

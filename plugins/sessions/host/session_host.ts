@@ -9,6 +9,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../core/kit/define_service.ts";
+import type { JobSink } from "../../shared/jobs.ts";
 import { parseGenerationName } from "../../shared/log_generation.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
@@ -27,6 +28,7 @@ export interface SessionHostDependencies extends TransactionDependencies {
   readonly services: Services;
   readonly log: ReplicationLog;
   readonly databases: Databases;
+  readonly jobSinks: Iterable<JobSink>;
   readonly self: () => Principal;
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
@@ -64,7 +66,13 @@ export class SessionHost implements AsyncDisposable {
       throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
     }
     const format = (): number => this.#node.log.routes(definition.name).format ?? Infinity;
-    const type = new SessionType(definition, handlers, this.#node.host, format);
+    const type = new SessionType(
+      definition,
+      handlers,
+      this.#node.host,
+      format,
+      this.#node.jobSinks,
+    );
     const own = definition.session.durability === "memory"
       ? new MemoryFile(() => hosted.reopen())
       : undefined;

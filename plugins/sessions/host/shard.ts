@@ -5,6 +5,7 @@ import type {
   ShardState,
 } from "../../../core/contracts/replication_log.ts";
 import type { Deadlines } from "../../../core/kit/time.ts";
+import type { EngineHostOptions } from "../../shared/shard_engine.ts";
 import {
   ShardParticipant,
   type TransactionDependencies,
@@ -12,6 +13,8 @@ import {
 import { Calls } from "./calls.ts";
 import type { PendingChange } from "./change_batch.ts";
 import { CutRows } from "./cut_rows.ts";
+import { EngineRunner } from "./engine_runner.ts";
+import { Outbox } from "./outbox.ts";
 import { Reads } from "./reads.ts";
 import { Scheduler, type SchedulerDependencies } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -26,6 +29,7 @@ export interface ShardDependencies
   readonly deadlines: Deadlines;
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
+  readonly engine?: EngineHostOptions["engine"];
 }
 
 /** The state that exists only while this node is the shard's primary. */
@@ -37,6 +41,8 @@ export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
   readonly subscriptions: Subscriptions;
   readonly scheduler: Scheduler;
   readonly participant: ShardParticipant;
+  readonly outbox: Outbox;
+  readonly engine: EngineRunner | undefined;
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
@@ -54,12 +60,16 @@ export class Shard implements ShardState {
 
   apply(entry: Uint8Array, sequence: number): void {
     if (this.primary === undefined) return this.copy.defer(entry, sequence);
-    const { term, scheduler } = this.primary;
+    const { term, scheduler, outbox, engine } = this.primary;
     const changes: readonly PendingChange[] = term.take(sequence) ??
       [this.copy.decode(entry, sequence)];
     this.copy.applyAll(changes, sequence);
     for (const { rows, onCommit } of changes) {
-      for (const row of rows) scheduler.scanAt(row.due);
+      for (const row of rows) {
+        scheduler.scanAt(row.due);
+        outbox.committed(row);
+      }
+      engine?.committed(rows);
       onCommit?.();
     }
   }
@@ -83,15 +93,27 @@ export class Shard implements ShardState {
   lead(log: ShardPrimary): void {
     if (log.signal.aborted) return;
     this.copy.catchUp();
-    const { type, counters, deadlines, isRunning } = this.#dependencies;
+    const { type, counters, deadlines, isRunning, engine: create } = this.#dependencies;
     const term = new Term(type, log, this.copy, deadlines);
     const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.name, term);
-    const calls = new Calls(type, term, subscriptions, counters);
+    const outbox = new Outbox(type, term);
+    const calls = new Calls(type, term, subscriptions, counters, outbox);
     const participant = new ShardParticipant({ ...this.#dependencies, term, calls, subscriptions });
     const scheduler = new Scheduler({ ...this.#dependencies, term, calls, subscriptions });
     const reads = new Reads(term, calls, participant);
-    const parts = { term, cut, calls, reads, subscriptions, scheduler, participant };
+    const engine = create && new EngineRunner(type, term, participant.outcomes, create);
+    const parts = {
+      term,
+      cut,
+      calls,
+      reads,
+      subscriptions,
+      scheduler,
+      participant,
+      outbox,
+      engine,
+    };
     const primary = this.primary = { type, isRunning, ...parts };
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
@@ -106,6 +128,7 @@ export class Shard implements ShardState {
     const term = this.primary?.term;
     if (term === undefined) return;
     term.close();
+    this.primary!.engine?.restart();
     this.primary!.participant.close();
     await term.locks.idle();
   }

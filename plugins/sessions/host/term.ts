@@ -24,7 +24,7 @@ import { ChangeBatch, entryBytesOf, type PendingChange } from "./change_batch.ts
 import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
-import type { RowRange } from "./row_order.ts";
+import { type LiveRow, overlay, type RowRange, sortedRows } from "./row_order.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -85,6 +85,22 @@ export class Term {
     const pending = this.#rows.get(key);
     return pending === undefined ? this.copy.get(key) : pending.value;
   };
+
+  /** Like `read`, but does not cache the row. */
+  peek(key: string): Uint8Array | undefined {
+    const pending = this.#rows.get(key);
+    return pending === undefined ? this.copy.peek(key) : pending.value;
+  }
+
+  /** Like `ShardCopy.scan`, but includes uncommitted writes. */
+  scan(range: RowRange, expected: number): Generator<LiveRow> {
+    return overlay(this.copy.scan(range, expected), sortedRows(this.#rows.values(), range));
+  }
+
+  /** True if timers may fire and jobs may be delivered. */
+  get isActive(): boolean {
+    return this.isOpen && this.restore.phase === "open" && !this.restore.isPaused;
+  }
 
   /** Returns the latest record of a session. */
   recordOf(key: string): SessionRecord | undefined {

@@ -36,7 +36,7 @@ const fields: Readonly<Record<Block["kind"], Readonly<Record<string, Check>>>> =
   sessions: {
     type: text,
     sessions: list(tuple(key, count, bytes(stateBytes), number, optional(number), timers, events)),
-    results: list(tuple(key, text, number, bytes(2 * resultBytes))),
+    results: list(tuple((it) => it === "" || key(it), text, number, bytes(2 * resultBytes))),
     lastEvent: count,
   },
   records: {

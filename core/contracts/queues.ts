@@ -1,0 +1,233 @@
+/** Job queues. Full nodes store the jobs in replicated shards, and workers run them. */
+import type { Priority } from "@mycnet/protocols/frame";
+import { type Capability, capability } from "../kernel/plugin.ts";
+import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { AnySchema, ReadinessProbe } from "./services.ts";
+
+/** The limits of queues. */
+export const queueLimits = {
+  /** The maximum size of a job's encoded input, and of its result, in bytes. */
+  valueBytes: 256 * 1024,
+  /** The maximum size of a job's encoded progress, in bytes. */
+  progressBytes: 1024,
+  /** The maximum length of a job's id or key, in bytes of UTF-8. */
+  nameBytes: 128,
+  /** The maximum number of jobs that are added together. */
+  batchJobs: 1000,
+  /** The maximum total size of their inputs, in bytes. */
+  batchBytes: 512 * 1024,
+  /** The maximum `concurrency` of one worker. */
+  workerConcurrency: 1000,
+  /** The maximum number of a queue's jobs that run at once. */
+  running: 10_000,
+} as const;
+
+/** Limits on running jobs, which hold for the whole cluster. */
+export interface JobLimits {
+  /** How many jobs run at once. */
+  readonly concurrency?: number;
+  /** At most `limit` attempts start in each window of `per`: `"1m"` or milliseconds. */
+  readonly rate?: { readonly limit: number; readonly per: number | string };
+}
+
+/** The second argument of `defineQueue`. Durations are `"1h"` or milliseconds. */
+export interface QueueParts<I extends AnySchema, O extends AnySchema | undefined>
+  extends JobLimits {
+  /** A job runs only on workers with at least the version that added it. */
+  readonly version: number;
+  /** The schema of a job's input. It must be synchronous. */
+  readonly input: I;
+  /** The schema of a job's result. Without it, no result is stored. */
+  readonly output?: O;
+  /** How often a job is tried. Default 5. */
+  readonly attempts?: number;
+  /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
+  readonly backoff?: number | string;
+  /** The time limit of one attempt. Default: none. */
+  readonly timeout?: number | string;
+  /** The limits for jobs with the same `key`. Default: one at a time. */
+  readonly perKey?: JobLimits;
+  /** How long after its `add` the id of a finished job still counts as known. Default 24 h. */
+  readonly deduplicateFor?: number | string;
+  /** How many completed, failed and cancelled jobs are kept, each. Default: 10,000, for 7 days. */
+  readonly keep?: { readonly count?: number; readonly age?: number | string };
+  /** The number of waiting and delayed jobs at which `add` is refused. Default 10,000,000. */
+  readonly maxWaiting?: number;
+}
+
+/** The contract shared by a queue's clients and workers. Created by `defineQueue`. */
+export interface QueueDefinition<
+  I extends AnySchema = AnySchema,
+  O extends AnySchema | undefined = AnySchema | undefined,
+> {
+  /** The queue's cluster-wide name. */
+  readonly name: string;
+  /** Its schemas and settings. */
+  readonly queue: QueueParts<I, O>;
+}
+
+/** The input that `add` takes for a queue. */
+export type JobInput<D extends QueueDefinition> = SchemaInput<D["queue"]["input"]>;
+
+/** The result of a queue's jobs. */
+export type JobResult<D> = D extends QueueDefinition<AnySchema, infer O>
+  ? O extends AnySchema ? SchemaOutput<O> : undefined
+  : never;
+
+/** The options of one job. */
+export interface JobOptions {
+  /** Adding a job with a known id changes nothing. It may not start with `@`. Default: a new id. */
+  readonly id?: string | undefined;
+  /** Jobs with the same key run in order, within the queue's `perKey` limits. */
+  readonly key?: string | undefined;
+  /** When it may start: after `"1h"` or milliseconds, or at a date. */
+  readonly delay?: number | string | Date | undefined;
+  /** Jobs of a higher priority start first. Default `normal`. */
+  readonly priority?: Priority | undefined;
+}
+
+/** The result of `add`. */
+export interface AddedJob {
+  /** The job's id. */
+  readonly id: string;
+  /** True if the id was known, so that nothing was added. */
+  readonly duplicate: boolean;
+}
+
+/** The state of a job. A `delayed` one waits for its delay, its backoff or its key's rate limit. */
+export type JobState = "waiting" | "delayed" | "running" | "completed" | "failed" | "cancelled";
+
+/** A job, as `get` and `list` return it. Its values are not checked against any schema. */
+export interface JobInfo {
+  /** The job's id. */
+  readonly id: string;
+  /** Its key, if it has one. */
+  readonly key: string | undefined;
+  /** Its priority. */
+  readonly priority: Priority;
+  /** Its state. */
+  readonly state: JobState;
+  /** When it was added. */
+  readonly addedAt: Date;
+  /** When it entered its state or, if it is delayed, when it is due. */
+  readonly at: Date;
+  /** The node that runs it now. */
+  readonly node: string | undefined;
+  /** The number of attempts that have started. */
+  readonly attempts: number;
+  /** The last ten failed attempts. */
+  readonly failures: readonly {
+    readonly node: string;
+    readonly reason: string;
+    readonly at: Date;
+  }[];
+  /** Why it waits for another version of the worker. */
+  readonly unreadable: string | undefined;
+  /** Its input. */
+  readonly input: unknown;
+  /** The progress that its latest attempt has reported. */
+  readonly progress: unknown;
+  /** Its result, if it is completed. */
+  readonly result: unknown;
+}
+
+/** The status of a queue. */
+export interface QueueStatus {
+  /** The queue's name. */
+  readonly name: string;
+  /** True if no job starts. */
+  readonly paused: boolean;
+  /** The number of stored jobs in each state. */
+  readonly counts: Readonly<Record<JobState, number>>;
+  /** The numbers of jobs that were ever added, completed and failed. */
+  readonly totals: Readonly<Record<"added" | "completed" | "failed", number>>;
+  /** How long the oldest waiting job has waited, or 0. */
+  readonly oldestWaitingMs: number;
+  /** The number of waiting jobs that need another version of the worker. */
+  readonly unreadable: number;
+  /** The ids of the nodes that work on it. */
+  readonly workers: readonly string[];
+}
+
+/** Adds and manages the jobs of one queue. Each request is retried for 30 s across failovers. */
+export interface QueueClient<Input = unknown, Result = unknown> {
+  /**
+   * Adds a job, and resolves once all its copies are on disk.
+   * @throws `invalid_argument`; `too_large`; `overloaded` if the queue is full.
+   */
+  add(input: Input, options?: JobOptions): Promise<AddedJob>;
+  /** Adds up to 1,000 jobs: all of them, or none. @throws as `add`. */
+  addMany(jobs: readonly (JobOptions & { readonly input: Input })[]): Promise<AddedJob[]>;
+  /**
+   * Waits until a job has finished, by default without a time limit.
+   * @throws `job_failed`; `cancelled`; `not_found`; `deadline_exceeded`; `aborted`.
+   */
+  result(
+    id: string,
+    options?: { readonly timeout?: number | string; readonly signal?: AbortSignal },
+  ): Promise<Result>;
+  /** Returns a job, if it is stored. */
+  get(id: string): Promise<JobInfo | undefined>;
+  /** Streams the jobs of one state. A job that changes meanwhile may be missed or repeated. */
+  list(state: JobState): AsyncIterableIterator<JobInfo>;
+  /** Returns the queue's counts and workers. */
+  status(): Promise<QueueStatus>;
+  /**
+   * Runs a failed or cancelled job again with all its attempts, or a delayed or unreadable one now.
+   * @returns false for any other job. @throws `not_found`.
+   */
+  retry(id: string): Promise<boolean>;
+  /**
+   * Cancels a job. A running one has its signal aborted, and counts as cancelled when it ends.
+   * @returns false if it has already finished. @throws `not_found`.
+   */
+  cancel(id: string): Promise<boolean>;
+  /** Keeps jobs from starting. Running ones finish, and `add` still works. */
+  pause(): Promise<void>;
+  /** Lets jobs start again. */
+  resume(): Promise<void>;
+}
+
+/** The context of one attempt of a job. */
+export interface JobContext {
+  /** The job's id. It is the same in every attempt, so it serves as an idempotency key. */
+  readonly id: string;
+  /** The job's key, if it has one. */
+  readonly key: string | undefined;
+  /** The attempt's number, from 1. */
+  readonly attempt: number;
+  /** Aborts at a cancellation, the time limit, the end of a drain or the loss of the cluster. */
+  readonly signal: AbortSignal;
+  /** Reports progress. The latest value is stored within about half a second. */
+  progress(value: unknown): void;
+}
+
+/** Runs a job. Returning completes it, and throwing fails the attempt. */
+export type JobHandler<D> = D extends QueueDefinition<infer I, infer O> ? (
+    input: SchemaOutput<I>,
+    job: JobContext,
+  ) => O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
+  : never;
+
+/** Options of `node.work`. */
+export interface WorkOptions {
+  /** How many jobs this node runs at once. Default 1. */
+  readonly concurrency?: number;
+  /** How long this node may be silent or blocked before others get its jobs. Default 4.5 s. */
+  readonly silenceTimeout?: number | string;
+}
+
+/** Adds and runs jobs. */
+export interface Queues {
+  /** Returns the client of a queue. */
+  queue<D extends QueueDefinition>(definition: D): QueueClient<JobInput<D>, JobResult<D>>;
+  /** Runs a queue's jobs until disposed. Disposal lets running jobs finish, as a drain does. */
+  work<D extends QueueDefinition>(
+    definition: D,
+    handler: NoInfer<JobHandler<D>>,
+    options?: WorkOptions,
+  ): AsyncDisposable & ReadinessProbe;
+}
+
+/** The capability token of {@linkcode Queues}. */
+export const queues: Capability<Queues> = capability("mycnet.queues");

@@ -1,0 +1,279 @@
+/**
+ * The state machine of one queue. It has no clock, timer or network, and only running jobs and the
+ * heads of its indexes are in memory.
+ *
+ * Each method leaves the rows consistent, so they may be flushed between any two.
+ */
+import { type AddedJob, queueLimits } from "../../../core/contracts/queues.ts";
+import { backoffMs } from "../../../core/kit/time.ts";
+import type { NewJob, QueueSettings } from "../../shared/jobs.ts";
+import type { CallResult } from "../../shared/shard_engine.ts";
+import {
+  type Attempt,
+  finishedStates,
+  type IndexEntry,
+  isFinished,
+  type Job,
+  Jobs,
+  type Meta,
+  stateOf,
+  unreadPrefix,
+} from "./jobs.ts";
+import { Keys, readyIndexes } from "./keys.ts";
+import { afterStart, limitedUntil } from "./rate.ts";
+import { ordered, type Table } from "./table.ts";
+
+const maxBackoffMs = 3_600_000;
+/** The latest time that a `Date` can hold. */
+const latestMs = 8.64e15;
+const keptFailures = 10;
+const maxReaders = 8;
+/** A finished job stays this long whatever the retention, so that `result` can fetch it. */
+const minKeepMs = 5000;
+/** A job that has lost this many workers in a row may be what kills them. */
+const suspectLosses = 2;
+const suspectDelayMs = 1000;
+
+/** How an attempt has ended. `released` and `unreadable` use up no attempt. */
+export type Outcome =
+  | { readonly kind: "completed"; readonly result?: Uint8Array | undefined }
+  | { readonly kind: "failed" | "fatal" | "lost"; readonly reason: string }
+  | { readonly kind: "unreadable"; readonly reason: string; readonly reader: string }
+  | { readonly kind: "released" };
+
+/** One queue, on its shard's primary. */
+export class Queue {
+  readonly jobs: Jobs;
+  readonly meta: Meta;
+  /** The running jobs, by worker and then by token. */
+  readonly running = new Map<string, Map<string, Job>>();
+  /** The ids of the jobs that have finished. The caller empties it. */
+  readonly finished: string[] = [];
+  readonly #keys: Keys;
+  readonly #freeSlots: string[] = [];
+  #slots = 0;
+
+  /** @param settings those of a new queue. */
+  constructor(table: Table, settings: QueueSettings) {
+    this.meta = table.get<Meta>("meta") ?? {
+      settings,
+      hasWorkerSettings: false,
+      paused: false,
+      sequence: 0,
+      counts: { waiting: 0, delayed: 0, running: 0, completed: 0, failed: 0, cancelled: 0 },
+      totals: { added: 0, completed: 0, failed: 0 },
+      unread: {},
+    };
+    this.jobs = new Jobs(table, this.meta);
+    this.#keys = new Keys(this.jobs);
+    if (this.meta.counts.running === 0) return;
+    for (
+      const [place, [id]] of table.scan<IndexEntry>("running/", "running/", queueLimits.running)
+    ) {
+      this.#track(this.jobs.get(id)!);
+      for (let slot; (slot = this.#newSlot()) < place;) this.#freeSlots.push(slot);
+    }
+  }
+
+  /** Appends the changes so far, if there are any. */
+  flush(call?: CallResult): void {
+    const { table } = this.jobs;
+    if (table.bufferedBytes === 0 && call === undefined) return;
+    if (table.bufferedBytes > 0) table.set("meta", this.meta);
+    table.flush(call);
+  }
+
+  /** Changes the settings or the pause. */
+  configure(change: Partial<Pick<Meta, "settings" | "hasWorkerSettings" | "paused">>): void {
+    this.jobs.table.set("meta", Object.assign(this.meta, change));
+  }
+
+  /** How many more jobs it takes. */
+  get room(): number {
+    const { settings, counts } = this.meta;
+    return settings.maxWaiting - counts.waiting - counts.delayed;
+  }
+
+  /** Returns a job. */
+  get(id: string): Job | undefined {
+    const job = this.jobs.get(id);
+    return job?.attempt ? this.running.get(job.attempt.worker.id)!.get(job.attempt.token) : job;
+  }
+
+  /** True if adding this id would change nothing. */
+  isKnown(id: string, time: number, job = this.jobs.get(id)): boolean {
+    return job !== undefined && !isFinished(job) ||
+      (this.jobs.table.get<number>(`id/${id}`) ?? 0) > time;
+  }
+
+  add(added: NewJob, time: number): AddedJob {
+    const { jobs, meta } = this;
+    const { key, priority, version, input, trace, delayMs = 0, dueAt = time + delayMs } = added;
+    let id = added.id ?? added.randomId;
+    if (id !== undefined) {
+      const earlier = jobs.get(id);
+      if (this.isKnown(id, time, earlier)) return { id, duplicate: true };
+      if (earlier) jobs.delete(earlier.place, [id, 0, earlier.input === undefined]);
+    }
+    if (added.id !== undefined && meta.settings.deduplicateMs > 0) {
+      jobs.table.set(`id/${id}`, time + meta.settings.deduplicateMs);
+      jobs.expireAt(`id/${id}`, time + meta.settings.deduplicateMs);
+    }
+    // With the time, because a restore turns the sequence back.
+    id ??= `@${time.toString(36)}-${(++meta.sequence).toString(36)}`;
+    meta.totals.added++;
+    const job = {
+      id,
+      key,
+      priority,
+      version,
+      trace,
+      addedAt: time,
+      input,
+      place: "",
+      at: 0,
+      attempts: 0,
+    };
+    this.#schedule(job, dueAt, time);
+    return { id, duplicate: false };
+  }
+
+  /**
+   * Starts the next job that this version of the worker has not refused.
+   * @returns `deferred` if that job must wait, so that another may be next.
+   */
+  start(attempt: Attempt, reader: string, time: number): Job | "deferred" | undefined {
+    const { jobs, meta, meta: { settings, counts } } = this;
+    const isLimited = counts.running >= settings.concurrency ||
+      limitedUntil(meta.window, settings, time) > 0;
+    if (meta.paused || counts.waiting === 0 || isLimited) return undefined;
+    const index = Object.keys(meta.unread).find((it) => !it.includes(reader)) ??
+      readyIndexes.find((it) => jobs.table.first(it));
+    if (index === undefined) return undefined;
+    const job = jobs.first(index)!;
+    // Kept apart, so that a job that kills its worker does not use up the attempts of others.
+    const meetsSuspect = isSuspect(job) &&
+      this.running.get(attempt.worker.id)?.values().some(isSuspect);
+    const until = meetsSuspect ? time + suspectDelayMs : this.#keys.start(job, time);
+    if (until > 0) {
+      this.#schedule(job, until, time);
+      return "deferred";
+    }
+    meta.window = afterStart(meta.window, settings, time);
+    job.attempts++;
+    job.attempt = attempt;
+    job.progress = undefined;
+    jobs.move(job, this.#freeSlots.pop() ?? this.#newSlot(), time);
+    this.#track(job);
+    return job;
+  }
+
+  /** Ends a running job's attempt. @param random in [0, 1), for the jitter. */
+  end(job: Job, outcome: Outcome, time: number, random: number): void {
+    const { token, worker, isCancelled } = job.attempt!;
+    const own = this.running.get(worker.id)!;
+    if (own.delete(token) && own.size === 0) this.running.delete(worker.id);
+    this.#freeSlots.push(job.place);
+    const readers = job.unreadable?.readers.slice(1 - maxReaders) ?? [];
+    job.attempt = job.unreadable = undefined;
+    if (isCancelled) return this.#finish(job, "cancelled", time);
+    if (outcome.kind === "completed") {
+      job.result = outcome.result;
+      return this.#finish(job, "completed", time);
+    }
+    if (outcome.kind === "released" || outcome.kind === "unreadable") {
+      job.attempts--;
+      if (outcome.kind === "released") return this.#schedule(job, time, time);
+      readers.push(outcome.reader);
+      job.unreadable = { readers, reason: `on "${worker.node}": ${outcome.reason}` };
+      return this.jobs.move(job, `${unreadPrefix}${readers.toSorted()}/${this.jobs.next()}`, time);
+    }
+    const { attempts, backoffMs: initial } = this.meta.settings;
+    const failure = { node: worker.node, reason: outcome.reason, at: time };
+    job.failures = [...job.failures?.slice(1 - keptFailures) ?? [], failure];
+    job.losses = outcome.kind === "lost" ? (job.losses ?? 0) + 1 : undefined;
+    if (outcome.kind === "fatal" || job.attempts >= attempts) {
+      return this.#finish(job, "failed", time);
+    }
+    const backoff = { initial, cap: Math.max(initial, maxBackoffMs), least: 0.5 };
+    const delayMs = job.losses === 1
+      ? 0
+      : backoffMs(backoff, Math.min(job.attempts - 1, 64), random);
+    this.#schedule(job, time + delayMs, time);
+  }
+
+  /** See `QueueClient.cancel`. */
+  cancel(job: Job, time: number): boolean {
+    if (isFinished(job)) return false;
+    job.unreadable = undefined;
+    if (job.attempt === undefined) this.#finish(job, "cancelled", time);
+    else job.attempt.isCancelled = true;
+    this.jobs.save(job);
+    return true;
+  }
+
+  /** See `QueueClient.retry`. */
+  retry(job: Job, time: number): boolean {
+    const state = stateOf(job);
+    if (state === "failed" || state === "cancelled") job.attempts = 0;
+    else if (state !== "delayed" && !job.place.startsWith(unreadPrefix)) return false;
+    job.unreadable = undefined;
+    this.#schedule(job, time, time);
+    return true;
+  }
+
+  /** Does one step of each kind of timed work. Returns when more is due, which may be now. */
+  tick(time: number): number {
+    const { jobs, jobs: { table }, meta: { counts, settings, window } } = this;
+    let next = counts.waiting > 0 && limitedUntil(window, settings, time) || Infinity;
+    const isDue = (at: number): boolean => (next = Math.min(next, at), at <= time);
+    const delayed = table.first<IndexEntry>("delayed/")?.[1];
+    if (delayed && isDue(delayed[1])) this.#keys.enqueue(jobs.get(delayed[0])!, time);
+    for (const state of finishedStates) {
+      const oldest = counts[state] > 0 && table.first<IndexEntry>(`${state}/`);
+      const keepMs = Math.max(minKeepMs, counts[state] > settings.keepCount ? 0 : settings.keepMs);
+      if (oldest && isDue(oldest[1][1] + keepMs)) jobs.delete(...oldest);
+    }
+    const expiry = table.first<[row: string, due: number]>("expiry/");
+    if (expiry && isDue(expiry[1][1])) {
+      const [place, [row]] = expiry;
+      table.remove(place);
+      if (row.startsWith("key/")) this.#keys.expire(row.slice("key/".length), time);
+      else if (table.get<number>(row)! <= time) table.set(row, undefined);
+    }
+    return next;
+  }
+
+  /** Returns how long the oldest waiting job has waited. */
+  oldestWaitingMs(time: number): number {
+    const indexes = [...readyIndexes, ...Object.keys(this.meta.unread), "keyed/"];
+    const times = indexes.map((it) => this.jobs.table.first<IndexEntry>(it)?.[1][1] ?? time);
+    return time - Math.min(time, ...times);
+  }
+
+  #schedule(job: Job, due: number, time: number): void {
+    if (due <= time) return this.#keys.enqueue(job, time);
+    due = Math.ceil(Math.min(due, latestMs));
+    this.jobs.move(job, `delayed/${ordered(due)}${this.jobs.next()}`, due);
+  }
+
+  #finish(job: Job, state: typeof finishedStates[number], time: number): void {
+    this.jobs.move(job, `${state}/${this.jobs.next()}`, time);
+    this.#keys.release(job, time);
+    if (state !== "cancelled") this.meta.totals[state]++;
+    this.finished.push(job.id);
+  }
+
+  #track(job: Job): void {
+    const { worker, token } = job.attempt!;
+    this.running.getOrInsertComputed(worker.id, () => new Map()).set(token, job);
+  }
+
+  #newSlot(): string {
+    return `running/${ordered(this.#slots++)}`;
+  }
+}
+
+function isSuspect({ losses = 0 }: Job): boolean {
+  return losses >= suspectLosses;
+}

@@ -1,0 +1,48 @@
+/**
+ * Lets a built-in plugin run its own logic on the shards of an internal session type.
+ *
+ * Its rows are stored as sessions, so replication, repair, encryption and backups need nothing new.
+ */
+import type { HostSessionOptions } from "../../core/contracts/sessions.ts";
+import type { SessionCallContext } from "../../core/kit/session_call.ts";
+
+/** A call whose result is stored with its changes, so that a retry does not run it again. */
+export interface CallResult {
+  readonly context: SessionCallContext;
+  readonly result: unknown;
+}
+
+/** The rows of a shard on its primary. Reads see uncommitted writes. */
+export interface ShardRows {
+  get(key: string): Uint8Array | undefined;
+  /** Reads the rows after `after` that have a prefix, in order. Take them before the next write. */
+  scan(prefix: string, after: string, expected: number): Iterable<readonly [string, Uint8Array]>;
+  /** Appends writes that commit together. @throws if the shard refuses them all. */
+  write(rows: Iterable<readonly [string, Uint8Array | undefined]>, call?: CallResult): void;
+}
+
+/** A shard, for as long as one engine runs on it. */
+export interface EngineShard extends ShardRows {
+  readonly number: number;
+  /** Aborts when the shard moves or is restored. Its reason has a caller retry. */
+  readonly signal: AbortSignal;
+  /** True after `mycnet restore --paused`. */
+  readonly isPaused: boolean;
+  /** Waits briefly for prepared transactions, whose callers may already have been answered. */
+  settled(): Promise<unknown>;
+}
+
+/** The logic of one shard. */
+export interface ShardEngine {
+  /** Runs a call from outside a transaction. It is answered once all writes so far are committed. */
+  call(method: string, input: unknown, context: SessionCallContext): unknown;
+  /** True if a restore would overwrite nothing of value. */
+  isEmpty(): boolean;
+  /** A transaction has committed this session. */
+  committed(key: string): void;
+}
+
+/** The options with which such a type is hosted. */
+export interface EngineHostOptions extends HostSessionOptions {
+  readonly engine?: (shard: EngineShard) => ShardEngine;
+}

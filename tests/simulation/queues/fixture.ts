@@ -1,0 +1,77 @@
+// Clusters for the simulations of queues.
+import { z } from "zod";
+import { defineQueue, defineSession, type Node } from "../../../mod.ts";
+import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+
+export const once = { seeds: 1, runs: 1, maxVirtualMs: 86_400_000 };
+
+export const queueOf = (parts = {}, name = "jobs") =>
+  defineQueue(name, { version: 1, input: z.any(), output: z.any(), ...parts });
+
+/** Resolves after a time, or rejects when the signal aborts. It runs on the calling node's clock. */
+export const sleep = (ms: number, signal?: AbortSignal) =>
+  new Promise((resolve, reject) => {
+    setTimeout(resolve, ms);
+    signal?.addEventListener("abort", () => reject(signal.reason));
+  });
+
+export const order = defineSession("order", {
+  version: 1,
+  shards: 2,
+  state: z.int(),
+  methods: {
+    place: { input: z.any(), output: z.string() },
+    count: { input: z.void(), output: z.int() },
+  },
+});
+
+/** Hosts orders, each of which counts itself and adds a job. */
+export function hostOrders(node: Node, definition) {
+  return node.host(order, {
+    create: () => 0,
+    count: (_, { state }) => state,
+    place({ input, fails, deletes, ...options }, context) {
+      context.state++;
+      const { id } = context.queue(definition).add(input, options);
+      if (fails) throw new Error("no stock");
+      if (deletes) context.delete();
+      return id;
+    },
+  });
+}
+
+export class Cluster {
+  readonly hosts: SimNode<Node>[] = [];
+
+  constructor(readonly sim: Simulation, readonly name: string, readonly plugins) {}
+
+  /** Starts a cluster with one full node for each letter. `program` runs at each start. */
+  static async start(sim: Simulation, names: string, program?, plugins = {}): Promise<Cluster> {
+    const cluster = new Cluster(sim, names, plugins);
+    for (const name of names) cluster.hosts.push(await cluster.add(name, program, "sclerotia"));
+    await sim.run(names.length > 1 ? 15_000 : 2000);
+    return cluster;
+  }
+
+  add(name: string, program?, type = "rhizomorph"): Promise<SimNode<Node>> {
+    const seeds = [...this.name].map((it) => `${it}:7000`);
+    const raft = { bootstrap: this.hosts.length === 0 };
+    const start = simulatedNode({
+      node: { type, cluster: this.name },
+      plugins: { static: { seeds }, file: {}, raft, ...this.plugins },
+    });
+    return this.sim.node(name, async (host, context) => {
+      const node = await start(host, context);
+      program?.(node);
+      return node;
+    });
+  }
+
+  get node(): Node {
+    return this.hosts[0].value;
+  }
+
+  get reasons(): string {
+    return this.hosts.flatMap((it) => it.value.health().reasons).join("\n");
+  }
+}
