@@ -12,6 +12,7 @@
  */
 import { benchAffinity } from "./affinity.ts";
 import { benchBackups } from "./backups.ts";
+import { benchQueues } from "./queues.ts";
 import { benchBalancedCalls } from "./balanced_calls.ts";
 import { benchBalancing } from "./balancing.ts";
 import { benchBaseline } from "./baseline.ts";
@@ -59,6 +60,7 @@ if (import.meta.main) {
     benchSessions,
     benchSessionMemory,
     benchBackups,
+    benchQueues,
     benchScaling,
     benchMemory,
     benchBaseline,

@@ -7,12 +7,13 @@ import { mkdirSync } from "node:fs";
 import { Redis } from "ioredis";
 import { argument, fail, importSessions, serve } from "./serve.mjs";
 
-const { folder, ports: [primary, replica] } = argument;
-const servers = [primary, replica].map((port) => {
+const { folder, ports: [primary, replica], isDurable = true } = argument;
+const servers = (isDurable ? [primary, replica] : [primary]).map((port) => {
   mkdirSync(`${folder}/${port}`);
   return spawn("setpriv", [
     ...["--pdeathsig", "KILL", "redis-server", "--bind", "127.0.0.1", "--port", port],
-    ...["--dir", `${folder}/${port}`, "--save", "", "--appendonly", "yes"],
+    ...["--dir", `${folder}/${port}`],
+    ...isDurable ? ["--save", "", "--appendonly", "yes"] : [],
     ...["--appendfsync", "always", "--repl-diskless-sync-delay", 0],
     ...port === replica ? ["--replicaof", "127.0.0.1", primary] : [],
   ], { stdio: "ignore" }).on("error", fail);
@@ -34,7 +35,7 @@ function update(done) {
   }, fail);
 }
 
-await new Promise(update);
+if (isDurable) await new Promise(update);
 await serve({ redis: update }, () => servers.forEach((it) => it.kill("SIGKILL")), {
   async fill(path) {
     await idle[0].config("SET", "appendonly", "no");

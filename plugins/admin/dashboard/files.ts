@@ -16,6 +16,7 @@ import node from "./node.js" with { type: "text" };
 import overview from "./overview.js" with { type: "text" };
 import paths from "./paths.js" with { type: "text" };
 import series from "./series.js" with { type: "text" };
+import queues from "./queues.js" with { type: "text" };
 import services from "./services.js" with { type: "text" };
 import sessionKeys from "./session_keys.js" with { type: "text" };
 import sessions from "./sessions.js" with { type: "text" };
@@ -41,6 +42,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "overview.js": overview,
   "paths.js": paths,
   "series.js": series,
+  "queues.js": queues,
   "services.js": services,
   "session_keys.js": sessionKeys,
   "sessions.js": sessions,
