@@ -46,36 +46,14 @@ interface Group<Voter = Pick<Child, "pid" | "freeze" | "thaw">> {
 const writeStartsMs = [0, 500, 10, 1000, 25, 250, 50, 750, 100, 2000];
 const places = [0, 1, 2];
 const subjects = [
-  {
-    title: "durable writes/s, 1 client",
-    what: "write",
-    inFlight: 1,
-    target: "1.2 times",
-  },
-  {
-    title: "durable writes/s, 256 clients",
-    what: "write",
-    inFlight: 256,
-    target: "6 times",
-  },
-  {
-    title: "linearizable reads/s, 256 clients",
-    what: "read",
-    inFlight: 256,
-    target: "6 times",
-  },
-  {
-    title: "locks taken and released/s",
-    what: "lock",
-    inFlight: 1,
-    target: "1.2 times",
-  },
+  { title: "durable writes/s, 1 client", what: "write", inFlight: 1, target: "1.2 times" },
+  { title: "durable writes/s, 256 clients", what: "write", inFlight: 256, target: "6 times" },
+  { title: "linearizable reads/s, 256 clients", what: "read", inFlight: 256, target: "6 times" },
+  { title: "locks taken and released/s", what: "lock", inFlight: 1, target: "1.2 times" },
 ];
 
 /** Measures agreement. */
-export async function benchCoordination(
-  options: BenchOptions,
-): Promise<Report> {
+export async function benchCoordination(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const ours = await startOurs(stack);
   const etcd = await startEtcd(stack, options).catch((error) => {
@@ -86,8 +64,7 @@ export async function benchCoordination(
   const rows = await rates(ours, etcd, options);
   const pauseMs = options.seconds * 1000;
   rows.push({
-    what:
-      `new terms when a follower is back from ${options.seconds} s of SIGSTOP`,
+    what: `new terms when a follower is back from ${options.seconds} s of SIGSTOP`,
     ours: await termsByPause(ours, pauseMs),
     etcd: etcd && await termsByPause(etcd, pauseMs),
     target: "0",
@@ -96,8 +73,7 @@ export async function benchCoordination(
   const theirMs = etcd && await failovers(etcd, Math.min(20, options.runs));
   for (const [percent, target] of [[50, "350"], [99, "500"]] as const) {
     rows.push({
-      what:
-        `ms of a write 0 to 2 s after kill -9 of the leader, p${percent} of ${options.runs}`,
+      what: `ms of a write 0 to 2 s after kill -9 of the leader, p${percent} of ${options.runs}`,
       ours: quantile(ourMs, percent / 100),
       etcd: theirMs && quantile(theirMs, percent / 100),
       target,
@@ -106,22 +82,14 @@ export async function benchCoordination(
   rows.push(...await growth(ours, Math.round(options.seconds * 1e6 / 3)));
   return {
     bench: "coordination",
-    what:
-      "three voters and a client on one machine and disk, values of 256 bytes; rates are " +
+    what: "three voters and a client on one machine and disk, values of 256 bytes; rates are " +
       `medians of ${options.rounds} rounds, ${options.seconds} s in all for each side`,
-    columns: ["what", "ours", "etcd", "times", "target"].map((key) => ({
-      key,
-      title: key,
-    })),
+    columns: ["what", "ours", "etcd", "times", "target"].map((key) => ({ key, title: key })),
     rows,
   };
 }
 
-async function rates(
-  ours: Group,
-  etcd: Group | undefined,
-  options: BenchOptions,
-): Promise<Row[]> {
+async function rates(ours: Group, etcd: Group | undefined, options: BenchOptions): Promise<Row[]> {
   const { seconds, rounds } = options;
   const rows: Row[] = [];
   for (const { title, what, inFlight, target } of subjects) {
@@ -131,17 +99,13 @@ async function rates(
     const sides = { ours: side(ours), etcd: side(etcd) };
     await alternate(Math.ceil(rounds / 2), sides); // Warms up both.
     const got = await alternate(rounds, sides);
-    const beside = etcd &&
-      { etcd: median(got.etcd), times: medianRatio(got.ours, got.etcd) };
+    const beside = etcd && { etcd: median(got.etcd), times: medianRatio(got.ours, got.etcd) };
     rows.push({ what: title, ours: median(got.ours), ...beside, target });
   }
   return rows;
 }
 
-async function termsByPause(
-  { client, voters }: Group,
-  ms: number,
-): Promise<number> {
+async function termsByPause({ client, voters }: Group, ms: number): Promise<number> {
   const { leader, term } = await client.ask<Settled>("settled");
   const follower = voters[(leader + 1) % voters.length];
   await follower.freeze();
@@ -151,10 +115,7 @@ async function termsByPause(
   return (await client.ask<Settled>("settled")).term - term;
 }
 
-async function failovers(
-  { client, voters, start }: Group,
-  times: number,
-): Promise<number[]> {
+async function failovers({ client, voters, start }: Group, times: number): Promise<number[]> {
   const took: number[] = [];
   while (took.length < times) {
     const { leader } = await client.ask<Settled>("settled");
@@ -171,38 +132,20 @@ async function failovers(
 }
 
 /** Both rise and fall between snapshots, so the most of each half of the writes is told. */
-async function growth(
-  { client, voters, folder }: Group<Program>,
-  writes: number,
-): Promise<Row[]> {
+async function growth({ client, voters, folder }: Group<Program>, writes: number): Promise<Row[]> {
   const { leader } = await client.ask<Settled>("settled");
   const rows: Row[] = [];
   for (const half of ["first", "second"]) {
     let [held, disk] = [0, 0];
     for (let made = 0; made < writes / 2;) {
-      made += (await client.ask<Round>("load", {
-        what: "write",
-        inFlight: 256,
-        ms: 300,
-      })).calls;
+      made += (await client.ask<Round>("load", { what: "write", inFlight: 256, ms: 300 })).calls;
       held = Math.max(held, (await voters[leader].ask<Memory>("memory")).held);
-      disk = Math.max(
-        disk,
-        bytesIn(join(folder, "nodes", `voter-${leader}`, "store")),
-      );
+      disk = Math.max(disk, bytesIn(join(folder, "nodes", `voter-${leader}`, "store")));
     }
     const when = `${half} half of ${writes.toLocaleString("en-US")} writes`;
     rows.push(
-      {
-        what: `most MiB held by the leader, ${when}`,
-        ours: held / 2 ** 20,
-        target: "flat",
-      },
-      {
-        what: `most MiB on its disk, ${when}`,
-        ours: disk / 2 ** 20,
-        target: "flat",
-      },
+      { what: `most MiB held by the leader, ${when}`, ours: held / 2 ** 20, target: "flat" },
+      { what: `most MiB on its disk, ${when}`, ours: disk / 2 ** 20, target: "flat" },
     );
   }
   return rows;
@@ -211,9 +154,7 @@ async function growth(
 function bytesIn(folder: string): number {
   return readdirSync(folder)
     .reduce(
-      (sum, it) =>
-        sum +
-        (statSync(join(folder, it), { throwIfNoEntry: false })?.size ?? 0),
+      (sum, it) => sum + (statSync(join(folder, it), { throwIfNoEntry: false })?.size ?? 0),
       0,
     );
 }
@@ -228,56 +169,29 @@ export async function startOurs(
     address: `127.0.0.1:${port}`,
   }));
   const full = voters.map(({ id }) => ({ id, type: "sclerotia" as const }));
-  const others = ["client", "worker"].map((id) => ({
-    id,
-    type: "rhizomorph" as const,
-  }));
+  const others = ["client", "worker"].map((id) => ({ id, type: "rhizomorph" as const }));
   const { stateDir } = stack.use(await makeCluster([...full, ...others]));
   const node = async (id: string) =>
     stack.use(
-      await Program.start(
-        program,
-        { id, stateDir, voters } satisfies GroupNode,
-        [collectFlag],
-      ),
+      await Program.start(program, { id, stateDir, voters } satisfies GroupNode, [collectFlag]),
     );
   const start = (place: number) => node(voters[place].id);
   const running = await Promise.all(places.map(start));
   const client = await node("client");
   await client.ask("settled");
-  return {
-    client,
-    voters: running,
-    folder: stateDir,
-    start,
-    startWorker: () => node("worker"),
-  };
+  return { client, voters: running, folder: stateDir, start, startWorker: () => node("worker") };
 }
 
 /** @throws {PeerMissing} */
-async function startEtcd(
-  stack: AsyncDisposableStack,
-  { install }: BenchOptions,
-): Promise<Group> {
-  const missing = install
-    ? etcdMissing()
-    : "its client is not built with --no-install";
+async function startEtcd(stack: AsyncDisposableStack, { install }: BenchOptions): Promise<Group> {
+  const missing = install ? etcdMissing() : "its client is not built with --no-install";
   if (missing !== undefined) throw new PeerMissing(missing);
   const { path: folder } = stack.use(await tempFolder());
-  const source = fileURLToPath(
-    new URL("./comparison/etcd_client.go", import.meta.url),
-  );
-  const env = {
-    GO111MODULE: "off",
-    GOPATH: "/usr/share/gocode",
-    CGO_ENABLED: "0",
-  };
-  await run(["go", "build", "-o", join(folder, "client"), source], { env })
-    .catch((error) => {
-      throw new PeerMissing(
-        `apt-get install golang-go golang-etcd-server-dev (${error.message})`,
-      );
-    });
+  const source = fileURLToPath(new URL("./comparison/etcd_client.go", import.meta.url));
+  const env = { GO111MODULE: "off", GOPATH: "/usr/share/gocode", CGO_ENABLED: "0" };
+  await run(["go", "build", "-o", join(folder, "client"), source], { env }).catch((error) => {
+    throw new PeerMissing(`apt-get install golang-go golang-etcd-server-dev (${error.message})`);
+  });
   const urls = freePorts(6).map((port) => `http://127.0.0.1:${port}`);
   const start = (place: number) =>
     stack.use(
@@ -289,15 +203,11 @@ async function startEtcd(
         `--advertise-client-urls=${urls[place]}`,
         `--listen-peer-urls=${urls[3 + place]}`,
         `--initial-advertise-peer-urls=${urls[3 + place]}`,
-        `--initial-cluster=${
-          places.map((it) => `voter-${it}=${urls[3 + it]}`).join(",")
-        }`,
+        `--initial-cluster=${places.map((it) => `voter-${it}=${urls[3 + it]}`).join(",")}`,
       ]),
     );
   const voters = places.map(start);
-  const client = stack.use(
-    await Program.command([join(folder, "client"), ...urls.slice(0, 3)]),
-  );
+  const client = stack.use(await Program.command([join(folder, "client"), ...urls.slice(0, 3)]));
   return { client, voters, folder, start };
 }
 

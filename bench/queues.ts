@@ -30,14 +30,8 @@ const peers = [
 /** Measures queues. */
 export async function benchQueues(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
-  const cluster = await startOurs(
-    stack,
-    new URL("./programs/queues.ts", import.meta.url),
-  );
-  const rows = [
-    await idle(cluster, options),
-    ...await failures(cluster, options),
-  ];
+  const cluster = await startOurs(stack, new URL("./programs/queues.ts", import.meta.url));
+  const rows = [await idle(cluster, options), ...await failures(cluster, options)];
   const ours = [cluster.client, await cluster.startWorker()] as const;
   await ours[1].ask("work");
   for (const peer of peers) rows.push(...await compare(ours, peer, options));
@@ -45,10 +39,7 @@ export async function benchQueues(options: BenchOptions): Promise<Report> {
   return {
     bench: "queues",
     what: "three hosts, an adder and a worker on one machine and disk",
-    columns: ["what", "ours", "baseline", "times"].map((key) => ({
-      key,
-      title: key,
-    })),
+    columns: ["what", "ours", "baseline", "times"].map((key) => ({ key, title: key })),
     rows,
   };
 }
@@ -69,27 +60,14 @@ async function compare(
   }
   const command = await peerCommand(stack, "jobs.mjs", options.install);
   const start = async () =>
-    stack.use(
-      await Program.command([
-        ...command,
-        JSON.stringify({ server, port: ports[0] }),
-      ]),
-    );
+    stack.use(await Program.command([...command, JSON.stringify({ server, port: ports[0] })]));
   const other = [await start(), await start()];
   await other[1].ask("work");
-  const measure = async (
-    what: string,
-    at: number,
-    command: string,
-    argument: number,
-  ) => {
+  const measure = async (what: string, at: number, command: string, argument: number) => {
     const side = (it: Program) => () => it.ask<number>(command, argument);
     const sides = { ours: side(own[at]), theirs: side(other[at]) };
     await alternate(1, sides); // Warms up both.
-    const { ours, theirs } = await alternate(
-      Math.ceil(options.rounds / 3),
-      sides,
-    );
+    const { ours, theirs } = await alternate(Math.ceil(options.rounds / 3), sides);
     return {
       ...rowOf(`${what}, to ${name}`, median(ours), median(theirs)),
       times: medianRatio(ours, theirs),
@@ -98,17 +76,11 @@ async function compare(
   const latency = server === "redis"
     ? [await measure("ms to a job's start", 1, "latency", 40 * options.seconds)]
     : [];
-  return [
-    await measure("jobs/s", 0, "rate", 1000 * options.seconds),
-    ...latency,
-  ];
+  return [await measure("jobs/s", 0, "rate", 1000 * options.seconds), ...latency];
 }
 
 /** The CPU time of all four processes, before the first queue and with a worker on each of 100. */
-async function idle(
-  { client, voters }: Cluster,
-  { seconds }: BenchOptions,
-): Promise<Row> {
+async function idle({ client, voters }: Cluster, { seconds }: BenchOptions): Promise<Row> {
   const usedUs = async () =>
     (await Promise.all(
       [client, ...voters].map((it) => it.ask<number>("cpuUs")),
@@ -122,17 +94,10 @@ async function idle(
   const without = await share();
   await client.ask("idle", 100);
   await client.ask("settled", 1);
-  return rowOf(
-    "idle % of a core with 100 queues, to none",
-    await share(),
-    without,
-  );
+  return rowOf("idle % of a core with 100 queues, to none", await share(), without);
 }
 
-async function failures(
-  { client, startWorker }: Cluster,
-  { runs }: BenchOptions,
-): Promise<Row[]> {
+async function failures({ client, startWorker }: Cluster, { runs }: BenchOptions): Promise<Row[]> {
   const rows: Row[] = [];
   for (const signal of ["SIGKILL", "SIGSTOP"]) {
     const took: number[] = [];
@@ -143,24 +108,18 @@ async function failures(
       if (signal === "SIGSTOP") Deno.kill(worker.pid, "SIGKILL");
     }
     rows.push({
-      what:
-        `ms from ${signal} of a worker until its job runs, slowest of ${runs}`,
+      what: `ms from ${signal} of a worker until its job runs, slowest of ${runs}`,
       ours: Math.max(...took),
     });
   }
   return rows;
 }
 
-async function backlog(
-  { client, voters }: Cluster,
-  { seconds }: BenchOptions,
-): Promise<Row[]> {
+async function backlog({ client, voters }: Cluster, { seconds }: BenchOptions): Promise<Row[]> {
   const step = Math.ceil(seconds * 1e5 / 3);
   const measure = async (steps: number) => {
     for (let at = 0; at < 2 * steps; at++) await client.ask("fill", step / 2);
-    const resident = await Promise.all(
-      voters.map((it) => it.ask<number>("resident")),
-    );
+    const resident = await Promise.all(voters.map((it) => it.ask<number>("resident")));
     return {
       mib: Math.max(...resident) / 2 ** 20,
       rate: await client.ask<number>("workOff", step / 2),

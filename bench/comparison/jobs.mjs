@@ -10,7 +10,8 @@ async function bullmq() {
   const queue = new Queue("jobs", { connection, defaultJobOptions: { removeOnComplete: 10_000 } });
   return {
     add: (text) => queue.add("job", text),
-    work: (handler) => new Worker("jobs", handler, { connection, concurrency: 256 }).waitUntilReady(),
+    work: (handler) =>
+      new Worker("jobs", handler, { connection, concurrency: 256 }).waitUntilReady(),
     pending: () => queue.getJobCountByTypes("waiting", "active"),
   };
 }

@@ -29,29 +29,18 @@ export interface PeerPair extends AsyncDisposable {
 export class PeerMissing extends Error {}
 
 /** Starts a peer. @throws {PeerMissing} where it is not installed and `install` is false, or cannot be. */
-export async function startPeer(
-  name: PeerName,
-  install: boolean,
-): Promise<PeerPair> {
-  return name === "erlang"
-    ? await startErlang()
-    : await startNodePeer(name, install);
+export async function startPeer(name: PeerName, install: boolean): Promise<PeerPair> {
+  return name === "erlang" ? await startErlang() : await startNodePeer(name, install);
 }
 
 /**
  * Runs a program of `bench/comparison/` to its end. Returns the JSON that it prints.
  * @throws {PeerMissing} as {@linkcode startPeer} does.
  */
-export async function runPeer(
-  file: string,
-  argument: unknown,
-  install: boolean,
-): Promise<unknown> {
+export async function runPeer(file: string, argument: unknown, install: boolean): Promise<unknown> {
   await using stack = new AsyncDisposableStack();
   const folder = await nodePrograms(stack, install);
-  return JSON.parse(
-    await run(["node", join(folder, file), JSON.stringify(argument)], { env }),
-  );
+  return JSON.parse(await run(["node", join(folder, file), JSON.stringify(argument)], { env }));
 }
 
 /**
@@ -66,23 +55,13 @@ export async function peerCommand(
   const folder = await nodePrograms(stack, install);
   for (const name of shared) {
     const from = fileURLToPath(new URL(`./${name}.ts`, import.meta.url));
-    await run([
-      Deno.execPath(),
-      "transpile",
-      "--no-check",
-      "-o",
-      join(folder, `${name}.js`),
-      from,
-    ]);
+    await run([Deno.execPath(), "transpile", "--no-check", "-o", join(folder, `${name}.js`), from]);
   }
   return ["node", join(folder, file)];
 }
 
 /** A folder with the programs for Node, and what they import. */
-async function nodePrograms(
-  stack: AsyncDisposableStack,
-  install: boolean,
-): Promise<string> {
+async function nodePrograms(stack: AsyncDisposableStack, install: boolean): Promise<string> {
   await need(["node", "--version"], "install Node.js 20 or later");
   const folder = await temporary(stack, await installPeers(install));
   for (const entry of Deno.readDirSync(sources)) {
@@ -92,13 +71,8 @@ async function nodePrograms(
   return folder;
 }
 
-async function startNodePeer(
-  name: PeerName,
-  install: boolean,
-): Promise<PeerPair> {
-  if (name === "nats") {
-    await need(["nats-server", "--version"], "apt-get install nats-server");
-  }
+async function startNodePeer(name: PeerName, install: boolean): Promise<PeerPair> {
+  if (name === "nats") await need(["nats-server", "--version"], "apt-get install nats-server");
   await using stack = new AsyncDisposableStack();
   const command = await peerCommand(stack, `${name}.mjs`, install);
   const ports = name === "nats"
@@ -128,15 +102,7 @@ async function startErlang(): Promise<PeerPair> {
     stack.use(
       await Program.command([
         "erl",
-        ...[
-          "-noshell",
-          "-pa",
-          folder,
-          "-name",
-          `${role}@127.0.0.1`,
-          "-setcookie",
-          folder,
-        ],
+        ...["-noshell", "-pa", folder, "-name", `${role}@127.0.0.1`, "-setcookie", folder],
         ...["-start_epmd", "false", "-erl_epmd_port", port],
         ...["-kernel", "inet_dist_use_interface", "{127,0,0,1}", ...flags],
         ...["-s", "echo_bench", role],
@@ -151,19 +117,11 @@ async function startErlang(): Promise<PeerPair> {
 /** Installs what the lock file says, unless it is there; the folder. */
 async function installPeers(install: boolean): Promise<string> {
   const lock = await Deno.readFile(join(sources, "package-lock.json"));
-  const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", lock))
-    .toHex().slice(0, 12);
-  const cache = join(
-    Deno.env.get("XDG_CACHE_HOME") ?? tmpdir(),
-    "mycnet-bench-peers",
-  );
+  const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", lock)).toHex().slice(0, 12);
+  const cache = join(Deno.env.get("XDG_CACHE_HOME") ?? tmpdir(), "mycnet-bench-peers");
   const folder = join(cache, digest);
   if (await exists(join(folder, "node_modules"))) return folder;
-  if (!install) {
-    throw new PeerMissing(
-      "not installed: deno run -A bench/comparison.ts does it",
-    );
-  }
+  if (!install) throw new PeerMissing("not installed: deno run -A bench/comparison.ts does it");
   await Deno.mkdir(cache, { recursive: true });
   // Under another name until it is whole: the next run takes what it finds.
   const making = await Deno.makeTempDir({ dir: cache, prefix: "making-" });
@@ -171,17 +129,13 @@ async function installPeers(install: boolean): Promise<string> {
     for (const file of ["package.json", "package-lock.json"]) {
       await Deno.copyFile(join(sources, file), join(making, file));
     }
-    await run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], {
-      cwd: making,
-    });
+    await run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], { cwd: making });
     await Deno.rename(making, folder).catch(async (error) => {
       if (!await exists(join(folder, "node_modules"))) throw error;
     });
     return folder;
   } catch (error) {
-    throw new PeerMissing(
-      `npm ci failed: ${(error as Error).message.slice(-300)}`,
-    );
+    throw new PeerMissing(`npm ci failed: ${(error as Error).message.slice(-300)}`);
   } finally {
     await Deno.remove(making, { recursive: true }).catch(() => {}); // Renamed, usually.
   }
@@ -201,10 +155,7 @@ export async function need(
   }
 }
 
-async function temporary(
-  stack: AsyncDisposableStack,
-  dir: string,
-): Promise<string> {
+async function temporary(stack: AsyncDisposableStack, dir: string): Promise<string> {
   const folder = await Deno.makeTempDir({ dir, prefix: "mycnet-bench-" });
   stack.defer(() => Deno.remove(folder, { recursive: true }));
   return folder;

@@ -10,23 +10,14 @@ export interface JobQueue {
 }
 
 /** Returns the commands. */
-export function jobCommands(
-  queue: JobQueue,
-): Record<string, (argument: unknown) => unknown> {
+export function jobCommands(queue: JobQueue): Record<string, (argument: unknown) => unknown> {
   const texts = Array.from(
     { length: 1000 },
-    () =>
-      Array.from({ length: 3 }, () => crypto.randomUUID()).join("").slice(
-        0,
-        100,
-      ),
+    () => Array.from({ length: 3 }, () => crypto.randomUUID()).join("").slice(0, 100),
   );
-  const delay = (ms: number) =>
-    new Promise((resolve) => setTimeout(resolve, ms));
+  const delay = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
   let started = (): void => {};
-  const addWhile = async (
-    goesOn: (count: number) => boolean,
-  ): Promise<number> => {
+  const addWhile = async (goesOn: (count: number) => boolean): Promise<number> => {
     let count = 0;
     await Promise.all(Array.from({ length: 256 }, async () => {
       while (goesOn(count)) await queue.add(texts[count++ % texts.length]);
@@ -39,9 +30,7 @@ export function jobCommands(
     /** Adds for some ms, and returns the jobs per second until the last is completed. */
     async rate(ms) {
       const sinceMs = performance.now();
-      const count = await addWhile(() =>
-        performance.now() - sinceMs < Number(ms)
-      );
+      const count = await addWhile(() => performance.now() - sinceMs < Number(ms));
       while (await queue.pending() > 0) await delay(25);
       return 1000 * count / (performance.now() - sinceMs);
     },

@@ -7,8 +7,7 @@ import { jobCommands } from "../lib/job_load.ts";
 import { serveCommands } from "../lib/program.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const queueOf = (name: string) =>
-  defineQueue(name, { version: 1, input: z.string() });
+const queueOf = (name: string) => defineQueue(name, { version: 1, input: z.string() });
 const [jobs, endless] = [queueOf("jobs"), queueOf("endless")];
 
 await using node = await startNode();
@@ -17,10 +16,8 @@ const queue = node.queue(jobs);
 await serveCommands("", {
   ...jobCommands({
     add: queue.add,
-    work: (handler) =>
-      node.work(jobs, handler, { concurrency: 256 }).whenReady(),
-    pending: () =>
-      queue.status().then(({ counts }) => counts.waiting + counts.running),
+    work: (handler) => node.work(jobs, handler, { concurrency: 256 }).whenReady(),
+    pending: () => queue.status().then(({ counts }) => counts.waiting + counts.running),
   }),
   settled: (types) => settled(node, Number(types ?? 0)),
   resident: () => Deno.memoryUsage().rss,
@@ -44,9 +41,7 @@ await serveCommands("", {
   /** Adds a job, and runs it for ever. */
   async hold() {
     await node.queue(endless).add("");
-    await new Promise((started) =>
-      node.work(endless, () => new Promise(() => started(0)))
-    );
+    await new Promise((started) => node.work(endless, () => new Promise(() => started(0))));
   },
   /** Kills or freezes that worker, and returns the ms until its job runs here. */
   async rescue(argument) {

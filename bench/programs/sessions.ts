@@ -11,11 +11,7 @@ import {
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { peakMemory } from "../lib/memory.ts";
-import {
-  type Commands,
-  programArgument,
-  serveCommands,
-} from "../lib/program.ts";
+import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
 import { median } from "../lib/rounds.ts";
 import type { GroupNode } from "./coordination.ts";
 
@@ -74,15 +70,11 @@ function clientCommands(node: Node): Commands {
     durable: (done) => void node.session(durable, key()).add(1).then(done),
     memory: (done) => void node.session(volatile, key()).add(1).then(done),
     hot: (done) => void node.session(durable, "hot").add(1).then(done),
-    hotAsync: (done) =>
-      void node.session(durable, "hot").addAsync(1).then(done),
+    hotAsync: (done) => void node.session(durable, "hot").addAsync(1).then(done),
     hotMixed: (done) =>
-      void node.session(durable, "hot").add(Math.random() < 0.1 ? 0 : 1).then(
-        done,
-      ),
+      void node.session(durable, "hot").add(Math.random() < 0.1 ? 0 : 1).then(done),
     read: (done) => void node.session(durable, key()).read().then(done),
-    large: (done) =>
-      void node.session(large, key(32)).add(1, timeout).then(done),
+    large: (done) => void node.session(large, key(32)).add(1, timeout).then(done),
     call: (done) => void add(1).then(done),
     store: (done) => void values.set(key(), 1).then(done),
     transfer: (done) => void transfer().then(done),
@@ -93,8 +85,7 @@ function clientCommands(node: Node): Commands {
     /** Changes enough keys to reach every shard. */
     touch: async () =>
       void await Promise.all(
-        Array.from({ length: 256 }, (_, at) =>
-          node.session(durable, `key-${at}`).add(1, timeout)),
+        Array.from({ length: 256 }, (_, at) => node.session(durable, `key-${at}`).add(1, timeout)),
       ),
     async fill(count) {
       await Promise.all(Array.from({ length: 256 }, async () => {
@@ -122,8 +113,7 @@ export async function settled(node: Node, types: number): Promise<void> {
   for (let before = "";; await delay(1000)) {
     const logs = await node.get(replicationLog).status().catch(() => []);
     const shards = logs.flatMap((it) => it.shards);
-    const isWhole = logs.length >= types &&
-      shards.every((it) => it.copies.length === 3);
+    const isWhole = logs.length >= types && shards.every((it) => it.copies.length === 3);
     if (isWhole && before === JSON.stringify(shards)) return;
     before = JSON.stringify(shards);
   }
@@ -139,13 +129,7 @@ export function startNode(plugins: NodeOptions["plugins"] = {}): Promise<Node> {
   return createNode({
     config: false,
     node: { id, type, cluster: "bench", stateDir, bindAddress },
-    plugins: {
-      static: { seeds },
-      admin: false,
-      "http-gateway": false,
-      swim: false,
-      ...plugins,
-    },
+    plugins: { static: { seeds }, admin: false, "http-gateway": false, swim: false, ...plugins },
   });
 }
 

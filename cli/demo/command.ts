@@ -10,12 +10,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { errorFields } from "../../core/kernel/host.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";
 import type { Node } from "../../core/node/node.ts";
-import {
-  type Command,
-  type CommandContext,
-  defineCommand,
-  exitCodes,
-} from "../command.ts";
+import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import type { Report } from "./children.ts";
 import { oneServer, runDemo, wholeRack } from "./demo.ts";
 import { conclusion, progressLine, screen, type ViewState } from "./view.ts";
@@ -45,49 +40,36 @@ export interface DemoRuntime {
 }
 
 const options = {
-  rack: {
-    type: "boolean",
-    description: "Kill a whole rack of servers at once.",
-  },
+  rack: { type: "boolean", description: "Kill a whole rack of servers at once." },
   memory: {
     type: "boolean",
-    description:
-      "Kill a process, and watch another continue with its replicated memory.",
+    description: "Kill a process, and watch another continue with its replicated memory.",
   },
   network: {
     type: "boolean",
-    description:
-      "Cut one of a server's two networks, and watch calls continue.",
+    description: "Cut one of a server's two networks, and watch calls continue.",
   },
   partition: {
     type: "boolean",
-    description:
-      "Partition the Raft leader, and watch a lock, a cron job and a counter.",
+    description: "Partition the Raft leader, and watch a lock, a cron job and a counter.",
   },
   sessions: {
     type: "boolean",
-    description:
-      "Kill nodes during transfers between accounts, and check the total.",
+    description: "Kill nodes during transfers between accounts, and check the total.",
   },
   queues: {
     type: "boolean",
-    description:
-      "Work off a backlog of jobs while workers and a host are killed.",
+    description: "Work off a backlog of jobs while workers and a host are killed.",
   },
   backup: {
     type: "boolean",
-    description:
-      "Back up under load, lose every node, and restore into another cluster.",
+    description: "Back up under load, lose every node, and restore into another cluster.",
   },
   keep: {
     type: "boolean",
-    description:
-      "Print the dashboard's URL, and keep killing servers until Ctrl-C.",
+    description: "Print the dashboard's URL, and keep killing servers until Ctrl-C.",
   },
-  disaster: {
-    type: "boolean",
-    description: "Lose every full node, and recover from a seed file.",
-  },
+  disaster: { type: "boolean", description: "Lose every full node, and recover from a seed file." },
   config: {
     type: "string",
     value: "FILE",
@@ -96,8 +78,7 @@ const options = {
   role: {
     type: "string",
     value: "ROLE",
-    description:
-      "Internal: run as a child process (server, client or a scenario name).",
+    description: "Internal: run as a child process (server, client or a scenario name).",
   },
 } as const;
 
@@ -121,9 +102,7 @@ class Display implements Disposable {
     const { io, out, runtime } = this.#context;
     if (this.#live) {
       const lines = screen(state, (style, text) => out.style(style, text));
-      io.stdout.write(
-        `\x1b[H${lines.map((it) => `${it}\x1b[K\n`).join("")}\x1b[J`,
-      );
+      io.stdout.write(`\x1b[H${lines.map((it) => `${it}\x1b[K\n`).join("")}\x1b[J`);
       return;
     }
     if (state.dashboard !== this.#dashboard && !out.json) {
@@ -136,9 +115,7 @@ class Display implements Disposable {
     this.#shownAt = now;
     this.#status = state.status;
     if (changed) out.line(state.status);
-    else if (state.load !== undefined) {
-      out.line(`  ${progressLine(state.load)}`);
-    }
+    else if (state.load !== undefined) out.line(`  ${progressLine(state.load)}`);
   }
 
   [Symbol.dispose](): void {
@@ -175,21 +152,13 @@ async function runParent(context: Context, demo: DemoRuntime): Promise<number> {
   }
   const interrupted = last !== "" && !kept;
   if (out.json) out.value({ event: "verdict", ...verdict });
-  else if (interrupted) {
-    out.note(`Stopped by ${last}; nothing was left behind.`);
-  } else {conclusion(verdict, (style, text) => out.style(style, text)).forEach((
-      it,
-    ) => out.line(it)
-    );}
+  else if (interrupted) out.note(`Stopped by ${last}; nothing was left behind.`);
+  else conclusion(verdict, (style, text) => out.style(style, text)).forEach((it) => out.line(it));
   if (interrupted) return exitCodes.interrupted;
   return verdict.ok ? exitCodes.ok : exitCodes.failed;
 }
 
-async function runDrill(
-  context: Context,
-  demo: DemoRuntime,
-  name: DrillName,
-): Promise<number> {
+async function runDrill(context: Context, demo: DemoRuntime, name: DrillName): Promise<number> {
   const { io, out, runtime: { host } } = context;
   const interrupt = new AbortController();
   const { signal } = interrupt;
@@ -199,17 +168,10 @@ async function runDrill(
   const say = (text: string) => {
     const afterMs = Math.round(host.now() - beganMs);
     if (out.json) out.value({ event: "step", afterMs, text });
-    else {out.line(
-        `${
-          out.style("cyan", `${(afterMs / 1000).toFixed(1)} s`.padStart(8))
-        }  ${text}`,
-      );}
+    else out.line(`${out.style("cyan", `${(afterMs / 1000).toFixed(1)} s`.padStart(8))}  ${text}`);
   };
   if (!out.json) out.line(out.style("bold", `mycnet demo --${name}: ${title}`));
-  const { ok, text } = await lead(
-    { host, program: demo.program(), signal },
-    say,
-  ).then(
+  const { ok, text } = await lead({ host, program: demo.program(), signal }, say).then(
     (text) => ({ ok: true, text }),
     (error) => ({ ok: false, text: `The demo failed: ${textOf(error)}` }),
   );
@@ -228,14 +190,9 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
   const drill = drillNames.find((it) => it === role);
   if (role !== "server" && role !== "client" && drill === undefined) {
     const known = `server or client, or one of ${drillNames.join(", ")}`;
-    throw new MycnetError(
-      "usage",
-      `--role ${JSON.stringify(role)}: must be ${known}`,
-    );
+    throw new MycnetError("usage", `--role ${JSON.stringify(role)}: must be ${known}`);
   }
-  if (config === undefined) {
-    throw new MycnetError("usage", "--config: required with --role");
-  }
+  if (config === undefined) throw new MycnetError("usage", "--config: required with --role");
   using _signals = io.onSignal(() => {});
   const over = new AbortController();
   const reader = io.stdin.getReader();
@@ -247,8 +204,7 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
     }
     over.abort();
   })();
-  const tell = (report: Report) =>
-    io.stdout.write(JSON.stringify(report) + "\n");
+  const tell = (report: Report) => io.stdout.write(JSON.stringify(report) + "\n");
   try {
     const node = await demo.createNode({ config, watch: false });
     // A parent that exited during start-up is noticed here.
@@ -256,12 +212,7 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
       await using _node = node;
       const { work } = (await drills[drill]()).default;
       tell({ kind: "ready", node: node.id, admin: node.adminAddress });
-      await work(
-        node,
-        runtime.host,
-        (state) => tell({ kind: "state", state }),
-        over.signal,
-      );
+      await work(node, runtime.host, (state) => tell({ kind: "state", state }), over.signal);
     } else if (role === "server") await serveQuotes(node, tell, over.signal);
     else await callQuotes(node, runtime.host, tell, over.signal);
     await watching;
@@ -277,11 +228,7 @@ async function runChild(context: Context, demo: DemoRuntime): Promise<number> {
 export function demoCommand(demo: DemoRuntime): Command {
   return defineCommand({
     summary: "Run a cluster of five processes, kill one, and watch it survive.",
-    usage: [
-      "demo [--keep] [--json]",
-      "demo --rack",
-      ...drillNames.map((it) => `demo --${it}`),
-    ],
+    usage: ["demo [--keep] [--json]", "demo --rack", ...drillNames.map((it) => `demo --${it}`)],
     details:
       "Starts four servers (two sclerotia, two rhizomorphs) and a client (hyphae) that calls them\n" +
       "continuously over mutual TLS. Then kills one server with kill -9 and restarts it. Exits with 0\n" +
@@ -297,10 +244,7 @@ export function demoCommand(demo: DemoRuntime): Command {
       const other = [...drillNames, "rack" as const, "keep" as const]
         .find((it) => it !== drill && context.options[it]);
       if (other === undefined) return runDrill(context, demo, drill);
-      throw new MycnetError(
-        "usage",
-        `--${drill} cannot be combined with --${other}`,
-      );
+      throw new MycnetError("usage", `--${drill} cannot be combined with --${other}`);
     },
   });
 }

@@ -34,15 +34,11 @@ const drill: Drill<State> = {
     say(`starting three hosts, and adding ${total} jobs`);
     await cluster.start(hosts, "queues");
     const states = () => hosts.flatMap((it) => cluster.state(it) ?? []);
-    const latest = () =>
-      states().reduce((a, b) => b.completed > a.completed ? b : a);
+    const latest = () => states().reduce((a, b) => b.completed > a.completed ? b : a);
     await cluster.until("the jobs are added", () => states().length > 0);
     await cluster.start(workers, "queues");
     for (let step = 1; step <= steps; step++) {
-      await cluster.until(
-        "jobs are completed",
-        () => latest().completed >= total * step / steps,
-      );
+      await cluster.until("jobs are completed", () => latest().completed >= total * step / steps);
       const { completed, primary } = latest();
       say(
         `[${
@@ -53,9 +49,7 @@ const drill: Drill<State> = {
       const victim = step === 5 ? primary! : workers[(step >> 1) % 2];
       await cluster.kill([victim]);
       say(
-        `kill -9   ${victim}, ${
-          victim === primary ? "which leads the queue" : "a worker"
-        }`,
+        `kill -9   ${victim}, ${victim === primary ? "which leads the queue" : "a worker"}`,
       );
       if (victim !== primary) await cluster.start([victim], "queues");
     }
@@ -80,35 +74,24 @@ const drill: Drill<State> = {
       return await untilAborted(signal);
     }
     const queue = node.queue(squares);
-    const isReady = () =>
-      queue.status().then(() => isRedundant(node, signal)).catch(() => false);
+    const isReady = () => queue.status().then(() => isRedundant(node, signal)).catch(() => false);
     while (!await isReady()) await host.sleep(100, signal);
     for (let from = 0; node.id === hosts[0] && from < total; from += batch) {
-      await queue.addMany(
-        Array.from({ length: batch }, (_, at) => ({ input: from + at })),
-      );
+      await queue.addMany(Array.from({ length: batch }, (_, at) => ({ input: from + at })));
     }
     const routes = node.get(replicationLog).routes(queuesTypeName);
     let totals = { added: 0, completed: 0 };
     for (; totals.completed < total; await host.sleep(100, signal)) {
       ({ totals } = await queue.status());
       if (totals.added >= total) {
-        tell({
-          ...totals,
-          primary: routes.owner(routes.shardOf(squares.name)!),
-        });
+        tell({ ...totals, primary: routes.owner(routes.shardOf(squares.name)!) });
       }
     }
     const jobs = await Array.fromAsync(queue.list("completed"));
     const correct = new Set(
-      jobs.filter((it) => it.result === Number(it.input) ** 2).map((it) =>
-        it.input
-      ),
+      jobs.filter((it) => it.result === Number(it.input) ** 2).map((it) => it.input),
     ).size;
-    tell({
-      ...totals,
-      audit: { correct, retried: jobs.filter((it) => it.attempts > 1).length },
-    });
+    tell({ ...totals, audit: { correct, retried: jobs.filter((it) => it.attempts > 1).length } });
     await untilAborted(signal);
   },
 };

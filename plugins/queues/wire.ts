@@ -191,7 +191,7 @@ function syncSchema(settings: z.ZodType): z.ZodType {
 }
 
 function bytes(most: number): z.ZodType<Uint8Array> {
-  return z.custom((it) => it instanceof Uint8Array && it.length <= most);
+  return z.custom<Uint8Array>((it) => it instanceof Uint8Array && it.length <= most);
 }
 
 /** Returns the error for a queue that has reached `maxWaiting`. */

@@ -139,7 +139,7 @@ export function discoveryServerTests(subject: DiscoveryCase): void {
     ...plugin,
     setup: (scope) => plugin.setup({ ...scope, host: overlay(scope.host, hastyHost()) }),
   };
-  discoveryConformance(hasty, {
+  discoveryConformance<DiscoveryServer>(hasty, {
     test: (name, run) => test(name.slice(plugin.name.length + 1), run),
     setup: subject.start,
     ...subject.registers === false && { setNodes: (nodes, server) => server.enter(nodes) },

@@ -21,22 +21,10 @@ import { badge, empty, h, place, render, time } from "./ui.js";
  * @type {Map<string, [string, (id: string) => Child, string]>}
  */
 const pages = new Map([
-  ["", [
-    "Overview",
-    overview,
-    "M3 3h6v6H3zM13 3h6v6h-6zM3 13h6v6H3zM13 13h6v6h-6z",
-  ]],
-  ["map", [
-    "Map",
-    map,
-    "M11 2a9 9 0 1 0 .1 0M5 4.5Q11 11 20 11M5 17.5Q11 11 13 2.5",
-  ]],
+  ["", ["Overview", overview, "M3 3h6v6H3zM13 3h6v6h-6zM3 13h6v6H3zM13 13h6v6h-6z"]],
+  ["map", ["Map", map, "M11 2a9 9 0 1 0 .1 0M5 4.5Q11 11 20 11M5 17.5Q11 11 13 2.5"]],
   ["services", ["Services", services, "M2 11h4l3-7 4 14 3-7h4"]],
-  ["coordination", [
-    "Coordination",
-    coordination,
-    "M4 10h14v9H4zM7 10V7a4 4 0 0 1 8 0v3",
-  ]],
+  ["coordination", ["Coordination", coordination, "M4 10h14v9H4zM7 10V7a4 4 0 0 1 8 0v3"]],
   ["stores", [
     "Stores",
     stores,
@@ -44,22 +32,15 @@ const pages = new Map([
   ]],
   ["sessions", ["Sessions", sessions, "M3 8h11v11H3zM8 8V3h11v11h-5"]],
   ["queues", ["Queues", queues, "M3 5h16M3 11h16M3 17h9"]],
-  ["spores", [
-    "Spores and memory",
-    spores,
-    "M11 3l9 4-9 4-9-4zM2 11l9 4 9-4M2 15l9 4 9-4",
-  ]],
+  ["spores", ["Spores and memory", spores, "M11 3l9 4-9 4-9-4zM2 11l9 4 9-4M2 15l9 4 9-4"]],
   ["timeline", ["Timeline", timeline, "M11 2a9 9 0 1 0 .1 0M11 6v5l4 2"]],
   ["api", ["API", api, "M7 6l-5 5 5 5M15 6l5 5-5 5"]],
 ]);
 const root = document.documentElement;
-const logo = () =>
-  h(".brand", h("img", { src: "/dashboard/icon.svg", alt: "" }), "mycnet");
+const logo = () => h(".brand", h("img", { src: "/dashboard/icon.svg", alt: "" }), "mycnet");
 
 function switchTheme() {
-  const system = matchMedia("(prefers-color-scheme: dark)").matches
-    ? "dark"
-    : "light";
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
   const theme = (root.dataset.theme || system) === "dark" ? "light" : "dark";
   localStorage.theme = root.dataset.theme = theme === system ? "" : theme;
 }
@@ -70,15 +51,11 @@ function switchTheme() {
  */
 function side(current, session) {
   const { cluster, isLive } = state;
-  const red =
-    cluster?.nodes.filter(({ health }) => health === "unhealthy").length ?? 0;
+  const red = cluster?.nodes.filter(({ health }) => health === "unhealthy").length ?? 0;
   const links = [...pages].map(([path, [title, , d]]) =>
     h(
       "a",
-      {
-        href: `#/${path}`,
-        "aria-current": path === current ? "page" : undefined,
-      },
+      { href: `#/${path}`, "aria-current": path === current ? "page" : undefined },
       h("svg", { viewBox: "0 0 22 22", "aria-hidden": true }, h("path", { d })),
       title,
       path === "" && red > 0 && badge("unhealthy", red),
@@ -93,9 +70,7 @@ function side(current, session) {
       cluster &&
         badge(
           isLive ? "healthy" : "unhealthy",
-          `${
-            isLive ? "connected to" : "disconnected from"
-          } ${cluster.seenFrom}`,
+          `${isLive ? "connected to" : "disconnected from"} ${cluster.seenFrom}`,
         ),
       h("p.quiet", `${session.name} · scope: ${session.scope}`),
       h(
@@ -118,10 +93,7 @@ function drawn(draw, id) {
     return draw(id);
   } catch (error) {
     reportError(error);
-    return h(
-      "p.note.unhealthy",
-      `Could not display the node's response: ${messageOf(error)}`,
-    );
+    return h("p.note.unhealthy", `Could not display the node's response: ${messageOf(error)}`);
   }
 }
 
@@ -134,10 +106,7 @@ function app() {
       logo(),
       h("h1", "Sign in"),
       session.refusal && h("p.note.degraded", session.refusal),
-      h(
-        "p",
-        "Run this command on the node's machine, then open the URL that it prints.",
-      ),
+      h("p", "Run this command on the node's machine, then open the URL that it prints."),
       h("pre", "mycnet dashboard"),
     );
   }
@@ -153,9 +122,7 @@ function app() {
         h(
           "p.note.unhealthy",
           { role: "alert" },
-          `${cluster.seenFrom} is not responding. Showing the cluster as of ${
-            time(cluster.at)
-          }.`,
+          `${cluster.seenFrom} is not responding. Showing the cluster as of ${time(cluster.at)}.`,
         ),
       cluster === undefined ? empty("Loading…") : drawn(draw, id),
     ),
@@ -178,14 +145,12 @@ addEventListener("hashchange", () => {
 });
 addEventListener("keydown", (event) => {
   const { key, target, ctrlKey, metaKey, altKey } = event;
-  const isTyping = target instanceof Element &&
-    target.closest("input, textarea, select, dialog");
+  const isTyping = target instanceof Element && target.closest("input, textarea, select, dialog");
   if (ctrlKey || metaKey || altKey || isTyping) return;
   const path = [...pages.keys()][Number(key) - 1];
   if (path !== undefined) location.hash = `/${path}`;
   if (key !== "/") return;
   event.preventDefault();
-  /** @type {HTMLElement | null} */ (document.querySelector("[type=search]"))
-    ?.focus();
+  /** @type {HTMLElement | null} */ (document.querySelector("[type=search]"))?.focus();
 });
 start();

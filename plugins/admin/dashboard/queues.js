@@ -36,11 +36,7 @@ function action(label, url, question) {
 
 /** @param {JobInfo["state"]} state @returns {(queue: QueueStatus) => ReturnType<typeof h>} */
 const countLink = (state) => ({ name, counts }) =>
-  h(
-    "a",
-    { href: `#/queues?${new URLSearchParams({ queue: name, state })}` },
-    count(counts[state]),
-  );
+  h("a", { href: `#/queues?${new URLSearchParams({ queue: name, state })}` }, count(counts[state]));
 
 /** @param {readonly QueueStatus[]} queues */
 function queueTable(queues) {
@@ -60,10 +56,7 @@ function queueTable(queues) {
     "#Workers": (it) => it.workers.length,
     Action: ({ name, paused }) =>
       mayOperate() &&
-      action(
-        paused ? "Resume" : "Pause",
-        `${root}/${name}/${paused ? "resume" : "pause"}`,
-      ),
+      action(paused ? "Resume" : "Pause", `${root}/${name}/${paused ? "resume" : "pause"}`),
   }, "No queues. Create one with node.queue() or node.work().");
 }
 
@@ -75,10 +68,7 @@ function jobCard(path, id) {
   const body = loaded(
     job,
     ({ state, input, progress, result, unreadable, failures }) => [
-      jsonBlock(
-        { state, input, progress, result, unreadable },
-        "mycnet queues get",
-      ),
+      jsonBlock({ state, input, progress, result, unreadable }, "mycnet queues get"),
       table(failures, {
         "Failed at": (it) => `${it.at}`,
         Node: (it) => nodeLink(it.node),
@@ -94,34 +84,23 @@ function jobCard(path, id) {
     isIn("failed", "cancelled", "delayed") &&
       action("Retry", `${path}/retry?${query}`),
     isIn("waiting", "running", "delayed") &&
-      action(
-        "Cancel",
-        `${path}/cancel?${query}`,
-        `Cancel the job ${displayName(id)}?`,
-      ),
+      action("Cancel", `${path}/cancel?${query}`, `Cancel the job ${displayName(id)}?`),
     h("button", { onClick: () => choose("id", "") }, "Close"),
   );
 }
 
 function jobList() {
-  const [queue, state, after, selected] = ["queue", "state", "after", "id"].map(
-    chosen,
-  );
+  const [queue, state, after, selected] = ["queue", "state", "after", "id"].map(chosen);
   const title = `The ${state} jobs of ${queue}`;
   if (!mayOperate()) return card(title, empty("They need the scope operate."));
   const path = `${root}/${encodeURIComponent(queue)}`;
   const listing = `${path}/jobs?${new URLSearchParams({ state, limit: "50" })}`;
   /** @type {Loaded<{ jobs: JobInfo[], next?: string }>} */
-  const page = read(
-    `${listing}&${new URLSearchParams({ after })}`,
-    jobsRefreshMs,
-  );
+  const page = read(`${listing}&${new URLSearchParams({ after })}`, jobsRefreshMs);
   const jobs = loaded(page, ({ jobs }) =>
     table(jobs, {
       Id: ({ id }) =>
-        h("button.link.mono.wrap", {
-          onClick: () => choose("id", id),
-        }, displayName(id)),
+        h("button.link.mono.wrap", { onClick: () => choose("id", id) }, displayName(id)),
       Key: ({ key }) => key && h("span.mono.wrap", displayName(key)),
       [state === "delayed" ? "Due" : "Since"]: (it) => `${it.at}`,
       "#Attempts": (it) => it.attempts,

@@ -10,25 +10,16 @@ import type { CoordinationStatus } from "../../../core/contracts/coordination.ts
 import type { MemoryStatus } from "../../../core/contracts/memory.ts";
 import type { NodeControl } from "../../../core/contracts/node.ts";
 import type { PeerInfo } from "../../../core/contracts/peers.ts";
-import type {
-  RouteExplanation,
-  ServiceListing,
-} from "../../../core/contracts/services.ts";
+import type { RouteExplanation, ServiceListing } from "../../../core/contracts/services.ts";
 import type { ConfigView, LogLine } from "../../../core/contracts/views.ts";
 import type { CronRecord } from "../../../core/contracts/cron.ts";
 import type { FailoversView } from "../../shared/failover_views.ts";
-import type {
-  JsonRecord,
-  RecordPage,
-} from "../../shared/store_routes/messages.ts";
+import type { JsonRecord, RecordPage } from "../../shared/store_routes/messages.ts";
 import type { ClusterHistory } from "../history.ts";
 import type { NetworkHealth } from "../summaries.ts";
 import type { LockSummary, StoreCount } from "../views/local_node.ts";
 
-export type {
-  MethodDescription,
-  ServiceListing,
-} from "../../../core/contracts/services.ts";
+export type { MethodDescription, ServiceListing } from "../../../core/contracts/services.ts";
 export type {
   ClusterEvent,
   ClusterLink,
@@ -36,33 +27,16 @@ export type {
   ClusterView,
   MethodView,
 } from "../../../core/contracts/views.ts";
-export type {
-  CopyStatus,
-  ShardStatus,
-} from "../../../core/contracts/replication_log.ts";
+export type { CopyStatus, ShardStatus } from "../../../core/contracts/replication_log.ts";
 export type { SessionDetails, SessionPage } from "../../shared/backup/json.ts";
 export type { JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
-export type {
-  ClusterLog,
-  ClusterSessions,
-  FailoverStatus,
-} from "../../shared/failover_views.ts";
+export type { ClusterLog, ClusterSessions, FailoverStatus } from "../../shared/failover_views.ts";
 export type { ClusterHistory, JsonRecord, MemoryStatus, RecordPage };
 
 /** A part of the view `spores`, whose type belongs to another plugin. A type test compares them. */
 interface SporesView {
-  tiers: readonly {
-    tier: string;
-    validation: string;
-    spores: number;
-    exchanges: string[];
-  }[];
-  nodes: readonly {
-    id: string;
-    type: string;
-    tiers: string[];
-    seenAt?: number | undefined;
-  }[];
+  tiers: readonly { tier: string; validation: string; spores: number; exchanges: string[] }[];
+  nodes: readonly { id: string; type: string; tiers: string[]; seenAt?: number | undefined }[];
   stores: readonly { name: string; values: number }[];
 }
 
@@ -78,10 +52,7 @@ export interface ViewTypes {
   memories: { memories: readonly MemoryStatus[] };
   peers: { peers: readonly PeerInfo[] };
   plugins: { plugins: ReturnType<NodeControl["plugins"]> };
-  routing: {
-    balancers: readonly string[];
-    routes: readonly RouteExplanation[];
-  };
+  routing: { balancers: readonly string[]; routes: readonly RouteExplanation[] };
   services: { services: readonly ServiceListing[] };
   spores: SporesView;
   stats: Pick<PeerInfo, "capacity" | "resources">;
@@ -122,18 +93,9 @@ export interface PendingAction {
 }
 
 /** Anything that can be rendered. */
-export type Child =
-  | VNode
-  | string
-  | number
-  | boolean
-  | null
-  | undefined
-  | readonly Child[];
+export type Child = VNode | string | number | boolean | null | undefined | readonly Child[];
 
-type Handler<E, Target> = (
-  event: E & { readonly currentTarget: Target },
-) => unknown;
+type Handler<E, Target> = (event: E & { readonly currentTarget: Target }) => unknown;
 
 /** The attributes and event handlers of an element. */
 export interface Props {

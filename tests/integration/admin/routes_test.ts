@@ -2,10 +2,7 @@ import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
 import { bearer, lab } from "./fixture.ts";
 
-type Paths = Record<
-  string,
-  Record<string, { security: { token: string[] }[] }>
->;
+type Paths = Record<string, Record<string, { security: { token: string[] }[] }>>;
 
 /** The routes whose scope is not the default, which is `read` for GET and otherwise `operate`. */
 const exceptions: Readonly<Record<string, string>> = {
@@ -62,37 +59,23 @@ clusterTest("every declared route enforces its scope", async () => {
       assert.equal(security[0]?.token[0] ?? "open", scope, what);
       if (scope === "open") continue;
       assert.equal(await statusOf(fill(what), {}), 401, what);
-      const refused = [401, 403].includes(
-        await statusOf(fill(what), bearer(it.viewer)),
-      );
+      const refused = [401, 403].includes(await statusOf(fill(what), bearer(it.viewer)));
       assert.equal(refused, scope === "operate", what);
       if (name !== "get" || scope !== "operate") continue;
-      assert.equal(
-        await statusOf(`HEAD ${fill(path)}`, bearer(it.viewer)),
-        403,
-        what,
-      );
+      assert.equal(await statusOf(`HEAD ${fill(path)}`, bearer(it.viewer)), 403, what);
     }
   }
   assert.deepEqual([...unseen], []);
 });
 
-clusterTest(
-  "every declared path answers another method with 405 and Allow",
-  async () => {
-    await using it = await start();
-    const paths: Paths = (await it.ask("/openapi.json")).body.paths;
-    for (const [path, operations] of Object.entries(paths)) {
-      if (!path.startsWith("/api/")) continue;
-      const { status, headers, body } = await it.ask(`PATCH ${fill(path)}`);
-      assert.deepEqual([status, body.code], [405, "method_not_allowed"], path);
-      const allowed = headers.get("allow")!.toLowerCase().split(", ");
-      for (const method of Object.keys(operations)) {
-        assert.ok(
-          allowed.includes(method),
-          path,
-        );
-      }
-    }
-  },
-);
+clusterTest("every declared path answers another method with 405 and Allow", async () => {
+  await using it = await start();
+  const paths: Paths = (await it.ask("/openapi.json")).body.paths;
+  for (const [path, operations] of Object.entries(paths)) {
+    if (!path.startsWith("/api/")) continue;
+    const { status, headers, body } = await it.ask(`PATCH ${fill(path)}`);
+    assert.deepEqual([status, body.code], [405, "method_not_allowed"], path);
+    const allowed = headers.get("allow")!.toLowerCase().split(", ");
+    for (const method of Object.keys(operations)) assert.ok(allowed.includes(method), path);
+  }
+});

@@ -15,31 +15,11 @@ const drills: readonly [flag: string, name: string, verdict: RegExp][] = [
     "a region continues from its last commit, over two kills",
     /^Nothing committed was lost/,
   ],
-  [
-    "sessions",
-    "transfers keep their total, over four kills",
-    /^The total is still 8000, /,
-  ],
-  [
-    "queues",
-    "every job is completed once, over five kills",
-    /^All 10000 jobs were completed once/,
-  ],
-  [
-    "backup",
-    "a restored cluster has the same total",
-    /^The total is still 1000000, /,
-  ],
-  [
-    "partition",
-    "the leader's side is cut off, and only the majority continues",
-    /^Consistent: /,
-  ],
-  [
-    "network",
-    "one of two networks is cut, and no call fails",
-    /^No call failed: /,
-  ],
+  ["sessions", "transfers keep their total, over four kills", /^The total is still 8000, /],
+  ["queues", "every job is completed once, over five kills", /^All 10000 jobs were completed once/],
+  ["backup", "a restored cluster has the same total", /^The total is still 1000000, /],
+  ["partition", "the leader's side is cut off, and only the majority continues", /^Consistent: /],
+  ["network", "one of two networks is cut, and no call fails", /^No call failed: /],
 ];
 
 for (const [flag, name, verdict] of drills) {

@@ -16,12 +16,7 @@ const { makeTempDirSync, removeSync } = Deno;
 const options = { ...once, stopNodes: false };
 const concurrency = 3;
 // Jobs are not kept, so that nothing but the protocol prevents a duplicate.
-const jobs = queueOf({
-  attempts: 1000,
-  backoff: "10ms",
-  concurrency,
-  keep: { count: 0 },
-});
+const jobs = queueOf({ attempts: 1000, backoff: "10ms", concurrency, keep: { count: 0 } });
 
 /** Each way of adding has a key, whose jobs are numbered. */
 const adders = {
@@ -77,9 +72,7 @@ class World {
   async inject(fault: string, victim) {
     const { sim, sim: { random } } = this;
     const disk = this.disks[victim.name];
-    const others = sim.nodes.map((it) => it.name).filter((it) =>
-      it !== victim.name
-    );
+    const others = sim.nodes.map((it) => it.name).filter((it) => it !== victim.name);
     sim.note(`fault: ${fault} ${victim.name}`);
     if (fault === "cut") sim.partition([victim.name], others);
     else if (fault === "deaf") sim.partitionOneWay(others, [victim.name]);
@@ -89,9 +82,7 @@ class World {
       for (let at = 0; at < 200; at++) {
         await sim.run(20).then(() => sim.reset(random.pick([..."abc"]), "u"));
       }
-    } else {victim.crash({
-        connections: random.pick(["silent", "reset", "clean"]),
-      });}
+    } else victim.crash({ connections: random.pick(["silent", "reset", "clean"]) });
     if (victim.state !== "running") {
       for (const it of this.running) {
         if (it.node === victim.name) this.running.delete(it);
@@ -99,10 +90,7 @@ class World {
     }
     if (fault === "damage" && disk) {
       disk.node = victim;
-      await disk.damage(
-        [random.pick(["shard journal", "sessions.db"])],
-        random.pick(damages),
-      );
+      await disk.damage([random.pick(["shard journal", "sessions.db"])], random.pick(damages));
     }
     await sim.run(random.below(9000));
     sim.heal();
@@ -119,9 +107,7 @@ async function underFaults(
 ) {
   const world = new World(sim);
   const folder = makeTempDirSync({ prefix: "mycnet-disks-" });
-  using _folder = {
-    [Symbol.dispose]: () => removeSync(folder, { recursive: true }),
-  };
+  using _folder = { [Symbol.dispose]: () => removeSync(folder, { recursive: true }) };
   const cluster = await Cluster.start(sim, "abc", (node) => {
     (world.disks[node.id] ??= new DamagedDisk(sim, `${folder}/${node.id}`))
       .mount(node);
@@ -130,17 +116,14 @@ async function underFaults(
   for (const name of "vw") {
     await cluster.add(
       name,
-      (node) =>
-        node.work(jobs, world.run.bind(world, name), { concurrency: 2 }),
+      (node) => node.work(jobs, world.run.bind(world, name), { concurrency: 2 }),
     );
   }
   const { value: user } = await cluster.add("u");
   await user.queue(jobs).status();
   await assertHeals(sim, sim.nodes);
   let isOver = false;
-  const load = Promise.all(
-    Object.keys(adders).map((key) => world.add(user, key, () => isOver)),
-  );
+  const load = Promise.all(Object.keys(adders).map((key) => world.add(user, key, () => isOver)));
   for (let round = 0; round < 6; round++) {
     await sim.run(sim.random.below(3000));
     await world.inject(
@@ -163,11 +146,7 @@ async function underFaults(
     [],
     "broken: jobs are lost",
   );
-  assert.equal(
-    totals.completed,
-    world.succeeded.size,
-    "broken: a job was completed twice",
-  );
+  assert.equal(totals.completed, world.succeeded.size, "broken: a job was completed twice");
 }
 
 scenario("every job ends once, in order and within the limits", {
@@ -177,20 +156,13 @@ scenario("every job ends once, in order and within the limits", {
 
 const planted = {
   "a worker that outlives its lease": [JobRun, "abort", "cut", "vw"],
-  "a primary that keeps a dead worker's jobs": [
-    Workers,
-    "recover",
-    "crash",
-    "vw",
-  ],
+  "a primary that keeps a dead worker's jobs": [Workers, "recover", "crash", "vw"],
   "a key that is never passed on": [Keys, "release", "stop", "v"],
   "an outbox that delivers nothing": [Outbox, "committed", "stop", "v"],
   "an add that runs again when it is retried": [Term, "resultOf", "reset", "a"],
 };
 for (
-  const [name, [{ prototype }, method, fault, victims]] of Object.entries(
-    planted,
-  )
+  const [name, [{ prototype }, method, fault, victims]] of Object.entries(planted)
 ) {
   Deno.test(`the check catches ${name}`, async () => {
     const original = prototype[method];
@@ -198,10 +170,7 @@ for (
     prototype[method] = () => {};
     await assert.rejects(async () => {
       for (let seed = 1; seed <= 10; seed++) {
-        await simulate(
-          { ...options, seed },
-          (sim) => underFaults(sim, [fault], victims),
-        );
+        await simulate({ ...options, seed }, (sim) => underFaults(sim, [fault], victims));
       }
     }, /broken: /);
   });
