@@ -55,7 +55,9 @@ async function open(
   const nodes = running ?? await startNodes(sandbox);
   const target = new RecordingTarget();
   const accepting = nodes[1].get(memoryExchange).accept("a", id, target);
+  sandbox.waitingFor = "connect resolves";
   const channel = await nodes[0].get(memoryExchange).connect("b", id, sandbox.signal);
+  sandbox.waitingFor = "the channel's fill or checkpoint settles";
   return { nodes, target, accepting, channel, memory: pattern(pages * pageBytes) };
 }
 

@@ -46,7 +46,7 @@ const templates: Readonly<Record<string, PluginTemplate>> = {
     source: balancer,
     suite: "balancerConformance",
     plugins: (name, use) => ({ [name]: { use }, services: { balancer: name } }),
-    note: "Only the calling nodes need it. `mycnet route <service>` shows its costs.",
+    note: "Only the calling nodes need it. `mycnet route <service> --explain` shows its costs.",
   },
   "spore-exchange": {
     ...inFolder,
