@@ -29,9 +29,13 @@ import { type JobSink, jobSinks, newJob } from "../shared/jobs.ts";
 import { queueClient } from "./client.ts";
 import { Connection } from "./connection.ts";
 import { QueueHost } from "./host/queue_host.ts";
+import { abortGraceMs } from "./job_run.ts";
 import { queueRoutes } from "./routes.ts";
 import { queuesType } from "./wire.ts";
 import { Worker } from "./worker.ts";
+
+/** The time to abort jobs and hand them back, in ms. */
+const handBackMs = abortGraceMs + 500;
 
 /** Stores and runs background jobs. */
 const plugin: Plugin<Queues> = definePlugin({
@@ -69,7 +73,10 @@ const plugin: Plugin<Queues> = definePlugin({
     }
     own(connection.tracing.follow(needs.tracers));
     own({ [Symbol.asyncDispose]: () => drain(0) });
-    contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => drain(workMs));
+    contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => {
+      // A full node may be the only host of its own jobs, and serves them no longer than `workMs`.
+      return drain(type === "sclerotia" ? Math.max(workMs / 2, workMs - handBackMs) : workMs);
+    });
     contribute(jobSinks, sinkFor(connection));
     contribute(
       adminRoutes,
