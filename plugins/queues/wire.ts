@@ -50,6 +50,8 @@ export interface SyncRequest {
   readonly settings: QueueSettings;
   /** 0 while it drains. */
   readonly concurrency: number;
+  /** False until its first answer. It gets no job before, since it would stop without a report. */
+  readonly isKnown: boolean;
   readonly number: number;
   /** It takes no more answers to requests up to this number, so their other jobs never arrived. */
   readonly settled: number;
@@ -181,6 +183,7 @@ function syncSchema(settings: z.ZodType): z.ZodType {
     reader,
     settings,
     concurrency: count.max(queueLimits.workerConcurrency),
+    isKnown: z.boolean(),
     number: count,
     settled: count,
     holding: z.array(token),

@@ -37,11 +37,17 @@ import {
 const defaultSilenceMs = 4500;
 /** How much earlier than the primary a worker gives its attempts up, in ms. */
 const leaseMarginMs = 500;
+/** A timer that fires this late shows that the event loop was blocked, in ms. */
+const stallMs = 50;
 const requestMs = 10_000;
 /** How long a stopping worker tries to report its last outcomes, in ms. It outlasts a failover. */
 const reportMs = 3000;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 const released: Outcome = { kind: "released" };
+const blocked: Outcome = {
+  kind: "lost",
+  reason: "the event loop was blocked beyond silenceTimeout",
+};
 
 const rules: OptionRules<WorkOptions> = {
   concurrency: integerIn(1, queueLimits.workerConcurrency),
@@ -169,6 +175,7 @@ export class Worker {
     return {
       ...this.#self,
       concurrency: this.#concurrency,
+      isKnown: this.isKnown,
       number,
       settled,
       holding,
@@ -235,8 +242,12 @@ export class Worker {
   /** A handler that goes on may still complete its job, unless the primary has given it away. */
   #checkLease(): void {
     if (this.#runs.size === 0) return;
-    if (this.#owner.host.now() < this.#leaseUntilMs) return this.#leaseTimer.by(this.#leaseUntilMs);
-    for (const run of this.#runs.values()) run.abort(leaseLost(), released);
+    const lateMs = this.#owner.host.now() - this.#leaseUntilMs;
+    if (lateMs < 0) return this.#leaseTimer.by(this.#leaseUntilMs);
+    // An outage uses up no attempt. A stall must, or the job that causes it would repeat forever.
+    for (const run of this.#runs.values()) {
+      run.abort(leaseLost(), lateMs > stallMs ? blocked : released);
+    }
   }
 }
 

@@ -139,7 +139,7 @@ export class Workers {
     // A worker that gets a job moves to the end of the map, where this loop meets it again.
     for (const [id, worker] of this.#workers) {
       const { poll, ref } = worker;
-      if (poll === undefined || poll.bytes >= messageBytes) continue;
+      if (!poll?.request.isKnown || poll.bytes >= messageBytes) continue;
       const { concurrency, number, reader } = poll.request;
       if ((queue.running.get(id)?.size ?? 0) + poll.revoked.length >= concurrency) continue;
       if (++starts > maxStarts + this.#workers.size) return true;
