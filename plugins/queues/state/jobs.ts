@@ -15,7 +15,7 @@
  *     from/<sender>                   the last batch of an outbox
  *     staged/<transaction>            committed jobs that are about to be added
  *
- * A job is in exactly one index.
+ * A job is in exactly one index. Those by priority and by readers each have a twin for suspects.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../core/contracts/queues.ts";
@@ -102,6 +102,11 @@ export function stateOf({ place }: Pick<Job, "place">): JobState {
 /** True if a job has ended. */
 export function isFinished(job: Job): boolean {
   return (finishedStates as readonly string[]).includes(stateOf(job));
+}
+
+/** True if a job has lost so many workers in a row that it may be what kills them. */
+export function isSuspect({ losses = 0 }: Job): boolean {
+  return losses >= 2;
 }
 
 /** Returns an upper bound of the size of a job's variable fields. */

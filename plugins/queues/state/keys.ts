@@ -5,12 +5,17 @@
  * joins at the end, so keys take turns however many jobs each has.
  */
 import { priorities } from "../../shared/jobs.ts";
-import type { IndexEntry, Job, Jobs } from "./jobs.ts";
+import { type IndexEntry, isSuspect, type Job, type Jobs, unreadPrefix } from "./jobs.ts";
 import { afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
 import { ordered } from "./table.ts";
 
+/** Ends the name of an index of suspects, which a worker that runs one skips. */
+export const suspectSuffix = "-suspect/";
 /** The indexes of the jobs that may start, by falling priority. */
-export const readyIndexes: readonly string[] = priorities.map((_, at) => `waiting/${at}/`);
+export const readyIndexes: readonly string[] = priorities.flatMap((
+  _,
+  at,
+) => [`waiting/${at}${suspectSuffix}`, `waiting/${at}/`]);
 
 /** The row of a key that has jobs or an open rate window. */
 interface Lane {
@@ -32,9 +37,12 @@ export class Keys {
 
   /** Makes a job wait: for its key if it must, and otherwise for a worker. */
   enqueue(job: Job, since: number): void {
-    const [jobs, { key, priority = "normal" }] = [this.#jobs, job];
+    const [jobs, { key, priority = "normal", unreadable }] = [this.#jobs, job];
     if (key === undefined || job.holdsKey) {
-      return jobs.move(job, readyIndexes[priorities.indexOf(priority)] + jobs.next(), since);
+      const index = unreadable
+        ? unreadPrefix + unreadable.readers.toSorted()
+        : `waiting/${priorities.indexOf(priority)}`;
+      return jobs.move(job, index + (isSuspect(job) ? suspectSuffix : "/") + jobs.next(), since);
     }
     const lane = this.#lane(key) ?? { holders: 0, head: 0, tail: 0 };
     jobs.move(job, indexOf(key) + ordered(lane.tail++), since);

@@ -13,13 +13,14 @@ import {
   finishedStates,
   type IndexEntry,
   isFinished,
+  isSuspect,
   type Job,
   Jobs,
   type Meta,
   stateOf,
   unreadPrefix,
 } from "./jobs.ts";
-import { Keys, readyIndexes } from "./keys.ts";
+import { Keys, readyIndexes, suspectSuffix } from "./keys.ts";
 import { afterStart, limitedUntil } from "./rate.ts";
 import { ordered, type Table } from "./table.ts";
 
@@ -27,12 +28,12 @@ const maxBackoffMs = 3_600_000;
 /** The latest time that a `Date` can hold. */
 const latestMs = 8.64e15;
 const keptFailures = 10;
+/** A job remembers this many refusals. Further ones delay it, or it would circle among workers. */
 const maxReaders = 8;
+const refusedDelayMs = 10_000;
 /** A finished job stays this long whatever the retention, so that `result` can fetch it. */
 const minKeepMs = 5000;
-/** A job that has lost this many workers in a row may be what kills them. */
-const suspectLosses = 2;
-const suspectDelayMs = 1000;
+const maxSkewMs = 60_000;
 
 /** How an attempt has ended. `released` and `unreadable` use up no attempt. */
 export type Outcome =
@@ -147,14 +148,16 @@ export class Queue {
     const isLimited = counts.running >= settings.concurrency ||
       limitedUntil(meta.window, settings, time) > 0;
     if (meta.paused || counts.waiting === 0 || isLimited) return undefined;
-    const index = Object.keys(meta.unread).find((it) => !it.includes(reader)) ??
-      readyIndexes.find((it) => jobs.table.first(it));
+    // Suspects run apart, so that a job that kills its worker does not use up the attempts of others.
+    const hasNext = (index: string) =>
+      jobs.table.first(index) !== undefined &&
+      !(index.endsWith(suspectSuffix) &&
+        this.running.get(attempt.worker.id)?.values().some(isSuspect));
+    const index = Object.keys(meta.unread).find((it) => !it.includes(reader) && hasNext(it)) ??
+      readyIndexes.find(hasNext);
     if (index === undefined) return undefined;
     const job = jobs.first(index)!;
-    // Kept apart, so that a job that kills its worker does not use up the attempts of others.
-    const meetsSuspect = isSuspect(job) &&
-      this.running.get(attempt.worker.id)?.values().some(isSuspect);
-    const until = meetsSuspect ? time + suspectDelayMs : this.#keys.start(job, time);
+    const until = this.#keys.start(job, time);
     if (until > 0) {
       this.#schedule(job, until, time);
       return "deferred";
@@ -174,7 +177,7 @@ export class Queue {
     const own = this.running.get(worker.id)!;
     if (own.delete(token) && own.size === 0) this.running.delete(worker.id);
     this.#freeSlots.push(job.place);
-    const readers = job.unreadable?.readers.slice(1 - maxReaders) ?? [];
+    const readers = job.unreadable?.readers ?? [];
     job.attempt = job.unreadable = undefined;
     if (isCancelled) return this.#finish(job, "cancelled", time);
     if (outcome.kind === "completed") {
@@ -184,9 +187,9 @@ export class Queue {
     if (outcome.kind === "released" || outcome.kind === "unreadable") {
       job.attempts--;
       if (outcome.kind === "released") return this.#schedule(job, time, time);
-      readers.push(outcome.reader);
+      const forgotten = readers.push(outcome.reader) > maxReaders && readers.shift();
       job.unreadable = { readers, reason: `on "${worker.node}": ${outcome.reason}` };
-      return this.jobs.move(job, `${unreadPrefix}${readers.toSorted()}/${this.jobs.next()}`, time);
+      return this.#schedule(job, forgotten ? time + refusedDelayMs : time, time);
     }
     const { attempts, backoffMs: initial } = this.meta.settings;
     const failure = { node: worker.node, reason: outcome.reason, at: time };
@@ -231,8 +234,13 @@ export class Queue {
     if (delayed && isDue(delayed[1])) this.#keys.enqueue(jobs.get(delayed[0])!, time);
     for (const state of finishedStates) {
       const oldest = counts[state] > 0 && table.first<IndexEntry>(`${state}/`);
-      const keepMs = Math.max(minKeepMs, counts[state] > settings.keepCount ? 0 : settings.keepMs);
-      if (oldest && isDue(oldest[1][1] + keepMs)) jobs.delete(...oldest);
+      if (!oldest) continue;
+      const [at, isExcess] = [oldest[1][1], counts[state] > settings.keepCount];
+      // A time from a clock that was ahead must not keep all later jobs.
+      const excessAt = at > time + maxSkewMs ? time : at + minKeepMs;
+      if (isDue(isExcess ? excessAt : at + Math.max(minKeepMs, settings.keepMs))) {
+        jobs.delete(...oldest);
+      }
     }
     const expiry = table.first<[row: string, due: number]>("expiry/");
     if (expiry && isDue(expiry[1][1])) {
@@ -272,8 +280,4 @@ export class Queue {
   #newSlot(): string {
     return `running/${ordered(this.#slots++)}`;
   }
-}
-
-function isSuspect({ losses = 0 }: Job): boolean {
-  return losses >= suspectLosses;
 }
