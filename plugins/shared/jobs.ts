@@ -180,6 +180,11 @@ export function encodeValue(
   );
 }
 
+/** Row keys escape control characters, which could make a batch too large for one log entry. */
+function escapedBytes(name: string | undefined): number {
+  return 6 * (name?.match(/\p{Cc}/gu)?.length ?? 0);
+}
+
 /** Counts jobs against the limits of one batch. */
 export class BatchSize {
   #jobs = 0;
@@ -187,7 +192,10 @@ export class BatchSize {
 
   /** Adds jobs, or returns false if they do not fit. */
   tryAdd(jobs: readonly NewJob[]): boolean {
-    const bytes = jobs.reduce((sum, it) => sum + it.input.length, this.#bytes);
+    const bytes = jobs.reduce(
+      (sum, it) => sum + it.input.length + escapedBytes(it.id) + escapedBytes(it.key),
+      this.#bytes,
+    );
     if (this.#jobs + jobs.length > queueLimits.batchJobs || bytes > queueLimits.batchBytes) {
       return false;
     }
