@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { defineQueue, defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
 
 export const once = { seeds: 1, runs: 1, maxVirtualMs: 86_400_000 };
 
@@ -75,3 +76,19 @@ export class Cluster {
     return this.hosts.flatMap((it) => it.value.health().reasons).join("\n");
   }
 }
+
+/** Declares a scenario with one full node and one queue. */
+export function test(name: string, parts: object, script) {
+  scenario(name, once, async (sim) => {
+    const cluster = await Cluster.start(sim, "a");
+    const { node } = cluster;
+    const definition = queueOf(parts);
+    const ran = [];
+    const work = (handler = (it) => it, concurrency = 1, own = definition) =>
+      node.work(own, (input, job) => (ran.push(input), handler(input, job)), { concurrency });
+    await script({ sim, cluster, node, definition, queue: node.queue(definition), work, ran });
+  });
+}
+
+export const many = (count: number, of = (_at) => ({})) =>
+  Array.from({ length: count }, (_, input) => ({ input, ...of(input) }));

@@ -3,21 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { NonRetryableError } from "../../../mod.ts";
 import { queuesType } from "../../../plugins/queues/wire.ts";
-import { scenario } from "../harness.ts";
-import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
-
-function test(name: string, parts: object, script) {
-  scenario(name, once, async (sim) => {
-    const { node } = await Cluster.start(sim, "a");
-    const definition = queueOf(parts);
-    const ran = [];
-    const work = (handler = (it) => it, concurrency = 1, own = definition) =>
-      node.work(own, (input, job) => (ran.push(input), handler(input, job)), { concurrency });
-    await script({ sim, node, definition, queue: node.queue(definition), work, ran });
-  });
-}
-const many = (count: number, of = (_at) => ({})) =>
-  Array.from({ length: count }, (_, input) => ({ input, ...of(input) }));
+import { hostOrders, many, order, queueOf, sleep, test } from "./fixture.ts";
 
 test(
   "jobs run by priority and delay, and return their results",
