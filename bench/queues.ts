@@ -5,6 +5,7 @@
  *
  * 256 adders add jobs of 100 bytes, which count when they are completed. The backlog has a third of
  * a million jobs for each of `--seconds`. `--runs` is the number of workers killed, and frozen.
+ * pg-boss needs Node 22.
  */
 import { freePorts } from "../tests/harness/ports.ts";
 import { startOurs } from "./coordination.ts";
@@ -31,7 +32,7 @@ const peers = [
 export async function benchQueues(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const cluster = await startOurs(stack, new URL("./programs/queues.ts", import.meta.url));
-  const rows = [await idle(cluster, options), ...await failures(cluster, options)];
+  const rows = [...await idle(cluster, options), ...await failures(cluster, options)];
   const ours = [cluster.client, await cluster.startWorker()] as const;
   await ours[1].ask("work");
   for (const peer of peers) rows.push(...await compare(ours, peer, options));
@@ -79,8 +80,8 @@ async function compare(
   return [await measure("jobs/s", 0, "rate", 1000 * options.seconds), ...latency];
 }
 
-/** The CPU time of all four processes, before the first queue and with a worker on each of 100. */
-async function idle({ client, voters }: Cluster, { seconds }: BenchOptions): Promise<Row> {
+/** The CPU time of all four processes, with a worker on each of 0, 1 and 100 queues. */
+async function idle({ client, voters }: Cluster, { seconds }: BenchOptions): Promise<Row[]> {
   const usedUs = async () =>
     (await Promise.all(
       [client, ...voters].map((it) => it.ask<number>("cpuUs")),
@@ -91,10 +92,15 @@ async function idle({ client, voters }: Cluster, { seconds }: BenchOptions): Pro
     await delay(6000 * seconds);
     return (await usedUs() - before) / (60_000 * seconds);
   };
-  const without = await share();
-  await client.ask("idle", 100);
-  await client.ask("settled", 1);
-  return rowOf("idle % of a core with 100 queues, to none", await share(), without);
+  const shares = [await share()];
+  for (const more of [1, 99]) {
+    await client.ask("idle", more);
+    await client.ask("settled", 1);
+    shares.push(await share());
+  }
+  return [0, 1].map((it) =>
+    rowOf(`idle % of a core with 100 queues, to ${it}`, shares[2], shares[it])
+  );
 }
 
 async function failures({ client, startWorker }: Cluster, { runs }: BenchOptions): Promise<Row[]> {

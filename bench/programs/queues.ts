@@ -23,10 +23,10 @@ await serveCommands("", {
   resident: () => Deno.memoryUsage().rss,
   cpuUs: () => cpuUsage().user + cpuUsage().system,
   pause: queue.pause,
-  /** Works on this many empty queues. */
+  /** Works on this many more empty queues. */
   async idle(count) {
     for (let at = 0; at < Number(count); at++) {
-      await node.work(queueOf(`idle-${at}`), () => {}).whenReady();
+      await node.work(queueOf(`idle-${count}-${at}`), () => {}).whenReady();
     }
   },
   /** Resumes until this many jobs are completed, and returns their rate. */

@@ -144,7 +144,7 @@ export const restore: Command = defineCommand({
       await client.ask("/api/v1/backup/unpause", { method: "POST", limitMs: stalledMs })
         .catch(explainMissingRoute("mycnet restore"));
       if (out.json) out.value({ paused: false });
-      else out.note("Timers and cron jobs are running.");
+      else out.note("Timers, queues and cron jobs are running.");
       return exitCodes.ok;
     }
     const bar = progressBar(context, "Checking the file…");
@@ -153,7 +153,9 @@ export const restore: Command = defineCommand({
     const restored = await upload(client, chunksOf(context, file), options)
       .finally(bar[Symbol.dispose]);
     showSummary(out, "Restored", restored);
-    if (paused) out.note("Timers and cron jobs are paused until `mycnet restore --unpause`.");
+    if (paused) {
+      out.note("Timers, queues and cron jobs are paused until `mycnet restore --unpause`.");
+    }
     return exitCodes.ok;
   },
 });

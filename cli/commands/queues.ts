@@ -123,7 +123,7 @@ const verbs: Readonly<Record<string, [usage: string, run: typeof get]>> = {
   get: ["<queue> <id>", get],
   retry: [
     "<queue> <id>",
-    change("The job runs again.", "Nothing to do: the job is waiting, running or completed."),
+    change("The job is waiting again.", "Nothing to do: the job is waiting, running or completed."),
   ],
   cancel: ["<queue> <id>", change("Cancelled the job.", "Nothing to do: the job has finished.")],
   pause: ["<queue>", change("Paused. Running jobs finish, and no others start.")],

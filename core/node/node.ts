@@ -394,7 +394,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   queue<D extends QueueDefinition>(definition: D): QueueClient<JobInput<D>, JobResult<D>> {
     checkQueue("node.queue", definition);
     this.#require("node.queue", queues, "mycnet.queues");
-    return programQueue(this.#program, () => this.get(queues).queue(definition));
+    return programQueue(this.#host, this.#program, () => this.get(queues).queue(definition));
   }
 
   /**

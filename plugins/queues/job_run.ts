@@ -50,6 +50,12 @@ export class JobRun {
     this.#job = job;
     this.#timer = timeout === undefined ? undefined : host.after(parseDuration(timeout), () => {
       const reason = `the attempt exceeded its timeout of ${parseDuration(timeout)} ms`;
+      owner.log.say(
+        "warn",
+        "An attempt of a job failed",
+        { queue: name, id: job.id, reason },
+        name,
+      );
       this.stop(new MycnetError("deadline_exceeded", reason), { kind: "failed", reason });
     });
     const trace = parseTraceparent(job.trace);

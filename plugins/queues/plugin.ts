@@ -28,6 +28,7 @@ import { followKey } from "../shared/coordination/follow_key.ts";
 import { type JobSink, jobSinks, newJob } from "../shared/jobs.ts";
 import { queueClient } from "./client.ts";
 import { Connection } from "./connection.ts";
+import { HeldCalls } from "./host/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { abortGraceMs } from "./job_run.ts";
 import { queueRoutes } from "./routes.ts";
@@ -57,12 +58,14 @@ const plugin: Plugin<Queues> = definePlugin({
   setup({ host, needs, signal, own, contribute }): Queues {
     const { id: node, type } = needs.identity.self;
     const connection = new Connection(host, needs, signal);
-    const hosting = new QueueHost({ ...needs, host });
+    const held = new HeldCalls(host);
+    const hosting = new QueueHost({ ...needs, host, held });
     const clients = new WeakMap<QueueDefinition, QueueClient>();
     const workers = new Set<Worker>();
     let isDraining = false;
     const drain = async (limitMs: number): Promise<void> => {
       isDraining = true;
+      held.drain();
       await Promise.all(workers.values().map((it) => it.drain(limitMs)));
       workers.clear();
     };

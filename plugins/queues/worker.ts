@@ -131,6 +131,13 @@ export class Worker {
     await within(abortGraceMs, haveEnded);
     const isReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
     if (this.isKnown) await within(reportMs, isReported);
+    if (this.#runs.size > 0 && !signal.aborted) {
+      const fields = { queue: this.#owner.definition.name, jobs: this.#runs.size };
+      this.#owner.host.log.warn(
+        "A stopping worker cannot report its jobs, so they count as lost",
+        fields,
+      );
+    }
     this.#stopped.abort();
     this.#leaseTimer[Symbol.dispose]();
     for (const run of this.#runs.values()) run.stop(reason, released, 0);
@@ -234,6 +241,14 @@ export class Worker {
     this.#leaseUntilMs = Math.max(this.#leaseUntilMs, untilMs);
     // The jobs of a late answer may have gone to others. The next request hands them back.
     const isLate = leftMs < 2 * leaseMarginMs;
+    if (isLate && jobs.length > 0) {
+      const { log, definition: { name } } = this.#owner;
+      const remedy = "If this repeats, raise silenceTimeout in node.work.";
+      log.say("warn", "Jobs arrived too late to start, and are handed back", {
+        queue: name,
+        remedy,
+      }, name);
+    }
     if (isLate || this.#concurrency === 0 && jobs.length > 0) this.#hasNews = true;
     else for (const job of jobs) runs.set(job.token, new JobRun(this.#owner, job));
     if (runs.size > 0) this.#leaseTimer.by(this.#leaseUntilMs);

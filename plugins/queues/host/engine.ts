@@ -12,6 +12,7 @@ import type { SessionCallContext } from "../../../core/kit/session_call.ts";
 import type { JobBatch } from "../../shared/jobs.ts";
 import type { EngineShard, ShardEngine } from "../../shared/shard_engine.ts";
 import { queueFull } from "../wire.ts";
+import type { HeldCalls } from "./held_calls.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import { requests } from "./requests.ts";
 
@@ -25,6 +26,7 @@ const reads: readonly string[] = ["get", "list", "status"];
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
   readonly host: Host;
+  readonly held: HeldCalls;
   readonly policy: Policy;
   readonly peers: Peers;
 }
@@ -57,6 +59,10 @@ export class QueueEngine implements ShardEngine {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
     this.#authorize(caller, method, key);
+    if (method === "pause" && input === false && this.#shard.isPaused) {
+      const remedy = "Run `mycnet restore --unpause` first.";
+      throw new CallError("conflict", "all queues are paused by a restore", { remedy });
+    }
     if (reads.includes(method)) await this.#shard.settled();
     return await requests[method as keyof typeof requests](
       this.#admitQueue(key),
@@ -109,7 +115,7 @@ export class QueueEngine implements ShardEngine {
   #open(name: string): HostedQueue {
     return this.queues.getOrInsertComputed(
       name,
-      () => new HostedQueue(this.#dependencies.host, this.#shard, name),
+      () => new HostedQueue(this.#dependencies, this.#shard, name),
     );
   }
 

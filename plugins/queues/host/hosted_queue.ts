@@ -8,6 +8,7 @@ import { type JobBatch, type QueueSettings, settingsOf } from "../../shared/jobs
 import type { CallResult, EngineShard } from "../../shared/shard_engine.ts";
 import { Queue } from "../state/queue.ts";
 import { Table } from "../state/table.ts";
+import type { HeldCalls } from "./held_calls.ts";
 import { Waiters } from "./waiters.ts";
 import { type Step, Workers } from "./workers.ts";
 
@@ -34,7 +35,7 @@ export class HostedQueue {
   /** Undefined after a failed step, which leaves it ahead of its rows. */
   #queue: Queue | undefined;
 
-  constructor(host: Host, shard: EngineShard, name: string) {
+  constructor({ host, held }: { host: Host; held: HeldCalls }, shard: EngineShard, name: string) {
     this.name = name;
     this.#host = host;
     this.#shard = shard;
@@ -43,8 +44,8 @@ export class HostedQueue {
       host,
       () => void Promise.try(() => this.step(() => {})).catch(() => {}),
     );
-    this.workers = new Workers(host, () => this.stepIn(0));
-    this.waiters = new Waiters(host);
+    this.workers = new Workers(host, held, () => this.stepIn(0));
+    this.waiters = new Waiters(held);
   }
 
   /** The queue, for reading. */

@@ -1,10 +1,9 @@
 /** The requests that wait for jobs of one queue to finish. */
 import type { CallContext } from "../../../core/contracts/services.ts";
-import type { Host } from "../../../core/kernel/host.ts";
 import { isFinished, stateOf } from "../state/jobs.ts";
 import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../wire.ts";
-import { holdCall } from "./long_poll.ts";
+import type { HeldCalls } from "./held_calls.ts";
 
 /** How long a request is held if one of its jobs may still be on its way, in ms. */
 const absentMs = 1000;
@@ -16,13 +15,13 @@ interface Waiter extends PromiseWithResolvers<JobEnd[]> {
 
 /** The held `wait` requests. */
 export class Waiters {
-  readonly #host: Host;
+  readonly #held: HeldCalls;
   readonly #waiters = new Set<Waiter>();
   /** Jobs that were found unfinished, so that each later request need not read them again. */
   readonly #unfinished = new Set<string>();
 
-  constructor(host: Host) {
-    this.#host = host;
+  constructor(held: HeldCalls) {
+    this.#held = held;
   }
 
   get isEmpty(): boolean {
@@ -41,7 +40,7 @@ export class Waiters {
     if (ends.length > 0) return ends;
     const waiter: Waiter = { ids: new Set(ids), ...Promise.withResolvers() };
     const ms = found.length > 0 ? absentMs : longPollMs;
-    using _held = holdCall(this.#host, context, ms, () => waiter.resolve([]));
+    using _held = this.#held.hold(context, ms, () => waiter.resolve([]));
     this.#waiters.add(waiter);
     return await waiter.promise.finally(() => this.#waiters.delete(waiter));
   }

@@ -15,7 +15,7 @@ import {
   type SyncRequest,
   type SyncResponse,
 } from "../wire.ts";
-import { holdCall } from "./long_poll.ts";
+import type { HeldCalls } from "./held_calls.ts";
 
 /** Silence is counted in ticks, so that a pause of this process does not count. */
 const tickMs = 250;
@@ -53,6 +53,7 @@ interface Worker {
 /** The workers of one queue. */
 export class Workers {
   readonly #host: Host;
+  readonly #held: HeldCalls;
   readonly #changed: () => void;
   /** The one that has waited longest for a job is first. */
   readonly #workers = new Map<string, Worker>();
@@ -61,8 +62,9 @@ export class Workers {
   #ticks: Disposable | undefined;
 
   /** @param changed asks for a step. */
-  constructor(host: Host, changed: () => void) {
+  constructor(host: Host, held: HeldCalls, changed: () => void) {
     this.#host = host;
+    this.#held = held;
     this.#changed = changed;
     this.#tokenPrefix = host.id().slice(0, 10);
   }
@@ -167,7 +169,7 @@ export class Workers {
       const isBusy = running.has(id) || holding.length > 0;
       const ms = isBusy ? heartbeatMs : longPollMs;
       if (poll.jobs.length > 0 || !waits) this.#answer(worker);
-      else poll.held ??= holdCall(this.#host, poll.context, ms, () => this.#answer(worker));
+      else poll.held ??= this.#held.hold(poll.context, ms, () => this.#answer(worker));
       if (concurrency === 0 && !isBusy && !waits) this.#workers.delete(id);
     }
   }

@@ -12,10 +12,8 @@ import { ordered } from "./table.ts";
 /** Ends the name of an index of suspects, which a worker that runs one skips. */
 export const suspectSuffix = "-suspect/";
 /** The indexes of the jobs that may start, by falling priority. */
-export const readyIndexes: readonly string[] = priorities.flatMap((
-  _,
-  at,
-) => [`waiting/${at}${suspectSuffix}`, `waiting/${at}/`]);
+export const readyIndexes: readonly string[] = priorities
+  .flatMap((_, at) => [`waiting/${at}${suspectSuffix}`, `waiting/${at}/`]);
 
 /** The row of a key that has jobs or an open rate window. */
 interface Lane {

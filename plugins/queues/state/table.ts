@@ -22,6 +22,14 @@ export function ordered(number: number): string {
   return Math.ceil(Math.max(0, number)).toString(36).padStart(11, "0");
 }
 
+/** Leaves out an object's undefined fields, which would be half of a small job. */
+function compact(value: unknown): unknown {
+  if (value?.constructor !== Object) return value;
+  const [all, defined]: Record<string, unknown>[] = [value as never, {}];
+  for (const name in all) if (all[name] !== undefined) defined[name] = all[name];
+  return defined;
+}
+
 /** A queue's part of a shard. If a method throws, its memory is out of date: use a new one. */
 export class Table {
   /** The estimated size of the buffered writes. */
@@ -103,7 +111,7 @@ export class Table {
   /** Appends the buffered writes to the shard's log, as one atomic change. */
   flush(call: CallResult | undefined): void {
     const rows = this.#writes.entries().map(([key, value]) =>
-      [this.#prefix + key, value === undefined ? undefined : encode(value)] as const
+      [this.#prefix + key, value === undefined ? undefined : encode(compact(value))] as const
     );
     this.#rows.write(rows, call);
     this.#writes.clear();

@@ -8,7 +8,6 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { idempotencyRow, type ReadRow, type Row } from "@mycnet/protocols/sessions";
 import type { Host } from "../../../core/kernel/host.ts";
 import { BatchSize, type JobBatch, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
-import type { KeyedResult } from "./calls.ts";
 import type { RowRange } from "./row_order.ts";
 
 const prefix = 'i"""';
@@ -32,13 +31,14 @@ export function queueOfRow(row: string): string | undefined {
 
 /** Returns the write that stores a batch. */
 export function outboxRow(queue: string, position: string, batch: JobBatch): Row {
-  const value = encode([new Uint8Array(), encode(batch), 0] satisfies KeyedResult);
+  // A `KeyedResult` that never expires.
+  const value = encode([new Uint8Array(), encode(batch), 0]);
   return { key: idempotencyRow("", `${queue}/${position}`), value, due: 0 };
 }
 
 /** Decodes the value of an outbox row. */
 export function batchOf(value: Uint8Array): JobBatch {
-  return decode((decode(value) as KeyedResult)[1]) as JobBatch;
+  return decode((decode(value) as Uint8Array[])[1]) as JobBatch;
 }
 
 /** The jobs that one handler adds. */

@@ -39,7 +39,11 @@ export function keyOrder(key: string): string {
 export function sortedRows(rows: Iterable<Row>, range: RowRange): Row[] {
   const [after, before] = range.map(sortable);
   const found: { order: string; row: Row }[] = [];
+  let shared = 0;
+  while (shared < after.length && after[shared] === before[shared]) shared++;
+  const prefix = range[0].slice(0, shared);
   for (const row of rows) {
+    if (!row.key.startsWith(prefix)) continue;
     const order = sortable(row.key);
     if (order > after && order < before) found.push({ order, row });
   }

@@ -156,9 +156,9 @@ export class ShardCopy implements Disposable {
    * @param expected how many rows the caller is likely to take.
    */
   scan(range: RowRange, expected = 16): Generator<LiveRow> {
-    const flushing = this.#flushing?.values().filter((it) => !this.#dirty.has(it.key)) ?? [];
-    const recent = sortedRows([...flushing, ...this.#dirty.values()], range);
-    return overlay(this.#storedIsStale ? [] : this.#stored.scan(range, expected), recent);
+    const flushing = sortedRows(this.#flushing?.values() ?? [], range);
+    const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
+    return overlay(overlay(stored, flushing), sortedRows(this.#dirty.values(), range));
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */

@@ -53,8 +53,7 @@ for (const where of ["a", "w"]) {
     node.work(it.definition, (ms, { signal }) => sleep(ms, signal));
     const { id } = await queue.add(8000);
     await it.sim.run(1000);
-    await node.reconfigure({ node: { connectionTimeout: 4321 } });
-    await queue.result(id);
+    await Promise.all([queue.result(id), node.reconfigure({ node: { connectionTimeout: 4321 } })]);
     await queue.result((await queue.add(0)).id);
   });
 }

@@ -111,6 +111,7 @@ scenario("a backup has the queues and the undelivered jobs of sessions", once, a
   await restore(() => file, { paused: true });
   await sim.run(10_000);
   assert.deepEqual(ran, []);
+  await assert.rejects(node.queue(small).resume(), /paused by a restore/);
   await unpause();
   await sim.run(10_000);
   assert.deepEqual(ran, [0, 1, 2, 3]);
@@ -131,4 +132,15 @@ scenario("the policy decides who adds, lists and runs jobs", once, async (sim) =
   await assert.rejects(client.queue(jobs).list("waiting").next(), denied);
   client.work(jobs, () => {});
   await sim.until(() => /the worker of "jobs" gets no jobs/.test(client.health().reasons.join()));
+});
+
+scenario("held requests do not delay the stop of the last host", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  const { value: worker } = await cluster.add("w", (node) => node.work(jobs, () => {}));
+  const { add, result } = worker.queue(jobs);
+  result((await add(0, { delay: "1h" })).id).catch(() => {});
+  await sim.run(1000);
+  const sinceMs = sim.now;
+  await sim.stop("a");
+  assert.ok(sim.now - sinceMs < 3000, `${sim.now - sinceMs} ms`);
 });
