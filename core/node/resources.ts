@@ -5,7 +5,7 @@
  * itself reports: whole CPUs, and the memory limit of the process's own cgroup.
  */
 import type { NodeCapacity } from "@mycnet/protocols/identity";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import process from "node:process";
 import { readTextSync } from "../kit/text_input.ts";
 
@@ -35,31 +35,51 @@ export function cgroupLimits(
   read: (path: string) => string | undefined,
 ): { cpus: number; memoryBytes: number } {
   let [cpus, memoryBytes] = [Infinity, Infinity];
+  const mountinfo = read("/proc/self/mountinfo") ?? "";
   for (const [, names, path] of (read("/proc/self/cgroup") ?? "").matchAll(/^\d+:(.*?):(.+)$/gm)) {
     const controllers = names.split(",");
-    const parts = path.split("/").filter(Boolean);
-    if (parts.includes("..")) continue; // The cgroup is outside this cgroup namespace.
-    // A container without a cgroup namespace sees the host's path, but its own files at depth 0.
-    for (let depth = 0; depth <= parts.length; depth++) {
-      const numbers = (mount: string, file: string): number[] =>
-        (read([mount, ...parts.slice(0, depth), file].join("/")) ?? "").split(" ").map(Number);
-      if (names === "") {
-        const [quota, period] = numbers("/sys/fs/cgroup", "cpu.max");
-        cpus = lowest(cpus, quota / period);
-        memoryBytes = lowest(memoryBytes, ...numbers("/sys/fs/cgroup", "memory.max"));
-      }
-      if (controllers.includes("cpu")) {
-        const [quota] = numbers("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us");
-        const [period] = numbers("/sys/fs/cgroup/cpu", "cpu.cfs_period_us");
-        cpus = lowest(cpus, quota / period);
-      }
-      if (controllers.includes("memory")) {
-        const [limit] = numbers("/sys/fs/cgroup/memory", "memory.limit_in_bytes");
-        memoryBytes = lowest(memoryBytes, limit);
+    for (const controller of ["", "cpu", "memory"].filter((it) => controllers.includes(it))) {
+      for (const folder of cgroupFolders(mountinfo, controller, path)) {
+        const numbers = (...files: string[]): number[] =>
+          files.flatMap((it) => (read(`${folder}/${it}`) ?? "").split(" ").map(Number));
+        if (controller !== "memory") {
+          const [quota, period] = controller
+            ? numbers("cpu.cfs_quota_us", "cpu.cfs_period_us")
+            : numbers("cpu.max");
+          cpus = lowest(cpus, quota / period);
+        }
+        if (controller !== "cpu") {
+          const [limit] = numbers(controller ? "memory.limit_in_bytes" : "memory.max");
+          memoryBytes = lowest(memoryBytes, limit);
+        }
       }
     }
   }
   return { cpus, memoryBytes };
+}
+
+/**
+ * Returns the folders of a cgroup and its visible ancestors. A container without a cgroup namespace
+ * sees the host's path, but only a subtree is mounted.
+ * @param controller empty for cgroup v2.
+ */
+function cgroupFolders(mountinfo: string, controller: string, path: string): string[] {
+  const partsOf = (path: string) => path.split("/").filter(Boolean);
+  const unescape = (field: string) =>
+    field.replace(/\\(\d{3})/g, (_, octal) => String.fromCharCode(parseInt(octal, 8)));
+  const mounts = [...mountinfo.matchAll(/^(?:\S+ ){3}(\S+) (\S+) .* - (cgroup2?) \S* (\S+)$/gm)]
+    .filter(([, , , type, options]) =>
+      controller ? options.split(",").includes(controller) : type === "cgroup2"
+    )
+    .map(([, root, folder]) => ({ root: partsOf(unescape(root)), folder: unescape(folder) }));
+  if (mounts.length === 0) mounts.push({ root: [], folder: join("/sys/fs/cgroup", controller) });
+  const parts = partsOf(path);
+  return mounts.flatMap(({ root, folder }) => {
+    const below = parts.slice(root.length);
+    const isOutside = below.includes("..") || root.some((it, at) => it !== parts[at]);
+    if (isOutside) return [];
+    return [folder, ...below.map((_, at) => join(folder, ...below.slice(0, at + 1)))];
+  });
 }
 
 /** Returns the size of a folder's file system, or its parent's if the folder does not exist yet. */

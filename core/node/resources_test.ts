@@ -39,3 +39,21 @@ Deno.test("unlimited, unreadable, malformed and foreign cgroups set no limit", (
   assert.deepEqual(limits("0::/\n", { "cpu.max": "5 0", "memory.max": "" }), none);
   assert.deepEqual(limits("0::/../other\n", { "memory.max": "4096\n" }), none);
 });
+
+Deno.test("a cgroup's path is relative to the root of its mount, wherever that is", () => {
+  const files = {
+    "/proc/self/mountinfo": [
+      "1 0 0:1 /docker/1 /sys/fs/cgroup/memory ro master:1 - cgroup cgroup rw,memory",
+      "2 0 0:2 /docker/1 /my\\040groups ro - cgroup cgroup rw,cpu,cpuacct",
+      "3 0 0:3 /docker/12 /sys/fs/cgroup/other ro - cgroup2 none rw",
+    ].join("\n"),
+    "memory/app/memory.limit_in_bytes": "4096\n",
+    "memory/docker/memory.limit_in_bytes": "1024\n", // Docker in Docker: not an ancestor.
+    "/my groups/cpu.cfs_quota_us": "50000\n",
+    "/my groups/cpu.cfs_period_us": "100000\n",
+    "other/memory.max": "512\n",
+  };
+  const cgroup = "4:memory:/docker/1/app\n3:cpu,cpuacct:/docker/1/app\n0::/docker/123\n";
+  assert.deepEqual(limits(cgroup, files), [0.5, 4096]);
+  assert.deepEqual(limits("0::/docker/12\n", files), [Infinity, 512]);
+});
