@@ -19,22 +19,6 @@ const entry = z.object({ id: z.string(), addresses: z.array(z.string()), expires
 /** Allows for pauses, and for clocks that differ. */
 const graceMs = 30_000;
 
-/** Throws if the folder cannot be read, so that the node keeps its last list. */
-async function readNodes(folder: string, now: number): Promise<DiscoveredNode[]> {
-  const nodes: DiscoveredNode[] = [];
-  const names = await Array.fromAsync(Deno.readDir(folder), (it) => it.name);
-  for (const name of names.filter((it) => it.endsWith(".json")).sort()) {
-    const path = join(folder, name);
-    const { data } = entry.safeParse(
-      await Deno.readTextFile(path).then(JSON.parse).catch(() => {}),
-    );
-    if (data === undefined) continue; // Deleted meanwhile, or not ours.
-    if (data.expiresAt > now) nodes.push({ id: data.id, addresses: data.addresses });
-    else await Deno.remove(path).catch(() => {});
-  }
-  return nodes;
-}
-
 const plugin: Plugin<Discovery> = definePlugin({
   name: "example",
   summary: "Finds nodes through files in a shared folder.",
@@ -48,9 +32,26 @@ const plugin: Plugin<Discovery> = definePlugin({
   setup({ id, config, needs: { settings }, host }): Discovery {
     const folder = resolve(settings.baseDir, config.folder, settings.cluster);
     const pause = (signal: AbortSignal) => host.sleep(config.intervalMs, signal).catch(() => {});
+    let known = new Map<string, z.output<typeof entry>>();
+    const read = (path: string) =>
+      Deno.readTextFile(path).then((it) => entry.parse(JSON.parse(it))).catch((error) => {
+        if (error instanceof Deno.errors.NotFound) return undefined;
+        host.log.warn("Cannot read a node's file.", { path, ...errorFields(error) });
+        return known.get(path); // A failed read does not mean that the node has left.
+      });
+    /** Throws if the folder cannot be read, so that the node keeps its last list. */
     const discover = async (): Promise<DiscoveredNode[]> => {
       await Deno.mkdir(folder, { recursive: true });
-      return await readNodes(folder, host.wallTime());
+      const paths = await Array.fromAsync(Deno.readDir(folder), (it) => join(folder, it.name));
+      const found: typeof known = new Map();
+      for (const path of paths.filter((it) => it.endsWith(".json")).sort()) {
+        const node = await read(path);
+        if (node === undefined) continue;
+        if (node.expiresAt > host.wallTime()) found.set(path, node);
+        else await Deno.remove(path).catch(() => {});
+      }
+      known = found;
+      return Array.from(found.values(), ({ id, addresses }) => ({ id, addresses }));
     };
     const write = async (path: string, self: DiscoveredNode): Promise<void> => {
       const expiresAt = host.wallTime() + config.intervalMs + graceMs;

@@ -72,7 +72,11 @@ const plugin: Plugin<SporeExchange> = definePlugin({
       const lines = new Set<string>();
       for await (const { name } of Deno.readDir(folder)) {
         if (!name.endsWith(".spores")) continue;
-        const text = await Deno.readTextFile(join(folder, name), { signal });
+        const text = await Deno.readTextFile(join(folder, name), { signal }).catch((error) => {
+          signal.throwIfAborted();
+          host.log.warn("Cannot read a file of spores.", errorFields(error));
+          return ""; // One node's file must not stop the exchange among the others.
+        });
         for (const line of text.match(/.+/g) ?? []) lines.add(line);
       }
       // `merge` verifies the signatures, and keeps the latest version of each spore.

@@ -6,6 +6,7 @@
 import {
   type Carrier,
   definePlugin,
+  errorFields,
   identity,
   type Plugin,
   secureTransport,
@@ -15,7 +16,7 @@ import {
 } from "@mycnet/runtime/plugin";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
+import { Duplex } from "node:stream";
 import { WebSocket, WebSocketServer } from "ws";
 import { z } from "zod";
 
@@ -72,24 +73,36 @@ const plugin: Plugin<Transport> = definePlugin({
         }
       },
 
-      async listen({ hostname, port }, accept) {
-        const server = createServer((_request, response) => response.writeHead(426).end());
-        server.setTimeout(scope.needs.settings.connectionTimeoutMs); // Until the upgrade.
+      listen(address, accept) {
+        const { host, signal, needs: { settings } } = scope;
         const upgrades = new WebSocketServer({ ...limits, noServer: true });
-        server.on("upgrade", (request, socket, head) => {
-          const { remoteAddress: hostname = "", remotePort: port = 0 } = request.socket;
-          upgrades.handleUpgrade(request, socket, head, (it: WebSocket) => {
-            accept(carrierOf(it), { hostname, port });
-          });
-        });
-        await once(server.listen(port, hostname), "listening");
-        scope.own({
-          async [Symbol.asyncDispose]() {
-            server.close().closeAllConnections();
-            await once(server, "close");
-          },
-        });
-        return (server.address() as AddressInfo).port;
+        const serve = (tcp: Deno.TcpConn): void => {
+          const socket = Duplex.fromWeb(tcp as never, { signal }); // Node has other stream types.
+          const timer = host.after(settings.connectionTimeoutMs, () => socket.destroy());
+          socket.on("close", () => timer[Symbol.dispose]());
+          createServer((_request, response) => response.writeHead(426).end())
+            .on("upgrade", (request, _socket, head) =>
+              upgrades.handleUpgrade(request, socket, head, (it: WebSocket) => {
+                timer[Symbol.dispose]();
+                accept(carrierOf(it), tcp.remoteAddr);
+              }))
+            .emit("connection", socket);
+          tcp.setNoDelay(true);
+        };
+        // In Deno, a listener of node:http never accepts again after a lack of file descriptors.
+        const listener = scope.own(Deno.listen(address));
+        (async () => {
+          while (!signal.aborted) {
+            await listener.accept().then(serve).catch(async (error) => {
+              if (signal.aborted || error instanceof Deno.errors.NotConnected) {
+                return;
+              }
+              host.log.warn("Cannot accept a connection.", errorFields(error));
+              await host.sleep(1000, signal).catch(() => {});
+            });
+          }
+        })();
+        return listener.addr.port;
       },
     }),
 });
