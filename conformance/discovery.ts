@@ -1,6 +1,7 @@
 /** The conformance suite of discovery plugins. */
 import assert from "node:assert/strict";
 import { type DiscoveredNode, type Discovery, discovery } from "../core/contracts/discovery.ts";
+import { raceTimeout } from "../core/kernel/host.ts";
 import type { Plugin } from "../core/kernel/plugin.ts";
 import type { Sandbox } from "./sandbox.ts";
 import {
@@ -26,6 +27,8 @@ export interface DiscoveryConformanceOptions<F extends ConformanceFixture = Conf
 type SetNodes = (nodes: Readonly<Record<string, string>>) => Promise<unknown>;
 
 const [first, second, third] = ["127.0.0.2:7000", "127.0.0.3:7000", "127.0.0.4:7000"];
+/** How long an aborted watch gets to end, in ms. */
+const stopMs = 5000;
 
 function nodeAt(id: string, address: string): DiscoveredNode {
   return { id, addresses: [`tls://${address}`], metadata: { type: "sclerotia" } };
@@ -44,12 +47,18 @@ function watch(
   source: Discovery,
 ): (...wanted: string[]) => Promise<void> {
   const lists = source.watch(sandbox.signal)[Symbol.asyncIterator]();
+  let reading: Promise<unknown> = Promise.resolve();
+  // Its I/O must not outlast a failed test, or Deno would blame the next one.
+  const stop = () => raceTimeout(sandbox.host, stopMs, reading.then(() => {}, () => {}), () => {});
+  void sandbox.own(() => Promise.resolve({ stop }));
   return async (...addresses) => {
     const wanted = addresses.join(" ");
     let last: string | undefined;
     while (last !== wanted) {
       const what = `watch yields [${wanted}]${last === undefined ? "" : `, not [${last}]`}`;
-      const { done, value } = await sandbox.wait(what, lists.next());
+      const next = lists.next();
+      reading = next;
+      const { done, value } = await sandbox.wait(what, next);
       assert.ok(!done, "watch ended before its signal aborted");
       last = addressesOf(value);
     }

@@ -5,10 +5,17 @@ import balancer from "../../templates/balancer.ts";
 import * as suites from "../../testing.ts";
 import { rootPath } from "../harness/processes.ts";
 
+Deno.test("a suite refuses a plugin of another kind, and unknown options", () => {
+  assert.throws(() => suites.transportConformance(balancer), /provides "transport"/);
+  assert.throws(() => suites.balancerConformance(balancer, { confg: {} }), /config/);
+});
+
 /** A fault is a replacement in the template's source, or overrides for each of its connections. */
 function plant(kind: string, suite, config: object, faults: Record<string, unknown>) {
   for (const [rule, fault] of Object.entries(faults)) {
-    Deno.test(`the ${kind} suite catches a plugin that breaks "${rule}"`, async () => {
+    // A check that times out is abandoned, so a broken plugin's I/O may still be in flight.
+    const title = `the ${kind} suite catches a plugin that breaks "${rule}"`;
+    Deno.test(title, { sanitizeOps: false, sanitizeResources: false }, async () => {
       const plugin = Array.isArray(fault) ? await edited(kind, ...fault) : await wrapped(fault);
       const tests = [];
       // A fault that shows by a timeout names the condition, so that a slow start cannot pass for it.
@@ -113,9 +120,4 @@ plant("memory_exchange", suites.memoryExchangeConformance, {}, {
   ],
   "another node: Missing expected rejection": ["${caller.id}", "a"],
   "channel is closed: lost is called": ["target.lost(reason)", "0"],
-});
-
-Deno.test("a suite refuses a plugin of another kind, and unknown options", () => {
-  assert.throws(() => suites.transportConformance(balancer), /provides "transport"/);
-  assert.throws(() => suites.balancerConformance(balancer, { confg: {} }), /config/);
 });
