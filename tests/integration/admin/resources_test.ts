@@ -45,9 +45,10 @@ console.log(JSON.stringify({ event: "measured", direct, resources: measureResour
 /** Half a CPU and 1 GiB, as files in a private mount namespace. No real cgroup is changed. */
 const containers = {
   v1: `printf '2:memory:/\\n1:cpu:/\\n' > self; mkdir cpu memory; echo 50000 > cpu/cpu.cfs_quota_us
-    echo 100000 > cpu/cpu.cfs_period_us; echo 1073741824 > memory/memory.limit_in_bytes`,
+    echo 100000 > cpu/cpu.cfs_period_us; echo 1073741824 > memory/memory.limit_in_bytes
+    for it in cpu memory; do echo "2 1 0:1 / $PWD/$it rw - cgroup cgroup rw,$it"; done > mounts`,
   v2: `echo 0::/ > self; echo cpu memory > cgroup.controllers; echo 50000 100000 > cpu.max
-    echo 1073741824 > memory.max`,
+    echo 1073741824 > memory.max; echo "2 1 0:1 / $PWD rw - cgroup2 cgroup2 rw" > mounts`,
 };
 
 /** Measures on a terminal, where a permission prompt would block. The state volume has 1 MiB. */
@@ -64,6 +65,7 @@ async function measure(
     `mkdir volume; mount -t tmpfs -o size=1m none volume; mount -t tmpfs none /sys/fs/cgroup
     (cd /sys/fs/cgroup; ${files})
     mount --bind /sys/fs/cgroup/self /proc/$$/cgroup; unset DENO_NO_PROMPT
+    mount --bind /sys/fs/cgroup/mounts /proc/$$/mountinfo
     exec '${[...deno, ...flags(volume), "main.js", `${volume}/new`].join("' '")}'`,
   );
   const args = ["-qec", "unshare --mount sh -e run.sh", "/dev/null"];
