@@ -22,7 +22,7 @@ import {
 import type { Job, WorkerRef } from "./state/jobs.ts";
 import type { Outcome } from "./state/queue.ts";
 
-/** All queues share these shards, so an idle queue costs nothing. */
+/** All queues share these shards, so their background work does not grow with the queues. */
 export const shardCount = 6;
 /** The longest time for which a host holds a request that has no news, in ms. */
 export const longPollMs = 50_000;

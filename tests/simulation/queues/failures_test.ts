@@ -1,6 +1,7 @@
 // Queues when workers and hosts fail, restart and are restored.
 import assert from "node:assert/strict";
-import { backups } from "../../../plugin.ts";
+import { backups, coordination } from "../../../plugin.ts";
+import { formatRecord, upgrade } from "../../../plugins/shared/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
 
@@ -144,3 +145,27 @@ scenario("held requests do not delay the stop of the last host", once, async (si
   await sim.stop("a");
   assert.ok(sim.now - sinceMs < 3000, `${sim.now - sinceMs} ms`);
 });
+
+scenario(
+  "no job is stored until the upgrade is finalized, which needs no restart",
+  once,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, "a", (node) => hostOrders(node, jobs));
+    const { node } = cluster;
+    await node.get(coordination).commit({ then: [formatRecord] }).then(() => sim.run(2000));
+    const adds = [
+      () => node.queue(jobs).add(1),
+      () => node.transaction((tx) => tx.queue(jobs).add(2)),
+      () => node.session(order, "ada").place({ input: 3 }),
+    ];
+    const ran = [];
+    node.work(jobs, (it) => ran.push(it));
+    for (const add of adds) await assert.rejects(add(), { code: "not_finalized" });
+    await sim.until(() => /the worker of "jobs" .*upgrade finalize/.test(cluster.reasons));
+    await node.get(upgrade).finalize().then(() => sim.run(2000));
+    for (const add of adds) await add();
+    await sim.run(5000);
+    assert.deepEqual(ran.sort(), [1, 2, 3]);
+    assert.doesNotMatch(cluster.reasons, /jobs/);
+  },
+);
