@@ -109,6 +109,7 @@ export * from "./core/contracts/messenger.ts";
 export * from "./core/contracts/node.ts";
 export * from "./core/contracts/peers.ts";
 export * from "./core/contracts/queues.ts";
+export * from "./core/contracts/workflows.ts";
 export * from "./core/contracts/replication_log.ts";
 export * from "./core/contracts/services.ts";
 export * from "./core/contracts/sessions.ts";

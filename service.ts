@@ -59,9 +59,32 @@ export type {
   QueueStatus,
   WorkOptions,
 } from "./core/contracts/queues.ts";
+export type {
+  HostWorkflowOptions,
+  RunClient,
+  RunCollection,
+  RunInfo,
+  RunState,
+  RunSummary,
+  SignalSchemas,
+  StepContext,
+  StepInfo,
+  StepOptions,
+  StepProgress,
+  StepTransaction,
+  WorkflowBody,
+  WorkflowDefinition,
+  WorkflowInput,
+  WorkflowParts,
+  WorkflowResult,
+  WorkflowRun,
+  WorkflowSignals,
+  WorkflowStatus,
+} from "./core/contracts/workflows.ts";
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
+export { defineWorkflow } from "./core/kit/define_workflow.ts";
 export {
   CallError,
   type CallFailure,

@@ -31,6 +31,7 @@ const statePlugins: PluginsConfig = {
   "sessions": {},
   "mycnet.upgrade": {},
   "mycnet.queues": {},
+  "mycnet.workflows": {},
   "mycnet.backups": {},
 };
 

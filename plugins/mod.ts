@@ -72,6 +72,7 @@ export const builtIns: BuiltIns = {
   "sessions": () => import("./sessions/plugin.ts"),
   "mycnet.upgrade": () => import("./upgrade/plugin.ts"),
   "mycnet.queues": () => import("./queues/plugin.ts"),
+  "mycnet.workflows": () => import("./workflows/plugin.ts"),
   "mycnet.backups": () => import("./backups/plugin.ts"),
   "failovers": () => import("./failovers/plugin.ts"),
   "primary": () => import("./spores/primary.ts"),

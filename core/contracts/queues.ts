@@ -118,6 +118,8 @@ export interface JobInfo {
   /** The last ten failed attempts. */
   readonly failures: readonly {
     readonly node: string;
+    /** `fatal` is not retried. `lost` ended with its worker, and so may have taken effect. */
+    readonly kind: "failed" | "fatal" | "lost";
     readonly reason: string;
     readonly at: Date;
   }[];

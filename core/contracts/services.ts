@@ -53,6 +53,8 @@ export interface ServiceDescription {
   readonly httpStatuses?: Readonly<Record<string, number>>;
   /** True for a session type, whose calls need a key. */
   readonly session?: boolean;
+  /** True for the session type of a workflow, whose keys are the ids of runs. */
+  readonly workflow?: boolean;
 }
 
 /** A service in the directory, with the nodes that serve it. */

@@ -167,14 +167,18 @@ export function inputError(issues: readonly SchemaIssue[], what = "the input"): 
 
 /** Describes a service for the directory, with JSON Schemas where they are available. */
 export function describeService(definition: ServiceDefinition): ServiceDescription {
+  // A workflow's other methods are for nodes. What the directory lacks, no gateway can call.
+  const { workflowMethods } = definition as { workflowMethods?: readonly string[] };
   return {
     name: definition.name,
     version: definition.version,
     methods: Object.entries(definition.methods)
       .filter(([name]) => name !== "mycnetTransaction" || !isSessionType(definition))
+      .filter(([name]) => workflowMethods?.includes(name) ?? true)
       .map(([name, method]) => describeMethod(name, method, isSessionType(definition))),
     ...(definition.httpStatuses && { httpStatuses: definition.httpStatuses }),
     ...(isSessionType(definition) && { session: true }),
+    ...(workflowMethods && { workflow: true }),
   };
 }
 

@@ -69,6 +69,15 @@ import {
   sharedStores,
   type StoreOptions,
 } from "../contracts/shared_stores.ts";
+import {
+  type HostWorkflowOptions,
+  type RunClient,
+  type RunCollection,
+  type WorkflowBody,
+  type WorkflowDefinition,
+  type Workflows,
+  workflows,
+} from "../contracts/workflows.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
@@ -80,6 +89,7 @@ import { isSessionType } from "../kit/define_service.ts";
 import { bindSession, checkSessionType, type KeyedClient } from "../kit/session_call.ts";
 import { bindAndCacheMethods } from "../kit/bind_methods.ts";
 import { checkQueue } from "../kit/define_queue.ts";
+import { checkWorkflow, isWorkflow } from "../kit/define_workflow.ts";
 import { validateOptions, validateStrictly } from "../kit/options.ts";
 import { checkArgument, checkToken } from "./arguments.ts";
 import type { PluginCatalog, ServingContext } from "./catalog.ts";
@@ -92,7 +102,7 @@ import { type Attach, Joiner, type Program, programMembership } from "./program.
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
 import { drainNode } from "./drain.ts";
 import { programClient } from "./program_client.ts";
-import { programQueue } from "./program_queue.ts";
+import { CurrentPlugin, programQueue, programRun, programRuns } from "./across_reloads.ts";
 
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
@@ -330,6 +340,15 @@ export class Node extends NodeMessages implements AsyncDisposable {
   }
 
   /**
+   * Hosts one version of a workflow until disposed. The hosts share its runs and replicate them.
+   * @throws `duplicate_handler` if this node already hosts that version; `plugin_missing`.
+   */
+  host<D extends WorkflowDefinition>(
+    definition: D,
+    body: NoInfer<WorkflowBody<D>>,
+    options?: HostWorkflowOptions,
+  ): Serving;
+  /**
    * Hosts a session type until disposed. The hosts share its keys and replicate their state.
    * Disposal moves this node's share to the other hosts.
    * @param options includes `allow`, the permitted callers. Default: every node.
@@ -339,8 +358,23 @@ export class Node extends NodeMessages implements AsyncDisposable {
   host<D extends SessionDefinition>(
     definition: D,
     handlers: NoInfer<SessionHandlers<D>>,
+    options?: HostSessionOptions,
+  ): Serving;
+  host(
+    definition: SessionDefinition | WorkflowDefinition,
+    handlers: never,
     options: HostSessionOptions = {},
   ): Serving {
+    if (isWorkflow(definition)) {
+      this.#require("node.host", workflows, "mycnet.workflows");
+      const attach = (it: Workflows) => it.host(definition, handlers, options);
+      return this.#catalog.withReadiness(
+        this.#serving,
+        `workflow "${definition.name}"`,
+        workflows,
+        attach,
+      );
+    }
     checkSessionType("node.host", definition);
     validateStrictly("node.host", options, rules.host);
     this.#require("node.host", sessions, "sessions");
@@ -394,7 +428,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   queue<D extends QueueDefinition>(definition: D): QueueClient<JobInput<D>, JobResult<D>> {
     checkQueue("node.queue", definition);
     this.#require("node.queue", queues, "mycnet.queues");
-    return programQueue(this.#host, this.#program, () => this.get(queues).queue(definition));
+    return programQueue(this.#current(() => this.get(queues).queue(definition)));
   }
 
   /**
@@ -416,6 +450,37 @@ export class Node extends NodeMessages implements AsyncDisposable {
       queues,
       attach,
     );
+  }
+
+  /**
+   * Returns the client of one run of a workflow: a plain object that starts, signals and awaits it.
+   * @param id 1 to 200 bytes of UTF-8.
+   * @throws `plugin_missing` without a coordination plugin.
+   */
+  workflow<D extends WorkflowDefinition>(definition: D, id: string): RunClient<D> {
+    checkWorkflow("node.workflow", definition);
+    checkArgument(
+      typeof id === "string" && id !== "",
+      "workflow",
+      "the second argument must be the run's id",
+    );
+    this.#require("node.workflow", workflows, "mycnet.workflows");
+    const of = (it: Workflows) => it.run<WorkflowDefinition>(definition, id);
+    return programRun(this.#current(() => this.get(workflows)), id, of) as never;
+  }
+
+  /**
+   * Returns all runs of a workflow, to list or count them.
+   * @throws `plugin_missing` without a coordination plugin.
+   */
+  workflows(definition: WorkflowDefinition): RunCollection {
+    checkWorkflow("node.workflows", definition);
+    this.#require("node.workflows", workflows, "mycnet.workflows");
+    return programRuns(this.#current(() => this.get(workflows).runs(definition)));
+  }
+
+  #current<P>(get: () => P): CurrentPlugin<P> {
+    return new CurrentPlugin(this.#host, this.#program, get);
   }
 
   /** @throws `plugin_missing` if this node is running and no plugin provides the capability. */

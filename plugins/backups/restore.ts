@@ -147,6 +147,8 @@ class Restore {
   readonly #scope: Omit<RestoreProgress, "phase">;
   /** The records that close stores and cron jobs. */
   readonly #gates: readonly TableWrite[];
+  /** The types whose rows are those of a `ShardEngine`. */
+  readonly #engines = new Set<string>();
 
   constructor(run: Run, plan: RestorePlan, types: readonly TypeShards[], options: Options) {
     this.#run = run;
@@ -256,6 +258,9 @@ class Restore {
   async #load(blocks: AsyncIterable<FileBlock>): Promise<void> {
     const total = this.#plan.summary.types.reduce((sum, it) => sum + it.sessions, 0);
     const window = new CongestionWindow(this.#run.host);
+    for (const it of this.#types) {
+      if (await it.ask(0, "hasEngine", null)) this.#engines.add(it.type);
+    }
     let done = 0;
     await forEachConcurrently(blocks, concurrentBlocks, async ({ block, id }) => {
       if (id !== this.#scope.backup) throw new Error("the file has changed since it was checked");
@@ -270,7 +275,11 @@ class Restore {
 
   #loadSessions(block: SessionsBlock): Promise<void> {
     const shards = this.#types.find((it) => it.type === block.type)!;
-    const sessions = Map.groupBy(block.sessions, (it) => shards.shardOf(it[0]));
+    const hasEngine = this.#engines.has(block.type);
+    const sessions = Map.groupBy(
+      block.sessions,
+      ([key]) => shards.shardOf(hasEngine ? key.split("/", 1)[0] : key),
+    );
     const results = Map.groupBy(block.results, (it) => shards.shardOf(it[0]));
     const targets = new Set([...sessions.keys(), ...results.keys()]);
     return forEachConcurrently(targets, concurrentBlocks, (shard) => {

@@ -28,7 +28,7 @@ import { followKey } from "../shared/coordination/follow_key.ts";
 import { type JobSink, jobSinks, newJob } from "../shared/jobs.ts";
 import { queueClient } from "./client.ts";
 import { Connection } from "./connection.ts";
-import { HeldCalls } from "./host/held_calls.ts";
+import { HeldCalls } from "../shared/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { abortGraceMs } from "./job_run.ts";
 import { queueRoutes } from "./routes.ts";

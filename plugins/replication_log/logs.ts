@@ -112,7 +112,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   ): HostedLog {
     const { host, config, policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
-    const { name, shards = 32, durability = "disk", ifLost = "fail", version = 0 } = definition;
+    const { name, shards = 32, durability = "disk", ifLost = "fail" } = definition;
     if (this.hosted.has(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
@@ -128,7 +128,17 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
       });
     }
-    return this.#start({ definition: { name, shards, durability, ifLost, version }, open, store });
+    const complete = {
+      name,
+      shards,
+      durability,
+      ifLost,
+      // It rises when a node adds a version of a workflow.
+      get version() {
+        return definition.version ?? 0;
+      },
+    };
+    return this.#start({ definition: complete, open, store });
   }
 
   hosts(name: string): boolean {

@@ -352,10 +352,16 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
 
 /** Returns a service's description without its schemas, for a record that would be too large. */
 function withoutSchemas(
-  { name, version, methods, session }: ServiceDescription,
+  { name, version, methods, session, workflow }: ServiceDescription,
 ): ServiceDescription {
   const bare = methods.map(({ name, kind, idempotent, readOnly }) => (
     { name, kind, idempotent, ...(readOnly && { readOnly }) }
   ));
-  return { name, version, methods: bare, ...(session && { session }) };
+  return {
+    name,
+    version,
+    methods: bare,
+    ...(session && { session }),
+    ...(workflow && { workflow }),
+  };
 }

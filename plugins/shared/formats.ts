@@ -33,6 +33,7 @@ export const formatVersions = {
   "encrypted data": 1,
   "routing rules": 1,
   "cluster backup": 1,
+  "workflow runs": 1,
 } as const;
 
 /** The name of a stored format. */

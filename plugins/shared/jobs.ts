@@ -104,17 +104,17 @@ export const userId: OptionRule = {
   accepts: (it) => jobName.accepts(it) && !`${it}`.startsWith("@"),
 };
 const delayText = durationIn("0s", "36500d");
+/** The rule for a delay or a date. */
+export const jobDelay: OptionRule = {
+  expected: 'a duration such as "1h", a number of milliseconds or a valid Date',
+  accepts: (it) =>
+    typeof it === "string" ? delayText.accepts(it) : Number.isFinite(it instanceof Date ? +it : it),
+};
 const jobRules: OptionRules<JobOptions> = {
   id: userId,
   key: jobName,
   priority: oneOf(priorities),
-  delay: {
-    expected: 'a duration such as "1h", a number of milliseconds or a valid Date',
-    accepts: (it) =>
-      typeof it === "string"
-        ? delayText.accepts(it)
-        : Number.isFinite(it instanceof Date ? +it : it),
-  },
+  delay: jobDelay,
 };
 
 /** Returns a definition's settings. */

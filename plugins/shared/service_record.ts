@@ -40,6 +40,7 @@ const service = z.object({
     .transform((all) => all.filter((it) => it !== null)),
   httpStatuses: z.record(z.string().max(63), z.int().min(400).max(499)).optional().catch(undefined),
   session: z.boolean().optional().catch(undefined),
+  workflow: z.boolean().optional().catch(undefined),
 });
 const trouble = z.object({
   status: z.enum(["degraded", "unhealthy"]),

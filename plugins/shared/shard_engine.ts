@@ -1,7 +1,8 @@
 /**
- * Lets a built-in plugin run its own logic on the shards of an internal session type.
+ * Lets a built-in plugin run its own logic on the shards of a session type.
  *
  * Its rows are stored as sessions, so replication, repair, encryption and backups need nothing new.
+ * A restore places a row by its key up to the first slash.
  */
 import type { HostSessionOptions } from "../../core/contracts/sessions.ts";
 import type { SessionCallContext } from "../../core/kit/session_call.ts";
@@ -30,6 +31,12 @@ export interface EngineShard extends ShardRows {
   readonly isPaused: boolean;
   /** Waits briefly for prepared transactions, whose callers may already have been answered. */
   settled(): Promise<unknown>;
+  /** Resolves when all writes so far are committed. */
+  committed(): Promise<unknown>;
+  /** Lets a pending move go first if it can, and then postpones planned moves until disposed. */
+  startWork(): Promise<Disposable>;
+  /** Asks to move the shard to a host with a higher `version`. */
+  requestNewerHost(): void;
 }
 
 /** The logic of one shard. */
@@ -45,4 +52,6 @@ export interface ShardEngine {
 /** The options with which such a type is hosted. */
 export interface EngineHostOptions extends HostSessionOptions {
   readonly engine?: (shard: EngineShard) => ShardEngine;
+  /** Returns the version of this host's code. Default: that of the definition. */
+  readonly version?: () => number;
 }

@@ -12,7 +12,7 @@ import type { SessionCallContext } from "../../../core/kit/session_call.ts";
 import type { JobBatch } from "../../shared/jobs.ts";
 import type { EngineShard, ShardEngine } from "../../shared/shard_engine.ts";
 import { queueFull } from "../wire.ts";
-import type { HeldCalls } from "./held_calls.ts";
+import type { HeldCalls } from "../../shared/held_calls.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import { requests } from "./requests.ts";
 

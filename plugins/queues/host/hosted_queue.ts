@@ -7,8 +7,8 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 import { type JobBatch, type QueueSettings, settingsOf } from "../../shared/jobs.ts";
 import type { CallResult, EngineShard } from "../../shared/shard_engine.ts";
 import { Queue } from "../state/queue.ts";
-import { Table } from "../state/table.ts";
-import type { HeldCalls } from "./held_calls.ts";
+import { Table } from "../../shared/shard_table.ts";
+import type { HeldCalls } from "../../shared/held_calls.ts";
 import { Waiters } from "./waiters.ts";
 import { type Step, Workers } from "./workers.ts";
 

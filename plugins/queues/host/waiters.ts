@@ -3,7 +3,7 @@ import type { CallContext } from "../../../core/contracts/services.ts";
 import { isFinished, stateOf } from "../state/jobs.ts";
 import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../wire.ts";
-import type { HeldCalls } from "./held_calls.ts";
+import type { HeldCalls } from "../../shared/held_calls.ts";
 
 /** How long a request is held if one of its jobs may still be on its way, in ms. */
 const absentMs = 1000;

@@ -15,7 +15,7 @@ import {
   type SyncRequest,
   type SyncResponse,
 } from "../wire.ts";
-import type { HeldCalls } from "./held_calls.ts";
+import type { HeldCalls } from "../../shared/held_calls.ts";
 
 /** Silence is counted in ticks, so that a pause of this process does not count. */
 const tickMs = 250;

@@ -21,7 +21,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../core/contracts/queues.ts";
 import type { QueueSettings } from "../../shared/jobs.ts";
 import type { RateWindow } from "./rate.ts";
-import { ordered, type Table } from "./table.ts";
+import { ordered, type Table } from "../../shared/shard_table.ts";
 
 /** A larger input has a row of its own, so that a change of state does not copy it. */
 const inlineBytes = 1024;
@@ -61,7 +61,9 @@ export interface Job {
   at: number;
   attempts: number;
   attempt?: Attempt | undefined;
-  failures?: { node: string; reason: string; at: number }[] | undefined;
+  failures?:
+    | { node: string; kind: "failed" | "fatal" | "lost"; reason: string; at: number }[]
+    | undefined;
   /** How many of its latest attempts in a row have lost their worker. */
   losses?: number | undefined;
   /** True while it counts against its key's concurrency: from its turn until it has finished. */

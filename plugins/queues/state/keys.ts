@@ -7,7 +7,7 @@
 import { priorities } from "../../shared/jobs.ts";
 import { type IndexEntry, isSuspect, type Job, type Jobs, unreadPrefix } from "./jobs.ts";
 import { afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
-import { ordered } from "./table.ts";
+import { ordered } from "../../shared/shard_table.ts";
 
 /** Ends the name of an index of suspects, which a worker that runs one skips. */
 export const suspectSuffix = "-suspect/";

@@ -22,7 +22,7 @@ import {
 } from "./jobs.ts";
 import { Keys, readyIndexes, suspectSuffix } from "./keys.ts";
 import { afterStart, limitedUntil } from "./rate.ts";
-import { ordered, type Table } from "./table.ts";
+import { ordered, type Table } from "../../shared/shard_table.ts";
 
 const maxBackoffMs = 3_600_000;
 /** The latest time that a `Date` can hold. */
@@ -192,7 +192,7 @@ export class Queue {
       return this.#schedule(job, forgotten ? time + refusedDelayMs : time, time);
     }
     const { attempts, backoffMs: initial } = this.meta.settings;
-    const failure = { node: worker.node, reason: outcome.reason, at: time };
+    const failure = { node: worker.node, kind: outcome.kind, reason: outcome.reason, at: time };
     job.failures = [...job.failures?.slice(1 - keptFailures) ?? [], failure];
     job.losses = outcome.kind === "lost" ? (job.losses ?? 0) + 1 : undefined;
     if (outcome.kind === "fatal" || job.attempts >= attempts) {

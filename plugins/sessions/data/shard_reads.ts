@@ -23,7 +23,9 @@ import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
 const outcomesMs = 5000;
 
 /** The requests that only read. */
-export const shardReads: ShardHandlers<"isEmpty" | "total" | "list" | "get"> = {
+export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list" | "get"> = {
+  hasEngine: ({ term, engine }) => term.answer(engine !== undefined),
+
   async isEmpty({ term, engine }) {
     await term.answer(null);
     return engine?.isEmpty() ?? term.copy.scan(recordRows).next().done === true;

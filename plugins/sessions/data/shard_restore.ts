@@ -33,7 +33,7 @@ export const shardRestore: ShardHandlers<Names> = {
   async replace(primary, { id, key, image, overwrite }) {
     const { type, term, subscriptions } = primary;
     if (primary.engine !== undefined) {
-      const remedy = "Use `mycnet queues`, or restore the whole type.";
+      const remedy = "Use `mycnet queues` or `mycnet workflows`, or restore the whole type.";
       throw new MycnetError("invalid_argument", `the rows of ${type.name} depend on each other`, {
         remedy,
       });

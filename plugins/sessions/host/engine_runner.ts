@@ -85,8 +85,15 @@ export class EngineRunner {
 
   #shardFor(signal: AbortSignal): EngineShard {
     const [type, term] = [this.#type, this.#term];
+    const work = { readOnly: false, isSynchronous: false, recentMs: 0 };
     return {
       signal,
+      committed: () => term.answer(null),
+      async startWork() {
+        await term.handlers.hold(work, Infinity);
+        return term.handlers.track(work, () => {});
+      },
+      requestNewerHost: () => void term.primary.requestNewerHost?.(),
       number: term.primary.shard,
       isPaused: term.restore.isPaused,
       settled: () => raceTimeout<unknown>(type.host, outcomesMs, this.#outcomes.all(), () => {}),

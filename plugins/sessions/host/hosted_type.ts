@@ -104,8 +104,16 @@ export class HostedType implements AsyncDisposable {
     try {
       this.#routes = node.log.routes(name);
       const open = (shard: number, generation = 0) => this.#open(node, shard, generation);
-      const version = type.deployVersion;
-      this.#hostLog = () => node.log.host({ name, shards, durability, ifLost, version }, open);
+      const log = {
+        name,
+        shards,
+        durability,
+        ifLost,
+        get version() {
+          return options.version?.() ?? type.deployVersion;
+        },
+      };
+      this.#hostLog = () => node.log.host(log, open);
       this.#hosted = this.#hostLog();
     } catch (error) {
       void this.#served[Symbol.asyncDispose]();

@@ -20,8 +20,11 @@ const slowMs = 2000;
 /** A move that the log has not asked about for this long is no longer pending, in ms. */
 const pendingMs = 1000;
 
+/** A method, or an engine's own work. */
+type Work = Pick<SessionMethod, "readOnly" | "isSynchronous" | "recentMs">;
+
 interface Running {
-  readonly method: SessionMethod;
+  readonly method: Work;
   readonly sinceMs: number;
   giveUp(error: unknown): void;
 }
@@ -54,16 +57,26 @@ export class RunningHandlers {
       const message = `the handler of ${run.service}/${key} did not return before its deadline`;
       giveUp(new CallError("deadline_exceeded", message));
     });
-    const running = { method, sinceMs: this.#host.now(), giveUp };
-    const all = method.readOnly ? this.#readers : this.#writers;
-    all.add(running);
+    const running = this.track(method, giveUp);
     work.then(resolve, reject);
     return promise.finally(() => {
       deadline.cancel();
-      all.delete(running);
-      method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - running.sinceMs);
-      if (this.#writers.size === 0) this.#move?.retry();
+      running[Symbol.dispose]();
     });
+  }
+
+  /** Counts a handler as running until disposed. */
+  track(method: Work, giveUp: (error: unknown) => void): Disposable {
+    const running = { method, sinceMs: this.#host.now(), giveUp };
+    const all = method.readOnly ? this.#readers : this.#writers;
+    all.add(running);
+    return {
+      [Symbol.dispose]: () => {
+        all.delete(running);
+        method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - running.sinceMs);
+        if (this.#writers.size === 0) this.#move?.retry();
+      },
+    };
   }
 
   /** True while a move is pending. */
@@ -81,7 +94,7 @@ export class RunningHandlers {
    * Returns a promise if a handler should wait for a pending move before it starts. The wait leaves
    * it time to run on either owner.
    */
-  hold(method: SessionMethod, deadlineMs: number): Promise<void> | undefined {
+  hold(method: Work, deadlineMs: number): Promise<void> | undefined {
     const move = this.#move;
     if (move === undefined || method.isSynchronous) return undefined;
     const [oldest] = this.#writers;

@@ -56,6 +56,8 @@ export interface Page {
 /** The requests, by name. */
 export interface ShardRequests {
   isEmpty(input: null): boolean;
+  /** True if the rows are those of a `ShardEngine`. */
+  hasEngine(input: null): boolean;
   /** Counts sessions, or adds up the size of all rows. */
   total(input: { of: "sessions" | "bytes" }): number;
   list(input: PageQuery): Page;

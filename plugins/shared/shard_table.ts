@@ -1,13 +1,13 @@
-/** The rows of one queue, with buffered writes and ordered indexes. */
+/** An engine's rows under one prefix, with buffered writes and ordered indexes. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { CallResult, ShardRows } from "../../shared/shard_engine.ts";
+import type { CallResult, ShardRows } from "./shard_engine.ts";
 
 /** The number of an index's first entries that are read at a time. Twice as many may be in memory. */
 const pageRows = 512;
 /** The assumed size of a small row, in bytes. */
 const rowBytes = 300;
 
-/** A row, by its key within the queue. */
+/** A row, by its key within the table. */
 export type TableRow<T> = readonly [key: string, value: T];
 
 /** The first rows under a prefix, in order. */
@@ -30,7 +30,7 @@ function compact(value: unknown): unknown {
   return defined;
 }
 
-/** A queue's part of a shard. If a method throws, its memory is out of date: use a new one. */
+/** A part of a shard. If a method throws, its memory is out of date: use a new one. */
 export class Table {
   /** The estimated size of the buffered writes. */
   bufferedBytes = 0;
@@ -41,9 +41,9 @@ export class Table {
   readonly #inserted = new Set<string>();
   readonly #heads = new Map<string, IndexHead>();
 
-  constructor(rows: ShardRows, queue: string) {
+  constructor(rows: ShardRows, prefix: string) {
     this.#rows = rows;
-    this.#prefix = `${queue}/`;
+    this.#prefix = `${prefix}/`;
   }
 
   get<T>(key: string): T | undefined {

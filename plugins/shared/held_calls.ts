@@ -1,11 +1,12 @@
 /** The requests that a host holds until it has news. */
-import type { CallContext } from "../../../core/contracts/services.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
-import { heartbeatMs } from "../wire.ts";
+import type { CallContext } from "../../core/contracts/services.ts";
+import type { Host } from "../../core/kernel/host.ts";
+import { onAbort } from "../../core/kit/timeout.ts";
 
 /** The time that an answer gets to be committed and reach its caller, in ms. */
 const answerMs = 2000;
+/** The longest time for which a draining node holds a request, in ms. */
+const drainingMs = 400;
 
 /** The time limits of one node's held requests. */
 export class HeldCalls {
@@ -20,8 +21,9 @@ export class HeldCalls {
   /** Calls `expire` after `ms`, before the call's deadline, or when its caller has gone. */
   hold(context: CallContext, ms: number, expire: () => void): Disposable {
     const held = new DisposableStack();
-    const leftMs = context.signal.aborted ? 0 : context.deadline() - answerMs;
-    held.use(this.#host.after(Math.max(0, Math.min(ms, leftMs, this.#maxMs)), expire));
+    const deadlineMs = context.signal.aborted ? 0 : context.deadline();
+    const leftMs = Math.max(deadlineMs / 2, deadlineMs - answerMs);
+    held.use(this.#host.after(Math.min(ms, leftMs, this.#maxMs), expire));
     held.use(onAbort(context.signal, expire));
     this.#expiries.add(expire);
     held.defer(() => void this.#expiries.delete(expire));
@@ -30,7 +32,7 @@ export class HeldCalls {
 
   /** Ends all long waits, because a drain waits for the calls in flight. */
   drain(): void {
-    this.#maxMs = heartbeatMs;
+    this.#maxMs = drainingMs;
     for (const expire of this.#expiries) expire();
   }
 }

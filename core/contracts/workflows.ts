@@ -1,0 +1,300 @@
+/** Durable workflows: async functions whose steps are stored, so that a run survives its host. */
+import { type Capability, capability } from "../kernel/plugin.ts";
+import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { JobInput, JobOptions, JobResult, QueueDefinition } from "./queues.ts";
+import type { AnySchema, ReadinessProbe, ServeOptions } from "./services.ts";
+import type { Transactions } from "./transactions.ts";
+
+/** The limits of workflows. */
+export const workflowLimits = {
+  /** The maximum number of steps of one run. Waits and recorded values count too. */
+  steps: 25_000,
+  /** The maximum size of an encoded input, result or signal, in bytes. */
+  valueBytes: 256 * 1024,
+  /** The maximum total size of the results of one run's steps, in bytes. */
+  historyBytes: 32 * 1024 * 1024,
+  /** The maximum number of signals that a run has not received yet. */
+  signals: 1000,
+} as const;
+
+/** The schemas of a workflow's signals, by name. */
+export type SignalSchemas = Readonly<Record<string, AnySchema>>;
+
+/** The second argument of `defineWorkflow`. Its schemas must be synchronous. */
+export interface WorkflowParts<
+  I extends AnySchema,
+  O extends AnySchema | undefined,
+  S extends SignalSchemas,
+> {
+  /** A run stays on the version that started it. Raise it for an incompatible change. */
+  readonly version: number;
+  /** The schema of a run's input. */
+  readonly input: I;
+  /** The schema of a run's result. Without it, no result is stored. */
+  readonly output?: O;
+  /** The signals that a run can be sent. */
+  readonly signals?: S;
+  /** How long a finished run is kept, and its id stays taken. Default `"7d"`. */
+  readonly keep?: number | string;
+}
+
+/** The contract shared by a workflow's clients and hosts. Created by `defineWorkflow`. */
+export interface WorkflowDefinition<
+  I extends AnySchema = AnySchema,
+  O extends AnySchema | undefined = AnySchema | undefined,
+  S extends SignalSchemas = SignalSchemas,
+> {
+  /** The cluster-wide name. No service or session type may have it. */
+  readonly name: string;
+  /** Its schemas and settings. */
+  readonly workflow: WorkflowParts<I, O, S>;
+}
+
+/** The input that starts a run of a workflow. */
+export type WorkflowInput<D extends WorkflowDefinition> = SchemaInput<D["workflow"]["input"]>;
+
+/** The result of a workflow's runs. */
+export type WorkflowResult<D> = D extends WorkflowDefinition<AnySchema, infer O>
+  ? O extends AnySchema ? SchemaOutput<O> : undefined
+  : never;
+
+/** The schemas of a definition's signals. */
+export type WorkflowSignals<D extends WorkflowDefinition> = NonNullable<D["workflow"]["signals"]>;
+
+/** The context of one attempt of a step, or of its undo. */
+export interface StepContext {
+  /** The same in every attempt, and different for every other step and undo. */
+  readonly idempotencyKey: string;
+  /** The attempt's number, from 1. */
+  readonly attempt: number;
+  /** Aborts at the time limit, or when the run leaves this node. */
+  readonly signal: AbortSignal;
+}
+
+/** The options of a step. Durations are `"1h"` or milliseconds. */
+export interface StepOptions<T, Context = StepContext> {
+  /** How often the step is tried. An attempt whose host fails counts. Default 5. */
+  readonly attempts?: number;
+  /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
+  readonly backoff?: number | string;
+  /** The time limit of one attempt. Default: none, or 10 s for a transaction. */
+  readonly timeout?: number | string;
+  /** Reverses the finished step if the run fails or is cancelled. It is tried 10 times. */
+  readonly undo?: (result: T, context: Context) => unknown;
+}
+
+/** The argument of a transaction step, as of `node.transaction`. */
+export type StepTransaction = Parameters<Parameters<Transactions["run"]>[0]>[0];
+
+/** The second argument of a workflow's body. The body may await only these methods' promises. */
+export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> {
+  /** The run's id. */
+  readonly id: string;
+  /** Runs `work` with retries, and stores its outcome under a name that is unique in the run. */
+  step<T>(
+    name: string,
+    work: (context: StepContext) => T,
+    options?: StepOptions<Awaited<T>>,
+  ): Promise<Awaited<T>>;
+  /** Runs a step as a transaction, which takes effect exactly once. So does its undo. */
+  transaction<T>(
+    name: string,
+    work: (tx: StepTransaction) => T,
+    options?: StepOptions<Awaited<T>, StepTransaction>,
+  ): Promise<Awaited<T>>;
+  /** Runs a step as a job, with the queue's workers, retries and limits. */
+  job<Q extends QueueDefinition>(
+    name: string,
+    queue: Q,
+    input: JobInput<Q>,
+    options?: Pick<JobOptions, "key" | "priority"> & Pick<StepOptions<JobResult<Q>>, "undo">,
+  ): Promise<JobResult<Q>>;
+  /** Starts a run of a workflow, by default with a new id, and waits for its result. */
+  child<C extends WorkflowDefinition>(
+    name: string,
+    workflow: C,
+    input: WorkflowInput<C>,
+    options?: { readonly id?: string } & Pick<StepOptions<WorkflowResult<C>>, "undo">,
+  ): Promise<WorkflowResult<C>>;
+  /** Waits for a duration, or until a date. */
+  sleep(name: string, until: number | string | Date): Promise<void>;
+  /** Receives the next signal of a name, also one that was sent earlier. */
+  signal<K extends keyof WorkflowSignals<D> & string>(
+    name: K,
+  ): Promise<SchemaOutput<WorkflowSignals<D>[K]>>;
+  /** Receives the next signal of a name, or undefined after the timeout. */
+  signal<K extends keyof WorkflowSignals<D> & string>(
+    name: K,
+    options: { readonly timeout?: number | string | Date },
+  ): Promise<SchemaOutput<WorkflowSignals<D>[K]> | undefined>;
+  /** Returns the time as `Date.now` does, and records it under a name or else its position. */
+  now(name?: string): number;
+  /** Returns a number as `Math.random` does, and records it under a name or else its position. */
+  random(name?: string): number;
+  /** Starts the run again with no steps. It keeps its id and the signals that it has not received. */
+  continueAsNew(input: WorkflowInput<D>): Promise<never>;
+  /** Starts the run again on another version, which this node must host. */
+  continueAsNew<N extends WorkflowDefinition>(input: WorkflowInput<N>, version: N): Promise<never>;
+}
+
+/** The body of a workflow. It runs again after each wait, so its effects belong in steps. */
+export type WorkflowBody<D extends WorkflowDefinition> = (
+  input: SchemaOutput<D["workflow"]["input"]>,
+  run: WorkflowRun<D>,
+) => D extends WorkflowDefinition<AnySchema, infer O>
+  ? O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
+  : never;
+
+/** The state of a run. A `blocked` one needs other code, and a `stuck` one needs an operator. */
+export type RunState =
+  | "running"
+  | "waiting"
+  | "blocked"
+  | "stuck"
+  | "completed"
+  | "failed"
+  | "cancelled";
+
+/** A run in a listing. */
+export interface RunSummary {
+  /** The run's id. */
+  readonly id: string;
+  /** The version of the workflow that runs it. */
+  readonly version: number;
+  /** Its state. */
+  readonly state: RunState;
+  /** When it was started. */
+  readonly startedAt: Date;
+  /** When it entered its state. */
+  readonly changedAt: Date;
+  /** When it goes on without a signal, if it is waiting. */
+  readonly wakesAt: Date | undefined;
+  /** Why it is blocked, stuck, failed or being undone. */
+  readonly reason: string | undefined;
+}
+
+/** The attempts of a step, or of its undo. */
+export interface StepProgress {
+  /** An `abandoned` step had no outcome when its run finished. */
+  readonly state: "running" | "waiting" | "stuck" | "completed" | "failed" | "abandoned";
+  /** The number of attempts that have started. */
+  readonly attempts: number;
+  /** The last five failed attempts. */
+  readonly failures: readonly {
+    readonly node: string;
+    readonly reason: string;
+    readonly at: Date;
+  }[];
+  /** When its wait or backoff ends. */
+  readonly dueAt: Date | undefined;
+  /** When it got its outcome. */
+  readonly endedAt: Date | undefined;
+  /** The message of its error, if it has failed. */
+  readonly error: string | undefined;
+}
+
+/** A step in a run's timeline. */
+export interface StepInfo extends StepProgress {
+  /** Its name. Generated names start with `@`. */
+  readonly name: string;
+  /** The method of the run that created it. */
+  readonly kind: "step" | "transaction" | "job" | "child" | "sleep" | "signal" | "now" | "random";
+  /** When the body first reached it. */
+  readonly startedAt: Date;
+  /** Its result, if it is completed. */
+  readonly result: unknown;
+  /** The queue and job, or the workflow and run, that it has started. */
+  readonly target: { readonly name: string; readonly id: string } | undefined;
+  /** Its undo, once that has started. */
+  readonly undo: StepProgress | undefined;
+}
+
+/** A run with its timeline. */
+export interface RunInfo extends RunSummary {
+  /** Its input. */
+  readonly input: unknown;
+  /** Its result, if it is completed. */
+  readonly result: unknown;
+  /** The workflow and run that started it, if it is a child. */
+  readonly parent: { readonly name: string; readonly id: string } | undefined;
+  /** The names of the signals that it has not received yet. */
+  readonly signals: readonly string[];
+  /** Its steps, in the order of their start. */
+  readonly steps: readonly StepInfo[];
+}
+
+/** The client of one run. Each request is retried for 30 s across failovers. */
+export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
+  /** The run's id. */
+  readonly id: string;
+  /** Starts the run durably. If the id is taken, nothing changes and `duplicate` is true. */
+  start(input: WorkflowInput<D>): Promise<RunClient<D> & { readonly duplicate: boolean }>;
+  /**
+   * Waits until the run has finished, by default without a time limit.
+   * @throws `run_failed`; `run_stuck`; `cancelled`; `not_found`; `deadline_exceeded`; `aborted`.
+   */
+  result(
+    options?: { readonly timeout?: number | string; readonly signal?: AbortSignal },
+  ): Promise<WorkflowResult<D>>;
+  /** Sends a signal durably. @throws `not_found`; `conflict` if the run has ended. */
+  signal<K extends keyof WorkflowSignals<D> & string>(
+    name: K,
+    value: SchemaInput<WorkflowSignals<D>[K]>,
+    options?: { readonly idempotencyKey?: string },
+  ): Promise<void>;
+  /** Returns the run with its timeline, if it is stored. */
+  get(): Promise<RunInfo | undefined>;
+  /**
+   * Has the run undo its steps and end. With `force`, it ends at once and undoes nothing.
+   * @returns false if it is already ending. @throws `not_found`.
+   */
+  cancel(options?: { readonly force?: boolean }): Promise<boolean>;
+  /**
+   * Resumes a failed, cancelled or stuck run. The failed step and the undone ones run again.
+   * @returns false for any other run. @throws `not_found`.
+   */
+  retry(): Promise<boolean>;
+  /**
+   * Resumes a stuck run without its stuck undo. A step of unknown outcome counts as failed.
+   * @returns false for any other run. @throws `not_found`.
+   */
+  skip(): Promise<boolean>;
+}
+
+/** The numbers of a workflow's runs. */
+export interface WorkflowStatus {
+  /** The workflow's name. */
+  readonly name: string;
+  /** The number of stored runs in each state. */
+  readonly counts: Readonly<Record<RunState, number>>;
+  /** The number of unfinished runs of each version that has any. */
+  readonly versions: Readonly<Record<string, number>>;
+}
+
+/** All runs of one workflow. */
+export interface RunCollection {
+  /** Streams the runs of one state. A run that changes meanwhile may be missed or repeated. */
+  list(state: RunState): AsyncIterableIterator<RunSummary>;
+  /** Counts the runs. */
+  status(): Promise<WorkflowStatus>;
+}
+
+/** Options of `node.host` for a workflow. All versions on a node must have the same. */
+export type HostWorkflowOptions = Pick<ServeOptions, "allow">;
+
+/** Hosts and starts workflows. */
+export interface Workflows {
+  /** Hosts one version of a workflow until disposed. @throws `duplicate_handler`. */
+  host<D extends WorkflowDefinition>(
+    definition: D,
+    body: NoInfer<WorkflowBody<D>>,
+    options?: HostWorkflowOptions,
+  ): AsyncDisposable & ReadinessProbe;
+  /** Returns the client of one run. */
+  run<D extends WorkflowDefinition>(definition: D, id: string): RunClient<D>;
+  /** Returns all runs of a workflow. */
+  runs(definition: WorkflowDefinition): RunCollection;
+}
+
+/** The capability token of {@linkcode Workflows}. */
+export const workflows: Capability<Workflows> = capability("mycnet.workflows");

@@ -1,0 +1,68 @@
+/** Workflow definitions. */
+import type { AnySchema } from "../contracts/services.ts";
+import type { SignalSchemas, WorkflowDefinition, WorkflowParts } from "../contracts/workflows.ts";
+import { durationIn } from "./define_queue.ts";
+import { checkSchema, serviceName } from "./define_service.ts";
+import { invalidOption, option, type OptionRules, validateStrictly } from "./options.ts";
+
+type AnyParts = WorkflowDefinition["workflow"];
+
+const partRules: OptionRules<AnyParts> = {
+  version: option.count,
+  input: option.delegated,
+  output: option.delegated,
+  signals: option.object,
+  // A start that is retried across a failover must still find its run.
+  keep: durationIn("1m", "36500d"),
+};
+
+/**
+ * Defines a durable workflow: its name, and the schemas of its input, result and signals.
+ *
+ * @example
+ * ```ts
+ * import { z } from "zod";
+ * import { defineWorkflow } from "./define_workflow.ts";
+ *
+ * const signup = defineWorkflow("signup", {
+ *   version: 1,
+ *   input: z.email(),
+ *   signals: { confirm: z.boolean() },
+ * });
+ * ```
+ * @throws {MycnetError} `invalid_argument`, naming the field and what it should be.
+ */
+export function defineWorkflow<
+  I extends AnySchema,
+  O extends AnySchema | undefined = undefined,
+  S extends SignalSchemas = Readonly<Record<never, never>>,
+>(name: string, parts: WorkflowParts<I, O, S>): WorkflowDefinition<I, O, S> {
+  checkName("the name", name);
+  validateStrictly<AnyParts>("defineWorkflow", parts, partRules);
+  if (parts?.version === undefined) throw invalidOption("defineWorkflow", "version is required");
+  checkSchema(`${name}: input`, parts.input);
+  if (parts.output !== undefined) checkSchema(`${name}: output`, parts.output);
+  for (const [signal, schema] of Object.entries<AnySchema>(parts.signals ?? {})) {
+    checkName("the signal", signal);
+    checkSchema(`${name}: signals.${signal}`, schema);
+  }
+  return Object.freeze({ name, workflow: Object.freeze({ ...parts }) });
+}
+
+function checkName(what: string, name: string): void {
+  if (typeof name === "string" && serviceName.test(name)) return;
+  const rule = "a letter and up to 62 more letters, digits or . _ -";
+  throw invalidOption("defineWorkflow", `${what} ${JSON.stringify(name)} must be ${rule}`);
+}
+
+/** Returns true for a definition that `defineWorkflow` created. */
+export function isWorkflow(definition: unknown): definition is WorkflowDefinition {
+  return (definition as WorkflowDefinition | undefined)?.workflow?.input !== undefined;
+}
+
+/** @throws `invalid_argument` unless the value comes from `defineWorkflow`. */
+export function checkWorkflow(method: string, definition: WorkflowDefinition): void {
+  if (!isWorkflow(definition)) {
+    throw invalidOption(method, "expected a definition from defineWorkflow");
+  }
+}

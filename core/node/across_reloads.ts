@@ -1,0 +1,93 @@
+/** Clients of queues and workflows that outlive reloads, which replace the plugin behind them. */
+import type { QueueClient } from "../contracts/queues.ts";
+import type { RunClient, RunCollection } from "../contracts/workflows.ts";
+import { parseDuration } from "../kernel/config.ts";
+import { codeOf } from "../kernel/errors.ts";
+import type { Host } from "../kernel/host.ts";
+import type { Program } from "./program.ts";
+
+type WaitOptions = Parameters<RunClient["result"]>[0];
+
+/** Waits for a reload to end, and then uses the current plugin. */
+export class CurrentPlugin<P> {
+  readonly #host: Pick<Host, "now">;
+  readonly #program: Program;
+  readonly #get: () => P;
+
+  constructor(host: Pick<Host, "now">, program: Program, get: () => P) {
+    this.#host = host;
+    this.#program = program;
+    this.#get = get;
+  }
+
+  async use<T>(work: (plugin: P) => T): Promise<Awaited<T>> {
+    if (this.#program.reloading) await this.#program.reloaded({});
+    return await work(this.#get());
+  }
+
+  /** Like `use`, but a wait that a reload ends goes on with the next plugin. */
+  async wait<T>(
+    options: WaitOptions,
+    work: (plugin: P, options: WaitOptions) => T,
+  ): Promise<Awaited<T>> {
+    for (;;) {
+      const sinceMs = this.#host.now();
+      let asked: P | undefined;
+      try {
+        return await this.use((it) => work(asked = it, options));
+      } catch (error) {
+        if (codeOf(error) !== "closed" || await this.use((it) => it === asked)) throw error;
+      }
+      if (options?.timeout === undefined) continue;
+      const leftMs = parseDuration(options.timeout) - (this.#host.now() - sinceMs);
+      options = { ...options, timeout: Math.max(1, leftMs) };
+    }
+  }
+}
+
+/** Returns the client of a queue. */
+export function programQueue<I, R>(current: CurrentPlugin<QueueClient<I, R>>): QueueClient<I, R> {
+  return {
+    add: (input, options) => current.use((it) => it.add(input, options)),
+    addMany: (jobs) => current.use((it) => it.addMany(jobs)),
+    result: (id, options) => current.wait(options, (it, options) => it.result(id, options)),
+    get: (id) => current.use((it) => it.get(id)),
+    async *list(state) {
+      yield* await current.use((it) => it.list(state));
+    },
+    status: () => current.use((it) => it.status()),
+    retry: (id) => current.use((it) => it.retry(id)),
+    cancel: (id) => current.use((it) => it.cancel(id)),
+    pause: () => current.use((it) => it.pause()),
+    resume: () => current.use((it) => it.resume()),
+  };
+}
+
+/** Returns the client of a run. */
+export function programRun<P>(
+  current: CurrentPlugin<P>,
+  id: string,
+  of: (plugin: P) => RunClient,
+): RunClient {
+  const client: RunClient = {
+    id,
+    start: async (input) => ({ ...await current.use((it) => of(it).start(input)), ...client }),
+    result: (options) => current.wait(options, (it, options) => of(it).result(options)),
+    signal: (name, value, options) => current.use((it) => of(it).signal(name, value, options)),
+    get: () => current.use((it) => of(it).get()),
+    cancel: (options) => current.use((it) => of(it).cancel(options)),
+    retry: () => current.use((it) => of(it).retry()),
+    skip: () => current.use((it) => of(it).skip()),
+  };
+  return client;
+}
+
+/** Returns all runs of a workflow. */
+export function programRuns(current: CurrentPlugin<RunCollection>): RunCollection {
+  return {
+    async *list(state) {
+      yield* await current.use((it) => it.list(state));
+    },
+    status: () => current.use((it) => it.status()),
+  };
+}

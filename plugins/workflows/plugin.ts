@@ -1,0 +1,64 @@
+/**
+ * The `mycnet.workflows` plugin: durable workflows on the shards of sessions.
+ *
+ * run/ executes one run, and host/ stores and schedules the runs of a shard on its primary.
+ * client.ts starts and manages runs from any node.
+ */
+import { z } from "zod";
+import { identity, policy } from "../../core/contracts/identity.ts";
+import { drainHooks } from "../../core/contracts/node.ts";
+import { queues } from "../../core/contracts/queues.ts";
+import { sessions } from "../../core/contracts/sessions.ts";
+import { healthSources, metricFamilies, tracer } from "../../core/contracts/telemetry.ts";
+import { transactions } from "../../core/contracts/transactions.ts";
+import { type Workflows, workflows } from "../../core/contracts/workflows.ts";
+import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
+import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
+import { HeldCalls } from "../shared/held_calls.ts";
+import { Tracing } from "../shared/tracing.ts";
+import { runClient, runCollection } from "./client.ts";
+import { Connection } from "./connection.ts";
+import { WorkflowHost } from "./host/workflow_host.ts";
+import type { NodeParts } from "./run/task.ts";
+
+/** Hosts and starts durable workflows. */
+const plugin: Plugin<Workflows> = definePlugin({
+  name: "mycnet.workflows",
+  summary: "Durable workflows, written as async functions.",
+  provides: workflows,
+  needs: {
+    identity,
+    policy,
+    sessions: maybe(sessions),
+    transactions: live(transactions),
+    queues: live(queues),
+    tracers: live(tracer),
+  },
+  config: z.strictObject({}).meta({ "x-remote": [] }),
+  setup({ host, needs, signal, own, contribute }): Workflows {
+    const connection = new Connection(host, needs.sessions, signal);
+    const parts: NodeParts = {
+      host,
+      connection,
+      node: needs.identity.self.id,
+      tracing: new Tracing(),
+      log: new RateLimitedLogger(host),
+      transactions: needs.transactions,
+      queues: needs.queues,
+      commitTokens: new Set(),
+      attempts: new Set(),
+      isDraining: false,
+    };
+    const hosting = new WorkflowHost({ ...needs, parts, held: new HeldCalls(host) });
+    own(parts.tracing.follow(needs.tracers));
+    contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
+    contribute(healthSources, () => hosting.health());
+    for (const family of hosting.metrics()) contribute(metricFamilies, family);
+    return {
+      host: (definition, body, options = {}) => hosting.host(definition, body as never, options),
+      run: (definition, id) => runClient(connection, definition, id) as never,
+      runs: ({ name }) => runCollection(connection, name),
+    };
+  },
+});
+export default plugin;

@@ -1,0 +1,147 @@
+/** Runs and their steps, as they are stored. Times are wall-clock milliseconds. */
+import type { RunState, StepInfo } from "../../core/contracts/workflows.ts";
+
+export const finishedStates = ["completed", "failed", "cancelled"] as const;
+export const runStates = ["running", "waiting", "blocked", "stuck", ...finishedStates] as const;
+
+/** The fields of an error that a replay sees. */
+export interface StoredError {
+  readonly name: string;
+  readonly message: string;
+  /** Its other fields, encoded. */
+  readonly fields?: Uint8Array | undefined;
+}
+
+/** An error, or else a value. An absent value is `undefined`. */
+export interface Outcome {
+  value?: Uint8Array | undefined;
+  error?: StoredError | undefined;
+}
+
+/** The attempts and the outcome of a step, or of its undo. */
+export interface Progress extends Outcome {
+  attempts: number;
+  /** Set while an attempt runs. So the next primary knows that one was interrupted. */
+  node?: string | undefined;
+  failures?: { readonly node: string; readonly reason: string; readonly at: number }[] | undefined;
+  /** The end of its wait or backoff. */
+  dueAt?: number | undefined;
+  /** True if an attempt without a result may have taken effect. */
+  isUncertain?: boolean | undefined;
+  isStuck?: boolean | undefined;
+  /** Set together with the outcome. */
+  endedAt?: number | undefined;
+}
+
+/** A job or a run. */
+export interface Target {
+  readonly name: string;
+  readonly id: string;
+}
+
+/** One step. A replay finds it by its name. */
+export interface StepRecord extends Progress {
+  readonly name: string;
+  readonly kind: StepInfo["kind"];
+  /** The number of its row. */
+  index: number;
+  readonly startedAt: number;
+  /** The number of outcomes that the run had when it started. */
+  readonly after: number;
+  /** The number of its outcome. A step that was undone keeps it while it runs again. */
+  order?: number | undefined;
+  /** True if its name was a string literal in the body. See run/changes.ts. */
+  readonly isLiteral?: boolean | undefined;
+  hasUndo?: boolean | undefined;
+  undo?: Progress | undefined;
+  /** Rises when the step must take effect again, and so needs another idempotency key. */
+  round?: number | undefined;
+  /** How often an operator has had it run again after a failure. */
+  retries?: number | undefined;
+  /** Stored before the first request to the job's queue or the child's host. */
+  target?: Target | undefined;
+  /** The last request that the target has accepted. */
+  sent?: "start" | "cancel" | undefined;
+  /** The child's outcome, until it becomes the step's. */
+  reply?: (Outcome & { readonly at: number }) | undefined;
+}
+
+/** The step that waits for a child. */
+export interface Parent extends Target {
+  readonly step: number;
+  /** The step's idempotency key. */
+  readonly key: string;
+  /** The step's `retries`. A higher number has a failed child retried too. */
+  readonly retries: number;
+}
+
+/** How a run ends, once its steps have ended and been undone. */
+export interface Ending extends Outcome {
+  readonly state: typeof finishedStates[number] | "continued";
+  /** The version with which it continues. Its value is the input then. */
+  readonly version?: number | undefined;
+  /** The index of the step whose error has failed the run. */
+  readonly step?: number | undefined;
+  /** True once the body is no longer needed. */
+  isSettled?: boolean | undefined;
+}
+
+/** One run. Its steps have rows of their own, and do not rewrite it. */
+export interface RunRecord {
+  readonly id: string;
+  /** Names the rows of its steps. */
+  number: number;
+  /** The seed of its idempotency keys. */
+  seed: string;
+  version: number;
+  input: Uint8Array;
+  readonly startedAt: number;
+  /** Identifies the call that started it, whose retry is no duplicate. */
+  readonly startedBy?: string | undefined;
+  /** A `traceparent`. */
+  readonly trace?: string | undefined;
+  parent?: Parent | undefined;
+  state: RunState;
+  changedAt: number;
+  wakesAt?: number | undefined;
+  /** Why it is blocked or stuck. */
+  reason?: string | undefined;
+  /** The key of its entry in the index of its state. */
+  entry?: string | undefined;
+  /** The signals that it has not received yet, oldest first. */
+  inbox?: (readonly [name: string, row: number, at: number])[] | undefined;
+  /** Hashes of the latest signals' idempotency keys. */
+  signalKeys?: string[] | undefined;
+  ending?: Ending | undefined;
+  /** True once an operator has resumed it after its body had ended. */
+  wasRetried?: boolean | undefined;
+}
+
+export function isFinished({ state }: Pick<RunRecord, "state">): boolean {
+  return state === "completed" || state === "failed" || state === "cancelled";
+}
+
+/** True if a run's steps are to be undone. */
+export function isRollingBack({ ending }: RunRecord): boolean {
+  return ending?.state === "failed" || ending?.state === "cancelled";
+}
+
+export function hasSucceeded({ endedAt, error }: Progress): boolean {
+  return endedAt !== undefined && error === undefined;
+}
+
+/** True if a step has taken effect, or may have. */
+export function mayHaveEffect(step: StepRecord): boolean {
+  if (step.endedAt !== undefined) return step.error === undefined;
+  return Boolean(step.node ?? step.target ?? step.isUncertain);
+}
+
+/** True if a rollback would need a step's undo. */
+export function needsUndo(step: StepRecord): boolean {
+  return step.hasUndo === true && step.undo?.endedAt === undefined && mayHaveEffect(step);
+}
+
+/** Names a run in a message. */
+export function runLabel(workflow: string, id: string): string {
+  return `the run ${JSON.stringify(id)} of "${workflow}"`;
+}

@@ -1,0 +1,274 @@
+/** A run in memory. It advances the body, starts the tasks that are due, and rests when none is. */
+import { decode } from "@mycnet/protocols/codec";
+import { textOf } from "@mycnet/protocols/text";
+import { type RunState, workflowLimits } from "../../../core/contracts/workflows.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { EngineShard } from "../../shared/shard_engine.ts";
+import type { RunStore } from "../host/store.ts";
+import {
+  type Ending,
+  isRollingBack,
+  needsUndo,
+  type Outcome,
+  runLabel,
+  type RunRecord,
+  type StepRecord,
+} from "../records.ts";
+import { hashOf } from "../values.ts";
+import { runApi } from "./api.ts";
+import { attempt } from "./attempt.ts";
+import { unsafeChange } from "./changes.ts";
+import { endingOf } from "./ending.ts";
+import { notifyParent, request, retryTime } from "./remote.ts";
+import { foreignAwait, microtasksEnded, Replay } from "./replay.ts";
+import { dueTime, outlastsBody, signalTime, stuckReason, undoOf } from "./schedule.ts";
+import { type Task, taskLabel, type TaskOwner, type WorkflowContext } from "./task.ts";
+
+/** A long replay lets other work run after this many turns. */
+const turnsPerSlice = 256;
+/** The longest timer, in ms, because the wall clock may jump. */
+export const maxSleepMs = 60_000;
+
+/** The shard of a run. */
+export interface RunHost extends Pick<TaskOwner, "workflow" | "shard" | "store"> {
+  /** The run's state is no longer `running`. */
+  rested(run: ActiveRun): void;
+}
+
+/** Drives one run while its state is `running`. */
+export class ActiveRun implements TaskOwner {
+  readonly workflow: WorkflowContext;
+  readonly shard: EngineShard;
+  readonly store: RunStore;
+  readonly record: RunRecord;
+  readonly steps: StepRecord[];
+  /** The size of its steps' results. */
+  bytes: number;
+  isClosed = false;
+  readonly #host: RunHost;
+  /** The tasks without an outcome, by whether an attempt or request is in flight. */
+  readonly #idle = new Set<Task>();
+  readonly #busy = new Set<Task>();
+  #replay: Replay | undefined;
+  /** The steps that are still to undo, the next one last. */
+  #undos: Task[] | undefined;
+  #timer: Disposable | undefined;
+  #isDriving = false;
+
+  constructor(host: RunHost, record: RunRecord, steps: StepRecord[]) {
+    ({ workflow: this.workflow, shard: this.shard, store: this.store } = this.#host = host);
+    this.record = record;
+    this.steps = steps;
+    this.bytes = steps.reduce((sum, it) => sum + (it.value?.length ?? 0), 0);
+  }
+
+  /** Has the run look at its tasks again. */
+  wake(): void {
+    if (!this.#isDriving) void this.#drive();
+  }
+
+  /** Has the run end, once its tasks have. */
+  end(ending: Ending): void {
+    this.record.ending = ending;
+    this.store.save(this.record);
+    for (const task of this.#busy) if (task.spec.kind === "job") task.abort?.(undefined);
+  }
+
+  /** Gives up the tasks in flight. Nothing is thrown into the body. */
+  close(reason?: unknown): void {
+    this.isClosed = true;
+    this.#timer?.[Symbol.dispose]();
+    for (const task of this.#busy) task.abort?.(reason);
+  }
+
+  settle({ step, progress }: Task, { value, error }: Outcome): void {
+    const isUncertain = error && progress.isUncertain;
+    const endedAt = this.store.time;
+    Object.assign(progress, {
+      value,
+      error,
+      endedAt,
+      isUncertain,
+      node: undefined,
+      dueAt: undefined,
+    });
+    step.reply = undefined;
+    this.bytes += value?.length ?? 0;
+    if (progress === step) this.#replay!.ended(step);
+    this.store.saveStep(this.record, step);
+  }
+
+  async #drive(): Promise<void> {
+    this.#isDriving = true;
+    try {
+      // No step's function may run during a turn, where it would pass for the body.
+      await microtasksEnded();
+      for (let turns = 1; !this.isClosed && this.record.state === "running"; turns++) {
+        const next = this.#advance();
+        if (next === false) break;
+        if (next !== true) await next;
+        if (turns % turnsPerSlice === 0) await this.workflow.parts.host.barrier();
+      }
+    } catch (error) {
+      this.#tryLater(error);
+    }
+    this.#isDriving = false;
+  }
+
+  /** Does the next piece of work. Returns false if there is none for now. */
+  #advance(): Promise<void> | boolean {
+    const { record, workflow } = this;
+    if (record.ending?.isSettled) return this.#finish(record.ending);
+    if (this.#replay !== undefined) return this.#replay.advance() ?? this.#plan(this.#replay);
+    const version = workflow.versions.get(record.version);
+    if (version === undefined) {
+      const reason = `"${workflow.parts.node}" does not host version ${record.version}`;
+      return this.#rest("blocked", { reason });
+    }
+    const replay = this.#replay = new Replay(version, this.steps);
+    return replay.start(() => version.body(decode(record.input), runApi(this, replay)));
+  }
+
+  #plan(replay: Replay): boolean {
+    const { record } = this;
+    const reason = unsafeChange(replay, record, this.steps);
+    if (reason !== undefined) return this.#rest("blocked", { reason });
+    // A step that a deploy has added may stand between the body and an undo.
+    const needsBody = () =>
+      record.ending === undefined || replay.unreached.values().some(needsUndo);
+    this.#open(replay, needsBody());
+    if (record.ending === undefined && replay.end !== undefined) {
+      this.end(endingOf(this, replay.version, replay.end));
+    }
+    if (!needsBody()) {
+      for (const task of this.#idle) if (!outlastsBody(record, task)) this.#idle.delete(task);
+    }
+    if (this.#idle.size > 0) return this.#runDue();
+    if (this.#busy.size > 0) return false;
+    if (!needsBody()) return this.#undoNext(replay, record.ending!);
+    replay.fail(foreignAwait("the body waits for something else"));
+    return true;
+  }
+
+  /** Takes the steps that the body has reached, and stores the new ones. */
+  #open(replay: Replay, takesNew: boolean): void {
+    for (const task of replay.opened.splice(0)) {
+      const { step } = task;
+      if (step.index < 0) {
+        if (!takesNew) continue;
+        if (this.bytes > workflowLimits.historyBytes) {
+          const message =
+            `the results before ${taskLabel(task)} have ${this.bytes} bytes; the limit ` +
+            `is ${workflowLimits.historyBytes}; use run.continueAsNew or child workflows`;
+          replay.fail(new MycnetError("too_large", message));
+          continue;
+        }
+        step.index = this.steps.push(step) - 1;
+        this.store.saveStep(this.record, step);
+      }
+      if (step.endedAt === undefined) this.#idle.add(task);
+    }
+  }
+
+  /** Acts on the due tasks in the order of their times, so that an outage changes no race. */
+  #runDue(): boolean {
+    const { record, store: { time }, workflow: { parts } } = this;
+    if (parts.isDraining) return this.#rest("waiting", { wakesAt: time });
+    const due: (readonly [Task, number])[] = [];
+    let [wakesAt, hasOutcome] = [Infinity, false];
+    for (const task of this.#idle) {
+      const at = dueTime(record, task, time);
+      if (at <= time) due.push([task, at]);
+      else wakesAt = Math.min(wakesAt, at);
+    }
+    for (const [task] of due.sort((a, b) => a[1] - b[1])) {
+      // The body may end on that outcome, and leave the signal to the run that continues it.
+      if (hasOutcome && task.spec.kind === "signal") break;
+      this.#act(task);
+      hasOutcome ||= !this.#busy.has(task);
+    }
+    if (hasOutcome) return true;
+    if (this.#busy.size > 0) {
+      this.#timer?.[Symbol.dispose]();
+      if (wakesAt === Infinity) return false;
+      this.#timer = parts.host.after(Math.min(wakesAt - time, maxSleepMs), () => this.wake());
+      return false;
+    }
+    const stuck = this.#idle.values().find((it) => it.progress.isStuck);
+    if (stuck !== undefined) return this.#rest("stuck", { reason: stuckReason(stuck) });
+    return this.#rest("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
+  }
+
+  #act(task: Task): void {
+    const { record, store } = this;
+    const { spec: { kind, signal }, step: { reply } } = task;
+    this.#idle.delete(task);
+    if (signalTime(record, task) !== undefined) {
+      return store.atomically(() =>
+        this.settle(task, { value: store.takeSignal(record, signal!) })
+      );
+    }
+    if (reply || kind === "sleep" || kind === "signal") return this.settle(task, reply ?? {});
+    this.#busy.add(task);
+    (kind === "job" || kind === "child" ? request : attempt)(this, task).then(() => {
+      task.abort = undefined;
+      this.#busy.delete(task);
+      if (task.progress.endedAt === undefined) this.#idle.add(task);
+      this.wake();
+    }, (error) => this.#tryLater(error));
+  }
+
+  #undoNext(replay: Replay, ending: Ending): boolean {
+    const undos = this.#undos ??= !isRollingBack(this.record) ? [] : [...replay.reached.values()]
+      .filter((it) => needsUndo(it.step)).sort((a, b) => a.step.order! - b.step.order!);
+    const step = this.steps[ending.step ?? -1];
+    if (undos.length === 0) ending.isSettled = true;
+    // If that step has taken effect, undoing the earlier ones would be wrong.
+    else if (step?.isUncertain) {
+      return this.#rest("stuck", { reason: stuckReason({ step, progress: step }) });
+    } else this.#idle.add(undoOf(undos.pop()!));
+    return true;
+  }
+
+  async #finish({ state, value, version, step, error }: Ending): Promise<void> {
+    const { record, store } = this;
+    if (state === "continued") {
+      this.close();
+      store.discardSteps(record);
+      const next = {
+        number: store.nextNumber(),
+        seed: hashOf(record.seed),
+        input: value!,
+        version,
+      };
+      return void this.#rest("waiting", { ...next, ending: undefined, wakesAt: store.time });
+    }
+    if (record.parent !== undefined) {
+      store.save(record);
+      await notifyParent(this);
+    }
+    const reason = step === undefined
+      ? undefined
+      : `the step "${this.steps[step].name}" failed: ${error!.message}`;
+    if (!this.isClosed) this.#rest(state, { reason });
+  }
+
+  /** Leaves the state `running`, unless a task is in flight. */
+  #rest(state: RunState, fields: Partial<RunRecord>): false {
+    if (this.#busy.size > 0 && !this.isClosed) return false;
+    this.#timer?.[Symbol.dispose]();
+    this.store.move(this.record, state, fields);
+    this.#host.rested(this);
+    return false;
+  }
+
+  /** A row could not be read, or the parent did not answer. */
+  #tryLater(error: unknown): void {
+    if (this.isClosed) return;
+    this.close(error);
+    this.workflow.report(
+      `${runLabel(this.workflow.name, this.record.id)} cannot go on: ${textOf(error)}`,
+    );
+    this.#rest("waiting", { wakesAt: retryTime(this, 3) });
+  }
+}

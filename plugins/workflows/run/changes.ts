@@ -1,0 +1,53 @@
+/**
+ * Detects the changes of code that are unsafe for a run, from the stored steps that it has not reached.
+ *
+ * A renamed step looks like an added one until the new name has run, which repeats its effect. To
+ * tell them apart before that, a step records whether its name is a literal in the body's source.
+ */
+import { textOf } from "@mycnet/protocols/text";
+import { mayHaveEffect, needsUndo, type RunRecord, type StepRecord } from "../records.ts";
+import { LruCache } from "../../shared/lru_cache.ts";
+import type { Replay } from "./replay.ts";
+
+/** Returns `Version.hasLiteral` for a body. */
+export function literalsOf(body: object): (text: string) => boolean {
+  const source = `${body}`.replace(/['`]/g, '"');
+  const known = new LruCache<boolean>(1000);
+  return (text) => known.get(text) ?? known.set(text, source.includes(`"${text}"`));
+}
+
+/** Describes why a replay that has run out of outcomes must not go on, if it must not. */
+export function unsafeChange(
+  replay: Replay,
+  run: RunRecord,
+  steps: readonly StepRecord[],
+): string | undefined {
+  const { mismatch, reached, unreached, end } = replay;
+  if (mismatch !== undefined || unreached.size === 0) return mismatch;
+  const last = steps.at(-1)!.name;
+  // After a retry, a step that runs again may fail this time.
+  if (end?.state === "failed" && unreached.has(last) && !run.wasRetried && !run.ending) {
+    return `the body now throws before it reaches the step "${last}": ${
+      textOf(end.error).slice(0, 500)
+    }`;
+  }
+  const furthest = steps.findLastIndex((it) => reached.has(it.name));
+  for (const step of unreached.values()) {
+    const { name, kind, index } = step;
+    const isGone = step.isLiteral && !replay.version.hasLiteral(name);
+    if (needsUndo(step) && (isGone || end !== undefined)) {
+      return `the step "${name}" has an undo, but was removed or renamed`;
+    }
+    const hasSiblings = name.startsWith("@") && reached.has(name.replace(/\d+$/, "1"));
+    if (hasSiblings && reached.has(steps[index + 1]?.name)) {
+      return `one of several run.${kind}() was removed ("${name}" is not reached)`;
+    }
+    if (!isGone || index < furthest || !hasEffects(step) || !mayHaveEffect(step)) continue;
+    const added = replay.opened.find(({ step }) => step.index < 0 && hasEffects(step))?.step.name;
+    if (added) return `the step "${name}" seems to be renamed to "${added}", and would run again`;
+  }
+}
+
+function hasEffects({ kind }: StepRecord): boolean {
+  return kind === "step" || kind === "transaction" || kind === "job" || kind === "child";
+}
