@@ -46,6 +46,7 @@ import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchSpores } from "./spores.ts";
 import { benchSporesLive } from "./spores_live.ts";
 import { benchStart } from "./start.ts";
+import { benchWorkflows } from "./workflows.ts";
 
 if (import.meta.main) {
   await runBenches([
@@ -61,6 +62,7 @@ if (import.meta.main) {
     benchSessionMemory,
     benchBackups,
     benchQueues,
+    benchWorkflows,
     benchScaling,
     benchMemory,
     benchBaseline,

@@ -16,7 +16,7 @@ import type { PeerName } from "./options.ts";
 import { Program } from "./program.ts";
 
 const sources = fileURLToPath(new URL("../comparison/", import.meta.url));
-const shared = ["load", "sample", "open_loop_load", "job_load"] as const;
+const shared = ["load", "sample", "open_loop_load", "job_load", "run_load"] as const;
 /** Debian keeps servers where not every path leads. */
 const env = { PATH: `${Deno.env.get("PATH") ?? ""}:/usr/sbin` };
 

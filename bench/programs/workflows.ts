@@ -1,0 +1,60 @@
+/** A node as a process: a host of workflows, or their client. */
+import { z } from "zod";
+import { forEachConcurrently } from "../../core/kit/concurrency.ts";
+import { defineWorkflow } from "../../mod.ts";
+import { delay } from "../lib/delay.ts";
+import { serveCommands } from "../lib/program.ts";
+import { runCommands } from "../lib/run_load.ts";
+import { settled, startNode } from "./sessions.ts";
+
+const flow = defineWorkflow("flow", {
+  version: 1,
+  input: z.union([z.int(), z.enum(["sleep", "tick"])]),
+  output: z.number().optional(),
+});
+
+await using node = await startNode();
+if (node.self.type === "sclerotia") {
+  node.host(flow, async (input, run) => {
+    if (input === "sleep") return void await run.sleep("month", "30d");
+    if (input !== "tick") {
+      for (let at = 0; at < input; at++) await run.step(`${at}`, () => {});
+      return;
+    }
+    // Returns the time of its first step on another host, if it has moved.
+    const tick = (at: number) => run.step(`${at}`, () => ({ node: node.id, time: Date.now() }));
+    const first = await tick(0);
+    for (let at = 1; at < 40; at++) {
+      const next = await tick(at);
+      if (next.node !== first.node) return next.time;
+      await run.step(`pause ${at}`, () => delay(50));
+    }
+  });
+}
+
+const start = (input: number | "sleep" | "tick", id: string = crypto.randomUUID()) =>
+  node.workflow(flow, id).start(input);
+
+await serveCommands("", {
+  ...runCommands(async (id) => (await start(3, id)).result()),
+  settled: () => settled(node, 1),
+  resident: () => Deno.memoryUsage().rss,
+  fill: (count) => forEachConcurrently(Array(count).keys(), 256, () => start("sleep")),
+  /** Returns the ms per step of 10,000 steps, in runs of this length. */
+  async stepMs(length) {
+    const sinceMs = performance.now();
+    for (let at = 0; at < 10_000; at += Number(length)) {
+      await (await start(Number(length))).result();
+    }
+    return (performance.now() - sinceMs) / 10_000;
+  },
+  /** Kills a host, and returns for each of its runs the ms until it has finished a step again. */
+  async kill(pid) {
+    const runs = await Promise.all(Array.from({ length: 100 }, () => start("tick")));
+    await delay(500);
+    const killedAt = Date.now();
+    Deno.kill(Number(pid), "SIGKILL");
+    const times = await Promise.all(runs.map((it) => it.result()));
+    return times.filter((it) => it !== undefined).map((it) => it - killedAt);
+  },
+});
