@@ -35,6 +35,8 @@ import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 import type { BuiltInStart } from "./simulator/node.ts";
 import { bindNode } from "./simulator/process.ts";
+import { compareCrashes, type SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
+import type { WorkflowScript } from "./simulator/workflows/trial.ts";
 import { catalog } from "./plugins/mod.ts";
 
 export { DatagramSocket, maxDatagramBytes } from "./simulator/datagrams.ts";
@@ -84,6 +86,8 @@ export { SimDisk } from "./simulator/store.ts";
 export { type Divergence, Trace } from "./simulator/trace.ts";
 export type { SimTransportOptions } from "./simulator/transport.ts";
 export { setTraps } from "./simulator/traps.ts";
+export type { SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
+export type { WorkflowScript, WorkflowSimulation } from "./simulator/workflows/trial.ts";
 
 // The first import of a module takes an unpredictable number of turns of the
 // event loop, so every built-in is imported before any clock starts.
@@ -128,6 +132,19 @@ export function simulatedNode(
     created.then(bindNode, () => {});
     return created;
   };
+}
+
+/**
+ * Runs a test of workflows undisturbed, and then once for each point at which their host can crash.
+ * The clock jumps whenever all runs wait.
+ * @returns the script's value in the undisturbed simulation.
+ * @throws `simulation_failed` if a crash changes that value, a run's final state or its steps.
+ */
+export function simulateWorkflow<T>(
+  script: WorkflowScript<T>,
+  options: SimulateWorkflowOptions = {},
+): Promise<T> {
+  return compareCrashes(simulatedNode, script, options);
 }
 
 export type { Datagrams } from "./core/contracts/transport.ts";

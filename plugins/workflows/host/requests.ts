@@ -8,6 +8,7 @@ import { notOwner, type SessionCallContext } from "../../../core/kit/session_cal
 import type { HeldCalls } from "../../shared/held_calls.ts";
 import { formatTraceparent } from "../../shared/tracing.ts";
 import { isFinished, type Parent, runLabel, type RunRecord, type StepRecord } from "../records.ts";
+import { probe } from "../run/probe.ts";
 import { encodeParsed, hashOf, idempotencyKeyOf, signalSchema } from "../values.ts";
 import { headerOf } from "../views.ts";
 import { longPollMs, noSuchRun, type Requests } from "../wire.ts";
@@ -191,7 +192,7 @@ function create(
   const run: RunRecord = {
     id,
     number: store.nextNumber(),
-    seed: origin.parent?.key ?? workflow.parts.host.id(),
+    seed: origin.parent?.key ?? probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
     version,
     input,
     startedAt: store.time,

@@ -19,6 +19,7 @@ import { runApi } from "./api.ts";
 import { attempt } from "./attempt.ts";
 import { unsafeChange } from "./changes.ts";
 import { endingOf } from "./ending.ts";
+import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
 import { foreignAwait, microtasksEnded, Replay } from "./replay.ts";
 import { dueTime, outlastsBody, signalTime, stuckReason, undoOf } from "./schedule.ts";
@@ -81,7 +82,8 @@ export class ActiveRun implements TaskOwner {
     for (const task of this.#busy) task.abort?.(reason);
   }
 
-  settle({ step, progress }: Task, { value, error }: Outcome): void {
+  settle(task: Task, { value, error }: Outcome): void {
+    const { step, progress } = task;
     const isUncertain = error && progress.isUncertain;
     const endedAt = this.store.time;
     Object.assign(progress, {
@@ -96,6 +98,7 @@ export class ActiveRun implements TaskOwner {
     this.bytes += value?.length ?? 0;
     if (progress === step) this.#replay!.ended(step);
     this.store.saveStep(this.record, step);
+    probe?.settled(this, task);
   }
 
   async #drive(): Promise<void> {
@@ -126,6 +129,7 @@ export class ActiveRun implements TaskOwner {
       return this.#rest("blocked", { reason });
     }
     const replay = this.#replay = new Replay(version, this.steps);
+    probe?.replaying?.(this, replay);
     return replay.start(() => version.body(decode(record.input), runApi(this, replay)));
   }
 

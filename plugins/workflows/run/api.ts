@@ -17,6 +17,7 @@ import {
 } from "../../../core/kit/options.ts";
 import { jobDelay, jobName, priorities, userId } from "../../shared/jobs.ts";
 import { encodeValue, signalSchema } from "../values.ts";
+import { probe } from "./probe.ts";
 import { foreignAwait, type Replay, stepErrors } from "./replay.ts";
 import type { StepSpec, TaskOwner } from "./task.ts";
 
@@ -140,11 +141,9 @@ class BodyCalls {
     if (!this.#replay.isInTurn) throw this.#late(kind);
     try {
       if (name !== undefined) check(kind, name, "the name", name, userId);
-      return this.#replay.record(
-        { kind, name: name ?? this.#nextName(kind) },
-        this.#owner.store.time,
-        value,
-      );
+      name ??= this.#nextName(kind);
+      value = probe?.value?.(this.#owner, name, value) ?? value;
+      return this.#replay.record({ kind, name }, this.#owner.store.time, value);
     } catch (error) {
       this.#replay.fail(error);
       stepErrors.set(error as Error, undefined);

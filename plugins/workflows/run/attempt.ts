@@ -8,6 +8,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { parseTraceparent } from "../../shared/tracing.ts";
 import { idempotencyKeyOf } from "../values.ts";
 import { type AttemptEnd, failureOf, recordFailure } from "./failures.ts";
+import { probe } from "./probe.ts";
 import { encodeResult, type Task, taskLabel, type TaskOwner } from "./task.ts";
 import { runTransaction } from "./transaction.ts";
 
@@ -47,12 +48,15 @@ async function storeAndRun(owner: TaskOwner, task: Task): Promise<void> {
   owner.settle(task, { value: end.value });
 }
 
-/** Runs `work` in a span of the run's trace. */
+/** Runs `perform` in a span of the run's trace. */
 export function traced<T extends AttemptEnd | undefined>(
-  { workflow: { name, parts: { tracing } }, record }: TaskOwner,
-  { step, progress }: Task,
-  work: () => Promise<T>,
+  owner: TaskOwner,
+  task: Task,
+  perform: () => Promise<T>,
 ): Promise<T> {
+  const { workflow: { name, parts: { tracing } }, record } = owner;
+  const { step, progress } = task;
+  const work = (): Promise<T> => probe?.perform(owner, task, perform) ?? perform();
   const trace = record.trace === undefined ? undefined : parseTraceparent(record.trace);
   if (tracing.idle(trace)) return work();
   const method = progress === step ? step.name : `undo ${step.name}`;

@@ -1,0 +1,26 @@
+/** The hooks with which a simulation observes runs, and crashes their host at exact points. */
+import type { Replay } from "./replay.ts";
+import type { Task, TaskOwner } from "./task.ts";
+
+/** Observes the runs of all nodes in this process. */
+export interface Probe {
+  /** Returns the seed of a new run's idempotency keys. */
+  seed?(workflow: string, id: string): string;
+  /** Replaces the value of a `run.now` or `run.random`. */
+  value?(owner: TaskOwner, name: string, value: number): number;
+  /** A body starts from the top. */
+  replaying?(owner: TaskOwner, replay: Replay): void;
+  /** Runs an attempt, or a request to a queue or child. */
+  perform<T>(owner: TaskOwner, task: Task, work: () => Promise<T>): Promise<T>;
+  /** A task has an outcome, which is not committed yet. */
+  settled(owner: TaskOwner, task: Task): void;
+}
+
+/** Undefined outside a simulation. */
+export let probe: Probe | undefined;
+
+/** Installs a probe until disposed. */
+export function installProbe(installed: Probe): Disposable {
+  probe = installed;
+  return { [Symbol.dispose]: () => probe = undefined };
+}

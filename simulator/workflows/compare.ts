@@ -1,0 +1,92 @@
+/** Repeats a test of workflows with one crash at a time, and compares the outcomes. */
+import { inspect, isDeepStrictEqual } from "node:util";
+import { textOf } from "@mycnet/protocols/text";
+import type { RunInfo } from "../../core/contracts/workflows.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import { invalidOption, option, validateStrictly } from "../../core/kit/options.ts";
+import { isFinished } from "../../plugins/workflows/records.ts";
+import { installProbe } from "../../plugins/workflows/run/probe.ts";
+import { simulate } from "../simulate.ts";
+import { CrashProbe } from "./crash_probe.ts";
+import { type NodeFactory, Trial, type TrialOutcome, type WorkflowScript } from "./trial.ts";
+
+/** Options of `simulateWorkflow`. */
+export interface SimulateWorkflowOptions {
+  /** Determines all randomness. Default 1. */
+  readonly seed?: number | string;
+  /** Selects the crashes by their description. `() => false` selects none. Default: all. */
+  readonly crashes?: (point: string) => boolean;
+}
+
+/** Jumps of the clock do not count. */
+const maxVirtualMs = 86_400_000;
+
+/** See `simulateWorkflow`. */
+export async function compareCrashes<T>(
+  factory: NodeFactory,
+  script: WorkflowScript<T>,
+  options: SimulateWorkflowOptions,
+): Promise<T> {
+  if (typeof script !== "function") {
+    throw invalidOption("simulateWorkflow", "the first argument must be a function");
+  }
+  validateStrictly("simulateWorkflow", options, {
+    seed: option.delegated,
+    crashes: option.function,
+  });
+  const { seed = 1, crashes = () => true } = options;
+  const run = async (probe: CrashProbe, when: string): Promise<TrialOutcome<T>> => {
+    using _probe = installProbe(probe);
+    try {
+      const settings = { seed, runs: 1, stopNodes: false, maxVirtualMs } as const;
+      return (await simulate(settings, (sim) => new Trial(sim, factory, probe).run(script))).value;
+    } catch (error) {
+      const { cause = error } = error as Error;
+      throw failure(`${when}, the test fails: ${probe.divergence() ?? textOf(cause)}`, cause);
+    }
+  };
+  const first = new CrashProbe();
+  const expected = await run(first, "without a crash");
+  const divergence = first.divergence();
+  if (divergence !== undefined) throw failure(divergence);
+  for (const [index, point] of first.points.entries()) {
+    if (!crashes(point)) continue;
+    const probe = new CrashProbe(index, first.values);
+    const actual = await run(probe, `with a crash ${point}`);
+    if (probe.points[index] !== point) {
+      throw failure(
+        `the test differs even before its crash ${point}; create all its state inside it`,
+      );
+    }
+    const difference = differenceOf(expected, actual);
+    if (difference !== undefined) throw failure(`a crash ${point} changes ${difference}`);
+  }
+  return expected.value;
+}
+
+function differenceOf<T>(expected: TrialOutcome<T>, actual: TrialOutcome<T>): string | undefined {
+  const compare = (what: string, before: unknown, after: unknown): string | undefined => {
+    if (isDeepStrictEqual(before, after)) return undefined;
+    const show = (it: unknown): string => inspect(it, { depth: 10, maxArrayLength: 1000 });
+    return `${what}\nwithout the crash: ${show(before)}\nwith the crash: ${show(after)}`;
+  };
+  for (const [label, run] of expected.runs) {
+    const other = actual.runs.get(label);
+    const difference = isFinished(run) && compare(label, summaryOf(run), other && summaryOf(other));
+    if (difference) return other?.reason ? `${difference}\nreason: ${other.reason}` : difference;
+  }
+  return compare("the test's value", expected.value, actual.value);
+}
+
+/** Leaves out times, attempts and the order of steps, which a crash may change. */
+function summaryOf({ state, steps }: RunInfo): object {
+  const completed = steps.filter((it) => it.state === "completed");
+  return { state, steps: completed.map((it) => it.undo ? `${it.name} (undone)` : it.name).sort() };
+}
+
+function failure(message: string, cause?: unknown): MycnetError {
+  return new MycnetError("simulation_failed", message, {
+    cause,
+    remedy: 'See "Test a workflow" in docs/testing.md.',
+  });
+}

@@ -1,0 +1,102 @@
+/** Numbers the points at which a host of workflows can crash, and crashes it at one of them. */
+import type { WorkflowDefinition } from "../../core/contracts/workflows.ts";
+import { isFinished, runLabel, type RunRecord } from "../../plugins/workflows/records.ts";
+import type { Probe } from "../../plugins/workflows/run/probe.ts";
+import type { Replay } from "../../plugins/workflows/run/replay.ts";
+import { type Task, taskLabel, type TaskOwner } from "../../plugins/workflows/run/task.ts";
+import { hashOf } from "../../plugins/workflows/values.ts";
+
+/** The latest execution of a run's body. */
+interface Execution {
+  readonly definition: WorkflowDefinition;
+  readonly record: RunRecord;
+  readonly seed: string;
+  readonly replay: Replay;
+  /** The names of the steps that the execution before it has reached. */
+  readonly expected: readonly string[];
+}
+
+/** Simulations are identical until their crash, so a point has the same number in all of them. */
+export class CrashProbe implements Probe {
+  /** The descriptions of the points that were passed. */
+  readonly points: string[] = [];
+  /** The results of `run.now` and `run.random`. */
+  readonly values: Map<string, number>;
+  /** All runs, by their label. */
+  readonly runs: Map<string, Execution> = new Map();
+  /** Crashes the host. */
+  crash: () => void = () => {};
+  /** True from the crash until the restart. The dead host's pending microtasks must have no effect. */
+  isDown = false;
+  readonly #crashAt: number | undefined;
+  #divergence: string | undefined;
+
+  /** @param values those of the undisturbed simulation. */
+  constructor(crashAt?: number, values?: ReadonlyMap<string, number>) {
+    this.#crashAt = crashAt;
+    this.values = new Map(values);
+  }
+
+  seed(workflow: string, id: string): string {
+    const expired = this.runs.get(runLabel(workflow, id))?.record;
+    return hashOf(workflow, id, expired && isFinished(expired) ? expired.seed : "");
+  }
+
+  value({ record }: TaskOwner, name: string, value: number): number {
+    return this.values.getOrInsert(record.seed + name, value);
+  }
+
+  replaying({ workflow, record, record: { seed } }: TaskOwner, replay: Replay): void {
+    const label = runLabel(workflow.name, record.id);
+    const last = this.runs.get(label);
+    this.#divergence ??= last && divergenceOf(label, last);
+    // A crash or an operator's retry discards outcomes, so the body may then take another path.
+    const mustMatch = last?.seed === seed && this.#crashAt === undefined && !record.wasRetried;
+    const expected = mustMatch ? [...last.replay.reached.keys()] : [];
+    this.runs.set(label, { definition: replay.version.definition, record, seed, replay, expected });
+  }
+
+  perform<T>(owner: TaskOwner, task: Task, work: () => Promise<T>): Promise<T> {
+    return this.around(labelOf(owner, task), work);
+  }
+
+  settled(owner: TaskOwner, task: Task): void {
+    owner.store.committed().then(
+      () => this.#pass(`after storing ${labelOf(owner, task)}`),
+      () => {},
+    );
+  }
+
+  /** Runs `work` between two points. It never settles if the host crashes. */
+  async around<T>(label: string, work: () => T): Promise<Awaited<T>> {
+    await this.#pass(`before ${label}`);
+    try {
+      return await work();
+    } finally {
+      await this.#pass(`after ${label}`);
+    }
+  }
+
+  /** Describes a replay that has left the path of the execution before it, if one has. */
+  divergence(): string | undefined {
+    return this.#divergence ?? this.runs.entries().map((it) => divergenceOf(...it)).find(Boolean);
+  }
+
+  #pass(point: string): Promise<never> | undefined {
+    if (this.points.push(point) - 1 === this.#crashAt) this.crash();
+    return this.isDown ? new Promise(() => {}) : undefined;
+  }
+}
+
+function labelOf({ workflow, record }: TaskOwner, task: Task): string {
+  return `${taskLabel(task)} of ${runLabel(workflow.name, record.id)}`;
+}
+
+function divergenceOf(label: string, { replay, expected }: Execution): string | undefined {
+  const names = [...replay.reached.keys()];
+  const at = expected.findIndex((name, at) => name !== names[at]);
+  if (at < 0 || (at === names.length && replay.end === undefined)) return undefined;
+  const reached = at < names.length ? `the step "${names[at]}"` : "its end";
+  return `a replay of ${label} reaches ${reached} instead of the step "${expected[at]}": ` +
+    "the body depends on something that no step has recorded";
+}
