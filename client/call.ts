@@ -19,7 +19,8 @@ const transientStatuses = [undefined, 429, 502, 503, 504];
 
 /** True for a failure that a retry may overcome. */
 export function isTransient({ status, error, code }: Problem): boolean {
-  return !error && transientStatuses.includes(status) && !/^(aborted|state_lost)$/.test(code);
+  return !error && transientStatuses.includes(status) &&
+    !/^(aborted|invalid_argument|state_lost)$/.test(code);
 }
 
 /** Returns an idempotency key of 128 random bits. `randomUUID` is missing from plain HTTP pages. */

@@ -13,15 +13,18 @@
 import { Call, checkOptions, iterate, randomKey } from "./call.ts";
 import { CallError } from "./error.ts";
 import { Gateways } from "./gateways.ts";
+import { runResult } from "./result.ts";
 import { subscribe } from "./subscribe.ts";
 import type {
   CallOptions,
   Client,
   ClientOptions,
   DeclaredError,
+  RunClient,
   Service,
   SessionClient,
   SessionType,
+  Workflow,
 } from "./types.ts";
 import type { Items } from "./wire.ts";
 
@@ -85,9 +88,55 @@ export function sessions<D extends SessionType>(
       if (name === "subscribe") {
         return { [Symbol.asyncIterator]: () => subscribe(gateways, key, input, all, own) };
       }
-      const idempotencyKey = own.idempotencyKey ?? randomKey();
-      return new Call(gateways, name, { ...all, idempotencyKey }, key).make(input, undefined, own);
+      return callSession(gateways, key, name, input, all, own);
     });
+}
+
+/**
+ * Creates a function that returns the client of one run of a workflow. A failed call is retried as
+ * that of a session is, so a signal arrives once.
+ *
+ * ```ts ignore
+ * import type { checkout } from "./checkout.ts";
+ *
+ * const run = workflows<typeof checkout>("https://api.example/services/checkout")("order-1");
+ * await run.start({ cents: 500 });
+ * console.log(await run.result());
+ * ```
+ */
+export function workflows<D extends Workflow>(
+  url: string | URL | readonly (string | URL)[],
+  options: ClientOptions = {},
+): (id: string) => RunClient<D> {
+  checkOptions("workflows", options);
+  const gateways = new Gateways([url].flat());
+  // All versions of a workflow are version 1 of its session type.
+  const { version, ...common } = options;
+  return (id) => {
+    const call = (name: string, input: object, own: CallOptions = {}): Promise<unknown> =>
+      callSession(gateways, id, name, input, merged(common, own), own);
+    const run: RunClient<D> = {
+      start: async (input, own) => ({
+        ...run,
+        ...await call("start", { input, version }, own) as { duplicate: boolean },
+      }),
+      signal: async (name, value, own) => void await call("signal", { name, value }, own),
+      result: (own = {}) => runResult(gateways, id, merged(common, own), own) as never,
+    };
+    return run;
+  };
+}
+
+function callSession(
+  gateways: Gateways,
+  key: string,
+  method: string,
+  input: unknown,
+  all: ClientOptions & CallOptions,
+  own: CallOptions,
+): Promise<unknown> {
+  const idempotencyKey = own.idempotencyKey ?? randomKey();
+  return new Call(gateways, method, { ...all, idempotencyKey }, key).make(input, undefined, own);
 }
 
 function merged(options: ClientOptions, own: CallOptions): ClientOptions & CallOptions {

@@ -32,7 +32,7 @@ export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" 
    * `credentials`. Default `"same-origin"`.
    */
   readonly credentials?: "include" | "same-origin" | "omit";
-  /** The minimum service version. Default: the gateway chooses. */
+  /** The minimum version of the service, or of a new run. Default: the cluster chooses. */
   readonly version?: number;
   /** Additional headers for each request. */
   readonly headers?: Readonly<Record<string, string>>;
@@ -100,6 +100,41 @@ export type SessionClient<D extends SessionType> =
       options?: CallOptions,
     ) => AsyncIterable<SessionEvent<Infer<NonNullable<D["session"]["events"]>, "output">>>;
   });
+
+/** The part of a `defineWorkflow` result that the client needs. */
+export interface Workflow {
+  /** The schemas of its input, result and signals. */
+  readonly workflow: {
+    readonly input: unknown;
+    readonly output?: unknown;
+    readonly signals?: object;
+  };
+}
+
+/** The result of a workflow's runs, or undefined if it declares none. */
+export type RunResult<D extends Workflow> = [NonNullable<D["workflow"]["output"]>] extends [never]
+  ? undefined
+  : Infer<D["workflow"]["output"], "output">;
+
+/** The typed client of one run of a workflow. */
+export interface RunClient<D extends Workflow> {
+  /** Starts the run durably. If the id is taken, nothing changes and `duplicate` is true. */
+  start(
+    input: Infer<D["workflow"]["input"], "input">,
+    options?: CallOptions,
+  ): Promise<RunClient<D> & { readonly duplicate: boolean }>;
+  /** Sends a signal durably. @throws `not_found`; `conflict` if the run has ended. */
+  signal<K extends keyof NonNullable<D["workflow"]["signals"]> & string>(
+    name: K,
+    value: Infer<NonNullable<D["workflow"]["signals"]>[K], "input">,
+    options?: CallOptions,
+  ): Promise<void>;
+  /**
+   * Waits through failovers until the run has finished, by default without a time limit.
+   * @throws `run_failed`; `run_stuck`; `cancelled`; `not_found`; `deadline_exceeded`; `aborted`.
+   */
+  result(options?: Pick<CallOptions, "timeout" | "signal" | "metadata">): Promise<RunResult<D>>;
+}
 
 /** One of the errors that a service declares. */
 export type DeclaredError<D extends Service> = {
