@@ -1,14 +1,18 @@
 /** The ticket shop. Every node runs this program; README.md has the commands. */
 import {
+  defineQueue,
   defineService,
   defineSession,
+  defineWorkflow,
   type Handlers,
+  isServiceError,
   type Node,
   serviceError,
   type SessionHandlers,
 } from "@mycnet/runtime";
 import { z } from "zod";
 
+export const seatCents = 2500;
 export const showName = z.enum(["hamlet", "macbeth", "othello", "tempest"]);
 const seat = z.string().regex(/^[A-J](1[0-6]|[1-9])$/);
 /** A random id that stands in for a login. It is a secret, so no seat map includes it. */
@@ -68,6 +72,15 @@ export const shop = defineService("shop", {
     tickets: { input: customer, output: z.array(ticket), idempotent: true },
   },
 });
+
+/** One order: it is either paid and booked, or refunded. */
+export const checkout = defineWorkflow("checkout", {
+  version: 1,
+  input: purchase.extend({ show: showName }),
+  output: z.array(ticket),
+});
+
+export const receipts = defineQueue("receipts", { version: 1, input: checkout.workflow.input });
 
 type ShowState = z.infer<typeof show.session.state>;
 
@@ -131,23 +144,51 @@ export const walletHandlers: SessionHandlers<typeof wallet> = {
   list: (_, { state }) => state.tickets,
 };
 
-/** No handler catches `soldOut`: the shop declares it too, so it reaches the caller. */
+/** Stand-ins for a payment provider and a mail service, which ignore a repeated key. */
+export const providers = {
+  charge: (cents: number, key: string): void => console.error(`charge ${key}: ${cents} cents`),
+  mail: (text: string, key: string): void => console.error(`mail ${key}: ${text}`),
+};
+
+/** Runs the orders, and sends their receipts. */
+export function hostCheckout(node: Node): ReturnType<Node["host"]> {
+  node.work(receipts, ({ show, seats }, job) => providers.mail(`${seats} for ${show}`, job.id));
+  return node.host(checkout, async (order, run) => {
+    const { customer, seats } = order;
+    const cents = seats.length * seatCents;
+    await run.step("charge", ({ idempotencyKey }) => providers.charge(cents, idempotencyKey), {
+      undo: (_, { idempotencyKey }) => providers.charge(-cents, idempotencyKey),
+    });
+    return await run.transaction("book", async (tx) => {
+      const tickets = seats.map((seat) => ({ show: order.show, seat }));
+      await tx.session(show, order.show).sell({ customer, seats });
+      await tx.session(wallet, customer).add(tickets);
+      await tx.queue(receipts).add(order);
+      return tickets;
+    });
+  });
+}
+
+/** The shop declares `soldOut` too, so a show's error reaches the caller. */
 export function shopHandlers(node: Node): Handlers<typeof shop> {
   return {
     hold: ({ show: key, ...hold }) => node.session(show, key).hold(hold),
-    checkout: ({ show: key, customer, order, seats }) =>
-      node.transaction(async (tx) => {
-        const tickets = seats.map((seat) => ({ show: key, seat }));
-        await tx.session(show, key).sell({ customer, seats });
-        await tx.session(wallet, customer).add(tickets);
-        return tickets;
-      }, { idempotencyKey: `checkout/${customer}/${order}` }),
+    async checkout({ order, ...input }) {
+      const run = await node.workflow(checkout, `${input.customer}/${order}`).start(input);
+      return await run.result().catch((error) => {
+        throw isServiceError(show, error.cause) ? error.cause : error;
+      });
+    },
     tickets: (customer) => node.session(wallet, customer).list(),
   };
 }
 
 export default async function start(node: Node): Promise<void> {
-  const hosted = [node.host(show, showHandlers), node.host(wallet, walletHandlers)];
+  const hosted = [
+    node.host(show, showHandlers),
+    node.host(wallet, walletHandlers),
+    hostCheckout(node),
+  ];
   await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));
   node.serve(shop, shopHandlers(node));
 }

@@ -85,7 +85,11 @@ const showHandlers: SessionHandlers<typeof show> = {
 };
 
 export default async function start(node: Node): Promise<void> {
-  const hosted = [node.host(show, showHandlers), node.host(v1.wallet, v1.walletHandlers)];
+  const hosted = [
+    node.host(show, showHandlers),
+    node.host(v1.wallet, v1.walletHandlers),
+    v1.hostCheckout(node),
+  ];
   await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));
   node.serve(shop, {
     ...v1.shopHandlers(node),

@@ -74,7 +74,7 @@ export class Customers implements Disposable {
   }
 
   /** Ends the load. Every sold seat must have one buyer, who was told so and has its ticket. */
-  async checkSales(): Promise<void> {
+  async checkSales(): Promise<readonly Purchase[]> {
     this[Symbol.dispose]();
     await this.settle();
     assert.deepEqual(this.#failures, []);
@@ -90,6 +90,7 @@ export class Customers implements Disposable {
       return (await this.#taken()).every(({ status }) => status === "sold");
     });
     assert.deepEqual((await this.#taken()).map(({ seat }) => seat).sort(), sold.sort());
+    return this.#orders;
   }
 
   /** Every name that the second version stored must still be there. It needs such a node. */

@@ -18,6 +18,15 @@ import { once } from "./fixture.ts";
 
 const programs = { 1: v1, 2: v2 } as const;
 
+/** Records the example's payments and mails by their keys, until disposal. */
+function recordProviders() {
+  const original = { ...v1.providers };
+  const [charges, mails] = [new Map<string, number>(), new Set<string>()];
+  v1.providers.charge = (cents, key) => void charges.set(key, cents);
+  v1.providers.mail = (_, key) => void mails.add(key);
+  return { charges, mails, [Symbol.dispose]: () => void Object.assign(v1.providers, original) };
+}
+
 /** Starts three nodes (version 1 by default), and a client node that tries each call once. */
 async function start(
   sim: Simulation,
@@ -58,6 +67,7 @@ async function start(
 }
 
 scenario("the ticket shop is deployed and rolled back with no failed call", once, async (sim) => {
+  using _providers = recordProviders();
   const shop = await start(sim);
   using customers = new Customers(shop, 300);
   await deployAndRollBack(shop, customers);
@@ -65,6 +75,7 @@ scenario("the ticket shop is deployed and rolled back with no failed call", once
 });
 
 scenario("checkouts that are repeated after crashes sell each seat once", once, async (sim) => {
+  using providers = recordProviders();
   const shop = await start(sim, new Map([["a", 2], ["b", 2]]));
   using customers = new Customers(shop, 300, true);
   customers.version = 2;
@@ -88,7 +99,12 @@ scenario("checkouts that are repeated after crashes sell each seat once", once, 
     await sim.run(sim.random.below(4000));
     await victim!.start();
   }
-  await customers.checkSales();
+  const orders = await customers.checkSales();
+  const refunded = shop.call(1, "checkout", { ...orders[0], order: crypto.randomUUID() });
+  await assert.rejects(refunded, { errorName: "soldOut" });
+  const paid = providers.charges.values().reduce((a, b) => a + b);
+  assert.equal(paid, orders.flatMap((it) => it.seats).length * v1.seatCents);
+  await shop.until("a receipt for each order", () => providers.mails.size === orders.length);
   assert.ok(customers.repeated.filter((it) => it.startsWith("checkout")).length >= 2);
   await customers.checkGuests();
   await assertHeals(sim, shop.nodes);
