@@ -1,11 +1,15 @@
-/** The admin routes of queues. A job's id is in the query, because it may be `..`. */
-import { z } from "zod";
+/** The admin routes of queues. */
 import type { AdminRoutes } from "../../core/contracts/admin.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { didYouMean } from "../../core/kernel/nearest.ts";
-import type { AuditEntry } from "../shared/audit.ts";
 import { storedJson } from "../shared/backup/json.ts";
-import { type AdminRouteInput, route, routeGroup } from "../shared/http/router.ts";
+import {
+  accessEntry,
+  type Audit,
+  idQuery,
+  listQuery,
+  unknownName,
+  type Visit,
+} from "../shared/http/data_routes.ts";
+import { route, routeGroup } from "../shared/http/router.ts";
 import { infoOf } from "./client.ts";
 import type { Connection } from "./connection.ts";
 import { jobStates, noSuchJob, type Requests } from "./wire.ts";
@@ -13,32 +17,15 @@ import { jobStates, noSuchJob, type Requests } from "./wire.ts";
 const path = "/api/v1/queues";
 const timeout = "8s";
 
-const idQuery = z.lazy(() => z.strictObject({ id: z.string() }));
-const listQuery = z.lazy(() =>
-  z.strictObject({
-    state: z.enum(jobStates),
-    after: z.string().default("").describe("The `next` of the previous page."),
-    limit: z.coerce.number().int().min(1).max(1000).default(100),
-  })
-);
-
-type Visit = Pick<AdminRouteInput, "params" | "visitor" | "request">;
-
 /** Returns the routes. Jobs are users' data, so each access to one is audited. */
-export function queueRoutes(
-  connection: Connection,
-  audit: (entry: Omit<AuditEntry, "node" | "type">) => void,
-): AdminRoutes {
+export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
   const all = ({ request: { signal } }: Visit) => connection.queues({ signal, timeout });
   /** Refuses a mistyped name, which would otherwise create a queue. */
   const statusOf = async (visit: Visit) => {
     const [queues, { queue }] = [await all(visit), visit.params];
     const found = queues.find((it) => it.name === queue);
     if (found !== undefined) return found;
-    const message = `there is no queue ${JSON.stringify(queue)}${
-      didYouMean(queue, queues.map((it) => it.name))
-    }`;
-    throw new MycnetError("not_found", message, { remedy: "`mycnet queues` lists them." });
+    throw unknownName("queue", queue, queues.map((it) => it.name));
   };
   const ask = async <K extends keyof Requests>(
     visit: Visit,
@@ -46,17 +33,10 @@ export function queueRoutes(
     input: Parameters<Requests[K]>[0],
   ) => {
     const { name } = await statusOf(visit);
-    const { method, signal } = visit.request;
+    const { signal } = visit.request;
     const answer = await connection.ask(name, request, input, { signal, timeout });
     const what = `queues/${name}${typeof input === "string" ? `/${input}` : ""}`;
-    const reason = input === false ? "resume" : request;
-    audit({
-      act: method === "POST" ? "write" : "read",
-      what,
-      reason,
-      allowed: true,
-      token: visit.visitor.name,
-    });
+    audit(accessEntry(visit, what, input === false ? "resume" : request));
     return answer;
   };
   const changeJob = (request: "retry" | "cancel", summary: string) =>
@@ -77,7 +57,7 @@ export function queueRoutes(
     route("GET", `${path}/:queue/jobs`, {
       summary: "Lists the jobs of one state.",
       scope: "operate",
-      query: listQuery,
+      query: listQuery(jobStates),
       async handler(it) {
         const { jobs, next } = await ask(it, "list", it.query);
         return { jobs: jobs.map((job) => infoOf(job, storedJson)), next };

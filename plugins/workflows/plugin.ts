@@ -5,20 +5,24 @@
  * client.ts starts and manages runs from any node.
  */
 import { z } from "zod";
+import { adminRoutes } from "../../core/contracts/admin.ts";
 import { identity, policy } from "../../core/contracts/identity.ts";
 import { drainHooks } from "../../core/contracts/node.ts";
 import { queues } from "../../core/contracts/queues.ts";
+import { services } from "../../core/contracts/services.ts";
 import { sessions } from "../../core/contracts/sessions.ts";
 import { healthSources, metricFamilies, tracer } from "../../core/contracts/telemetry.ts";
 import { transactions } from "../../core/contracts/transactions.ts";
 import { type Workflows, workflows } from "../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
 import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
+import { auditLogs } from "../shared/audit.ts";
 import { HeldCalls } from "../shared/held_calls.ts";
 import { Tracing } from "../shared/tracing.ts";
 import { runClient, runCollection } from "./client.ts";
 import { Connection } from "./connection.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
+import { workflowRoutes } from "./routes.ts";
 import type { NodeParts } from "./run/task.ts";
 
 /** Hosts and starts durable workflows. */
@@ -29,18 +33,21 @@ const plugin: Plugin<Workflows> = definePlugin({
   needs: {
     identity,
     policy,
+    services,
     sessions: maybe(sessions),
     transactions: live(transactions),
     queues: live(queues),
     tracers: live(tracer),
+    audits: live(auditLogs),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ host, needs, signal, own, contribute }): Workflows {
+    const { id: node, type } = needs.identity.self;
     const connection = new Connection(host, needs.sessions, signal);
     const parts: NodeParts = {
       host,
       connection,
-      node: needs.identity.self.id,
+      node,
       tracing: new Tracing(),
       log: new RateLimitedLogger(host),
       transactions: needs.transactions,
@@ -52,6 +59,12 @@ const plugin: Plugin<Workflows> = definePlugin({
     const hosting = new WorkflowHost({ ...needs, parts, held: new HeldCalls(host) });
     own(parts.tracing.follow(needs.tracers));
     contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
+    contribute(
+      adminRoutes,
+      workflowRoutes(connection, needs.services, (entry) => {
+        for (const audit of needs.audits) audit.note({ ...entry, node, type });
+      }),
+    );
     contribute(healthSources, () => hosting.health());
     for (const family of hosting.metrics()) contribute(metricFamilies, family);
     return {
