@@ -15,6 +15,7 @@ import { messageOf, signOut, start, state, update } from "./state.js";
 import { stores } from "./stores.js";
 import { timeline } from "./timeline.js";
 import { badge, empty, h, place, render, time } from "./ui.js";
+import { workflows } from "./workflows.js";
 
 /**
  * By path: title, page, and the strokes of its icon.
@@ -32,6 +33,7 @@ const pages = new Map([
   ]],
   ["sessions", ["Sessions", sessions, "M3 8h11v11H3zM8 8V3h11v11h-5"]],
   ["queues", ["Queues", queues, "M3 5h16M3 11h16M3 17h9"]],
+  ["workflows", ["Workflows", workflows, "M3 3h6v6H3zM13 13h6v6h-6zM6 9v7h7"]],
   ["spores", ["Spores and memory", spores, "M11 3l9 4-9 4-9-4zM2 11l9 4 9-4M2 15l9 4 9-4"]],
   ["timeline", ["Timeline", timeline, "M11 2a9 9 0 1 0 .1 0M11 6v5l4 2"]],
   ["api", ["API", api, "M7 6l-5 5 5 5M15 6l5 5-5 5"]],

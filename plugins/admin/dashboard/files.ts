@@ -6,6 +6,7 @@ import preact from "preact" with { type: "text" };
 import actions from "./actions.js" with { type: "text" };
 import api from "./api.js" with { type: "text" };
 import app from "./app.js" with { type: "text" };
+import browse from "./browse.js" with { type: "text" };
 import chart from "./chart.js" with { type: "text" };
 import coordination from "./coordination.js" with { type: "text" };
 import failovers from "./failovers.js" with { type: "text" };
@@ -26,12 +27,14 @@ import stores from "./stores.js" with { type: "text" };
 import style from "./style.css" with { type: "text" };
 import timeline from "./timeline.js" with { type: "text" };
 import ui from "./ui.js" with { type: "text" };
+import workflows from "./workflows.js" with { type: "text" };
 
 /** File contents by name. */
 export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "actions.js": actions,
   "api.js": api,
   "app.js": app,
+  "browse.js": browse,
   "chart.js": chart,
   "coordination.js": coordination,
   "failovers.js": failovers,
@@ -51,6 +54,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "stores.js": stores,
   "style.css": style,
   "timeline.js": timeline,
+  "workflows.js": workflows,
   // An import map would be an inline script, which the policy forbids.
   "ui.js": ui.replace(/from "[^"]*preact[^"]*"/g, 'from "./preact.js"'),
   "preact.js": preact.replace(/\/\/# sourceMappingURL.*/, ""),

@@ -1,7 +1,8 @@
 /** Job queues: their counts, the jobs of one state, and one job. */
 // @ts-check
 /** @import { JobInfo, Loaded, QueueStatus } from "./types.ts" */
-import { expire, messageOf, notify, read, send, state } from "./state.js";
+import { actionsUnder, auditedRefreshMs, idButton, mayOperate, refreshMs } from "./browse.js";
+import { read } from "./state.js";
 import { displayName, jsonBlock, pager } from "./stores.js";
 import {
   badge,
@@ -18,21 +19,7 @@ import {
 } from "./ui.js";
 
 const root = "/api/v1/queues";
-const refreshMs = 3000;
-/** Each read of jobs is audited. */
-const jobsRefreshMs = 10_000;
-
-const mayOperate = () => state.session?.scope === "operate";
-
-/** @param {string} label @param {string} url @param {string} [question] */
-function action(label, url, question) {
-  const onClick = async () => {
-    if (question !== undefined && !confirm(question)) return;
-    await send("POST", url).catch((error) => notify(messageOf(error)));
-    expire(root);
-  };
-  return h(question ? "button.danger" : "button", { onClick }, label);
-}
+const action = actionsUnder(root);
 
 /** @param {JobInfo["state"]} state @returns {(queue: QueueStatus) => ReturnType<typeof h>} */
 const countLink = (state) => ({ name, counts }) =>
@@ -64,7 +51,7 @@ function queueTable(queues) {
 function jobCard(path, id) {
   const query = new URLSearchParams({ id });
   /** @type {Loaded<JobInfo>} */
-  const job = read(`${path}/job?${query}`, jobsRefreshMs);
+  const job = read(`${path}/job?${query}`, auditedRefreshMs);
   const body = loaded(
     job,
     ({ state, input, progress, result, unreadable, failures }) => [
@@ -96,11 +83,10 @@ function jobList() {
   const path = `${root}/${encodeURIComponent(queue)}`;
   const listing = `${path}/jobs?${new URLSearchParams({ state, limit: "50" })}`;
   /** @type {Loaded<{ jobs: JobInfo[], next?: string }>} */
-  const page = read(`${listing}&${new URLSearchParams({ after })}`, jobsRefreshMs);
+  const page = read(`${listing}&${new URLSearchParams({ after })}`, auditedRefreshMs);
   const jobs = loaded(page, ({ jobs }) =>
     table(jobs, {
-      Id: ({ id }) =>
-        h("button.link.mono.wrap", { onClick: () => choose("id", id) }, displayName(id)),
+      Id: idButton,
       Key: ({ key }) => key && h("span.mono.wrap", displayName(key)),
       [state === "delayed" ? "Due" : "Since"]: (it) => `${it.at}`,
       "#Attempts": (it) => it.attempts,

@@ -30,6 +30,8 @@ export type {
 export type { CopyStatus, ShardStatus } from "../../../core/contracts/replication_log.ts";
 export type { SessionDetails, SessionPage } from "../../shared/backup/json.ts";
 export type { JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
+export type { RunSummary, StepInfo, StepProgress } from "../../../core/contracts/workflows.ts";
+export type { RunPage, WorkflowListing } from "../../shared/workflow_views.ts";
 export type { ClusterLog, ClusterSessions, FailoverStatus } from "../../shared/failover_views.ts";
 export type { ClusterHistory, JsonRecord, MemoryStatus, RecordPage };
 
