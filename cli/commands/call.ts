@@ -84,7 +84,7 @@ async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array
 }
 
 /** Validates JSON and returns it on one line, in the gateway's encoding. */
-function checkJson(text: string, what: string): string {
+export function checkJson(text: string, what: string): string {
   try {
     return JSON.stringify(parseUserJson(text));
   } catch (error) {

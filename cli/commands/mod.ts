@@ -33,6 +33,7 @@ export const builtInCommands: Commands = {
   "cron": () => import("./coordination.ts").then((it) => it.cron),
   "store": () => import("./store.ts").then((it) => it.store),
   "queues": () => import("./queues.ts").then((it) => it.queues),
+  "workflows": () => import("./workflows.ts").then((it) => it.workflows),
   "sessions": () => import("./sessions.ts").then((it) => it.sessions),
   "backup": () => import("./backup.ts").then((it) => it.backup),
   "restore": () => import("./backup.ts").then((it) => it.restore),

@@ -25,6 +25,7 @@ const drills = {
   partition: () => import("./partition.ts"),
   queues: () => import("./queues.ts"),
   sessions: () => import("./sessions.ts"),
+  workflows: () => import("./workflows.ts"),
 };
 type DrillName = keyof typeof drills;
 const drillNames = Object.keys(drills) as readonly DrillName[];
@@ -60,6 +61,10 @@ const options = {
   queues: {
     type: "boolean",
     description: "Work off a backlog of jobs while workers and a host are killed.",
+  },
+  workflows: {
+    type: "boolean",
+    description: "Run checkouts while nodes are killed and a new version is deployed.",
   },
   backup: {
     type: "boolean",

@@ -128,7 +128,9 @@ export default drill;
 /** Whether the Raft group can lose a voter, and every shard has two backups. */
 export async function isRedundant(node: Node, signal: AbortSignal): Promise<boolean> {
   const { spare } = await node.get(coordination).status({ signal, timeout: 1000 });
-  const [log] = await node.get(replicationLog).status();
-  const backups = log.shards.map(({ copies }) => copies.filter((it) => it.role === "backup"));
-  return spare === 1 && backups.every((it) => it.length === 2);
+  const logs = await node.get(replicationLog).status();
+  const backups = logs.flatMap((it) => it.shards).map(({ copies }) =>
+    copies.filter((it) => it.role === "backup")
+  );
+  return spare === 1 && logs.length > 0 && backups.every((it) => it.length === 2);
 }

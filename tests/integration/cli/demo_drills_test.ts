@@ -17,6 +17,11 @@ const drills: readonly [flag: string, name: string, verdict: RegExp][] = [
   ],
   ["sessions", "transfers keep their total, over four kills", /^The total is still 8000, /],
   ["queues", "every job is completed once, over five kills", /^All 10000 jobs were completed once/],
+  [
+    "workflows",
+    "each order is booked or refunded, over two kills and a deploy",
+    /^Every order is settled: .* [1-9]\d* of them by version 2, and [1-9]/,
+  ],
   ["backup", "a restored cluster has the same total", /^The total is still 1000000, /],
   ["partition", "the leader's side is cut off, and only the majority continues", /^Consistent: /],
   ["network", "one of two networks is cut, and no call fails", /^No call failed: /],

@@ -1,0 +1,145 @@
+/** `mycnet workflows`: shows workflows, and manages their runs. */
+import type { RunSummary, StepInfo, StepProgress } from "../../core/contracts/workflows.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import type { RunPage, WorkflowListing } from "../../plugins/shared/workflow_views.ts";
+import { runStates } from "../../plugins/workflows/records.ts";
+import { type Command, type CommandContext, defineCommand } from "../command.ts";
+import { type Cell, printableJson } from "../output.ts";
+import { checkJson } from "./call.ts";
+import { showKey } from "./session_data.ts";
+import { type ListContext, listOptions, Subcommands, type Verbs } from "./subcommands.ts";
+
+const options = {
+  ...listOptions,
+  force: { type: "boolean", description: "With cancel: end the run at once, and undo nothing." },
+} as const;
+
+type Context = CommandContext<typeof options>;
+
+const command = new Subcommands("workflows");
+
+async function overview(context: Context): Promise<void> {
+  const { out } = context;
+  const all = await command.ask<{ workflows: WorkflowListing[] }>(context, "GET");
+  if (out.json) return out.value(all);
+  if (all.workflows.length === 0) return out.note("No node hosts a workflow.");
+  out.table(
+    ["WORKFLOW", ...runStates.map((it) => it.toUpperCase()), "HOSTS", "UNFINISHED", "PROBLEM"],
+    all.workflows.map(({ name, counts, hosts, versions = {}, problem = "" }): Cell[] => [
+      name,
+      ...runStates.map((it) => `${counts?.[it] ?? "-"}`),
+      `${hosts.length}`,
+      Object.entries(versions).map(([version, runs]) => `v${version}: ${runs}`).join(", ") || "-",
+      ["yellow", problem],
+    ]),
+  );
+}
+
+function showRuns({ out }: ListContext, runs: readonly RunSummary[]): void {
+  out.table(
+    ["ID", "VERSION", "STATE", "SINCE", "WAKES", "REASON"],
+    runs.map((it) => [
+      showKey(it.id),
+      `${it.version}`,
+      it.state,
+      `${it.changedAt}`,
+      `${it.wakesAt ?? "-"}`,
+      showKey(it.reason ?? ""),
+    ]),
+  );
+}
+
+/** Reads a run with all its steps. */
+async function readRun(context: Context, id: string): Promise<RunPage> {
+  const steps: StepInfo[] = [];
+  for (let [from, first]: [number, RunPage?] = [0];;) {
+    const page: RunPage = await command.ask(context, "GET", "run", { id, from });
+    if (page.incarnation !== (first ??= page).incarnation) return readRun(context, id);
+    steps.push(...page.steps);
+    if (page.next === undefined) return { ...page, steps };
+    from = page.next;
+  }
+}
+
+/** Returns the row of a step or an undo, and one for each of its failed attempts. */
+function timelineRows(step: StepProgress & Partial<StepInfo>): Cell[][] {
+  const { name, kind = "", state, attempts, endedAt, dueAt, error, target, undo } = step;
+  const outcome = [
+    target && `${target.name}/${showKey(target.id)}`,
+    dueAt && `until ${dueAt}`,
+    error && showKey(error),
+    printableJson(step.result),
+  ];
+  return [
+    [
+      `${step.startedAt ?? endedAt ?? ""}`,
+      name === undefined ? "  undo" : showKey(name),
+      kind,
+      state === "failed" || state === "stuck" ? ["red", state] : state,
+      `${attempts || ""}`,
+      outcome.filter(Boolean).join(" "),
+    ],
+    ...step.failures.map(({ at, node, reason }): Cell[] =>
+      [`${at}`, "  attempt", "", "failed", "", `on ${node}: ${showKey(reason)}`].map((
+        it,
+      ) => ["dim", it])
+    ),
+    ...(undo ? timelineRows(undo) : []),
+  ];
+}
+
+async function show(context: Context, id: string): Promise<void> {
+  const { out } = context;
+  const run = await readRun(context, id);
+  if (out.json) return out.value(run);
+  const { startedAt, input, result, parent, signals, steps } = run;
+  const pendingSignals = signals.length > 0 ? signals : undefined;
+  showRuns(context, [run]);
+  out.line(`\n${printableJson({ startedAt, input, result, parent, pendingSignals }, 2)}`);
+  if (steps.length === 0) return;
+  out.line();
+  out.table(["TIME", "STEP", "KIND", "STATE", "ATTEMPTS", "OUTCOME"], steps.flatMap(timelineRows));
+}
+
+function signal(context: Context, id: string, name: string, json?: string): Promise<void> {
+  const body = json === undefined ? undefined : checkJson(json, "the signal's value");
+  return command.change(context, { id, name }, ["Sent the signal."], body);
+}
+
+function cancel(context: Context, id: string): Promise<void> {
+  const { force = false } = context.options;
+  return command.change(context, { id, force }, [
+    force ? "Cancelled the run, without undoing its steps." : "The run is being cancelled.",
+    "Nothing to do: the run has ended, or is already being undone.",
+  ]);
+}
+
+function resume(states: string): typeof show {
+  const notes = ["Resumed the run.", `Nothing to do: the run is not ${states}.`];
+  return (context, id) => command.change(context, { id }, notes);
+}
+
+const verbs: Verbs<Context> = {
+  list: ["<workflow> <state>", (context, state) => command.list(context, "runs", state, showRuns)],
+  show: ["<workflow> <id>", show],
+  signal: ["<workflow> <id> <name> [json]", signal],
+  cancel: ["<workflow> <id> [--force]", cancel],
+  retry: ["<workflow> <id>", resume("failed, cancelled or stuck")],
+  skip: ["<workflow> <id>", resume("stuck")],
+};
+
+export const workflows: Command = defineCommand({
+  summary: "Show workflows, and list, signal, cancel or retry their runs.",
+  usage: command.usage(verbs),
+  details: `The states are ${runStates.join(", ")}.\n\n` +
+    "skip gives up a stuck undo, or counts a step of unknown outcome as failed. Reverse its effect\n" +
+    "by hand first.",
+  maxPositionals: 5,
+  options,
+  run(context) {
+    if (context.options.force && context.positionals[0] !== "cancel") {
+      throw new MycnetError("usage", "--force: applies only to cancel");
+    }
+    return command.run(context, verbs, overview);
+  },
+});
