@@ -15,6 +15,7 @@ const maxScanRows = 1024;
 /** The number of rows that one statement counts. */
 const countedRows = 8192;
 const insertedRows = 32;
+const deletedRows = 32;
 const range = `WHERE ${ofShard} AND key > ?3 AND key < ?4 ORDER BY key LIMIT ?5`;
 const sumOf = (key: string): string =>
   `LEFT JOIN checksums c ON c.type = ?1 AND c.shard = ?2 AND c.key = ${key}`;
@@ -51,6 +52,8 @@ const sql = {
   size: `SELECT sum(bytes) AS total, max(key) AS last
     FROM (SELECT key, octet_length(key) + length(value) AS bytes FROM rows ${range})`,
   keys: `SELECT key FROM checksums ${page}`,
+  delete: `DELETE FROM rows WHERE type = ? AND shard = ?
+    AND key IN (${Array(deletedRows).fill("?")})`,
   setSum: "UPDATE checksums SET sum = ? WHERE type = ? AND shard = ? AND key = ? AND sum IS NULL",
 } as const;
 
@@ -170,8 +173,13 @@ export class ShardTable {
 
   /** Returns the statement that deletes rows. */
   delete(keys: readonly string[]): SqlBatch {
-    const values = keys.flatMap((key) => [this.type, this.shard, key]);
-    return { sql: `DELETE FROM rows WHERE ${ofShard} AND key = ?3`, width: 3, values };
+    const values: SqlValue[] = [];
+    for (let from = 0; from < keys.length; from += deletedRows) {
+      values.push(this.type, this.shard);
+      // The last group is padded with its first key.
+      for (let at = from; at < from + deletedRows; at++) values.push(keys[at] ?? keys[from]);
+    }
+    return { sql: sql.delete, width: 2 + deletedRows, values };
   }
 
   /** Returns the statement that deletes all rows. */
