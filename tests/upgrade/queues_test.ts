@@ -1,0 +1,55 @@
+// Queues in a cluster with nodes of release 3, which has none.
+import assert from "node:assert/strict";
+import { TestCluster } from "../harness/cluster.ts";
+import { type Child, startMycnet } from "../harness/processes.ts";
+import { waitFor } from "../harness/wait.ts";
+import { Runtime } from "./runtimes.ts";
+
+Deno.test("queues wait for the finalization, and then run beside a worker and a client of release 3", async () => {
+  await using old = await Runtime.of(3);
+  const [hosts, others] = [["a", "b", "c"], ["worker", "client"]];
+  await using cluster = await TestCluster.create([
+    ...hosts.map((id) => ({ id, type: "sclerotia" as const })),
+    { id: "worker", type: "rhizomorph" },
+    { id: "client", type: "hyphae" },
+  ]);
+  for (const id of [...hosts, ...others]) {
+    await cluster.declare(id, hosts, { plugins: { greeter: undefined } });
+  }
+  await using stack = new AsyncDisposableStack();
+  const running = new Map<string, Child>();
+  const start = async (id: string, runtime: Runtime) => {
+    await running.get(id)?.stop();
+    running.set(id, stack.use(runtime.start("queue_node.ts", [cluster.configPath(id)])));
+    await running.get(id)!.event("started");
+  };
+  let asked = 0;
+  const ask = async (id: string, command: string) => {
+    const line = `${command} ${++asked}`;
+    await running.get(id)!.type(line);
+    return (await running.get(id)!.event<{ answer: string }>(line)).answer;
+  };
+  let balance = 0;
+  const transfer = async () => {
+    for (const id of others) assert.equal(await ask(id, "transfer"), ++balance);
+  };
+
+  await Promise.all([...hosts, ...others].map((id) => start(id, old)));
+  await transfer();
+  for (const id of hosts) {
+    await start(id, Runtime.current);
+    await transfer();
+    for (const command of ["add", "stage"]) {
+      assert.match(await ask(id, command), /^not_finalized: A queue .*mycnet upgrade finalize/);
+    }
+  }
+
+  const where = ["--state-dir", cluster.stateDir, "--node", "a"];
+  await using finalize = startMycnet(["upgrade", "finalize", ...where]);
+  assert.equal((await finalize.ended()).code, 0, finalize.stderr.join("\n"));
+  for (const id of hosts) assert.deepEqual([await ask(id, "add"), await ask(id, "stage")], [9, 16]);
+  await transfer();
+  for (const id of running.keys()) {
+    await waitFor(`${id} to be healthy`, () => ask(id, "health"), (it) => it.length === 0);
+  }
+});
