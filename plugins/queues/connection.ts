@@ -15,6 +15,14 @@ import { formatTraceparent, Tracing } from "../shared/tracing.ts";
 import { queuesType, type Requests, shardCount } from "./wire.ts";
 
 const requestMs = 30_000;
+/** The start of the message of a failed call: its route and key. */
+const routePrefix = /^mycnet\.queues\/\w+ of "[^"]*"/;
+/** The public methods behind the requests that have another name. */
+const operations: Readonly<Record<string, string>> = {
+  deliver: "add",
+  sync: "work",
+  wait: "result",
+};
 
 /** The plugins that requests go through. A reload may replace them while jobs run. */
 export interface Providers {
@@ -68,7 +76,13 @@ export class Connection {
   ): Promise<ReturnType<Requests[K]>> {
     if (!this.#isEnabled) await orAborted(this.enable(), options.signal ?? this.signal);
     const send = first(this.#providers.sessions, "sessions").session(queuesType(), queue)[request];
-    return await withoutCallContext(() => send(input, { timeout: requestMs, ...options })) as never;
+    try {
+      return await withoutCallContext(() =>
+        send(input, { timeout: requestMs, ...options })
+      ) as never;
+    } catch (error) {
+      throw nameOperation(error, queue, request === "pause" && !input ? "resume" : request);
+    }
   }
 
   /** Returns all queues, without starting their shards if there are none. */
@@ -89,6 +103,18 @@ export class Connection {
   async #hasMarker(): Promise<boolean> {
     return (await this.#engine.read(queuesEnabled.table)).entries.length > 0;
   }
+}
+
+/** Replaces the internal route in an error's message with the operation and the queue. */
+export function nameOperation(error: unknown, queue: string, request: string): unknown {
+  if (!(error instanceof Error) || !routePrefix.test(error.message)) return error;
+  const { message, stack } = error;
+  const operation = request === "queues"
+    ? "listing the queues"
+    : `${operations[request] ?? request}() of the queue "${queue}"`;
+  error.message = message.replace(routePrefix, () => operation);
+  error.stack = stack?.replace(message, () => error.message);
+  return error;
 }
 
 function first<T>([provider]: LiveList<T>, name: string): T {

@@ -27,7 +27,7 @@ import { upgrade } from "../shared/cluster_format.ts";
 import { followKey } from "../shared/coordination/follow_key.ts";
 import { type JobSink, jobSinks, newJob } from "../shared/jobs.ts";
 import { queueClient } from "./client.ts";
-import { Connection } from "./connection.ts";
+import { Connection, nameOperation } from "./connection.ts";
 import { HeldCalls } from "../shared/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { abortGraceMs } from "./job_run.ts";
@@ -124,7 +124,8 @@ function sinkFor(connection: Connection): JobSink {
     deliver: (queue, batch, signal) => connection.ask(queue, "deliver", batch, { signal }),
     async stage(queue, batch, tx) {
       await connection.enable();
-      return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch);
+      return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch)
+        .catch((error) => Promise.reject(nameOperation(error, queue, "add")));
     },
   };
 }

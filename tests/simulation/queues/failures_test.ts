@@ -169,3 +169,21 @@ scenario(
     assert.doesNotMatch(cluster.reasons, /jobs/);
   },
 );
+
+scenario("errors name the operation and the queue", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  const { value: node } = await cluster.add("w");
+  const small = queueOf({ maxWaiting: 1 });
+  const queue = node.queue(small);
+  await queue.add(1);
+  await assert.rejects(queue.cancel("x"), {
+    code: "not_found",
+    message: /^cancel\(\) of the queue "jobs" on a: /,
+    stack: /^CallError: cancel\(\) of the queue/,
+  });
+  await assert.rejects(node.transaction((tx) => tx.queue(small).add(2)), {
+    message: /^add\(\) of the queue "jobs" on a: .* is full/,
+  });
+  sim.crash("a");
+  await assert.rejects(queue.resume(), { message: /^resume\(\) of the queue "jobs"/ });
+});
