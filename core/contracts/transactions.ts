@@ -45,7 +45,7 @@ export interface TransactionAttempt {
   deadline(): number;
 }
 
-/** The argument of a transaction's body. */
+/** A transaction's access to sessions and participants. */
 export interface TransactionContext extends TransactionAttempt {
   /**
    * Returns a client whose calls belong to the transaction. The first call locks the key.
@@ -55,15 +55,19 @@ export interface TransactionContext extends TransactionAttempt {
     definition: D,
     key: string,
   ): Omit<SessionClient<D>, "subscribe">;
-  /** Returns a queue whose jobs are added if the transaction commits. It locks nothing. */
-  queue<D extends QueueDefinition>(
-    definition: D,
-  ): { add(input: JobInput<D>, options?: JobOptions): Promise<{ readonly id: string }> };
   /**
    * Adds a participant to the transaction and returns its handle, the same one on each call.
    * @throws `not_found` if it is not registered on this node; `too_large`.
    */
   use<Handle>(participant: Participant<Handle>): Promise<Handle>;
+}
+
+/** The argument of a transaction's body. */
+export interface TransactionBodyContext extends TransactionContext {
+  /** Returns a queue whose jobs are added if the transaction commits. It locks nothing. */
+  queue<D extends QueueDefinition>(
+    definition: D,
+  ): { add(input: JobInput<D>, options?: JobOptions): Promise<{ readonly id: string }> };
 }
 
 /** An attempt as a participant sees it. */
@@ -127,7 +131,10 @@ export interface PendingTransaction {
 /** Runs and recovers transactions. */
 export interface Transactions {
   /** Runs a transaction. See `Node.transaction`. */
-  run<T>(body: (tx: TransactionContext) => T, options?: TransactionOptions): Promise<Awaited<T>>;
+  run<T>(
+    body: (tx: TransactionBodyContext) => T,
+    options?: TransactionOptions,
+  ): Promise<Awaited<T>>;
   /**
    * Registers a participant until disposed, and recovers its prepared work.
    * @throws `duplicate_handler`; `invalid_argument`.

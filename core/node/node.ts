@@ -40,7 +40,7 @@ import {
 import type { NodeHealth } from "../contracts/telemetry.ts";
 import {
   type Participant,
-  type TransactionContext,
+  type TransactionBodyContext,
   type TransactionOptions,
   transactions,
 } from "../contracts/transactions.ts";
@@ -659,7 +659,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * committed but is not visible everywhere yet. After any other error, nothing has changed.
    */
   async transaction<T>(
-    body: (tx: TransactionContext) => T,
+    body: (tx: TransactionBodyContext) => T,
     options?: TransactionOptions,
   ): Promise<Awaited<T>> {
     if (this.#program.running === undefined) await this.#program.reloaded({ ...options });

@@ -114,6 +114,7 @@ export type {
   Participant,
   RecoverableParticipant,
   TransactionAttempt,
+  TransactionBodyContext,
   TransactionBranch,
   TransactionContext,
   TransactionOptions,

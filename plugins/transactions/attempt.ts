@@ -4,7 +4,7 @@ import {
   type Participant,
   type RemoteBranch,
   type RemoteBranchContext,
-  type TransactionContext,
+  type TransactionBodyContext,
   transactionLimits,
 } from "../../core/contracts/transactions.ts";
 import type { JobOptions, QueueDefinition } from "../../core/contracts/queues.ts";
@@ -44,7 +44,7 @@ export interface AttemptSetup {
   readonly host: Host;
   readonly jobSinks: Iterable<JobSink>;
   isRegistered(participant: Participant): boolean;
-  sessions(context: RemoteBranchContext): TransactionContext["session"];
+  sessions(context: RemoteBranchContext): TransactionBodyContext["session"];
 }
 
 /** One attempt of a transaction. */
@@ -70,7 +70,7 @@ export class Attempt implements RemoteBranchContext {
   /** The session of the idempotency key, as `type/key`, and the name of its shard's branch. */
   #keySession: string | undefined;
   #keyBranch: string | undefined;
-  #session: TransactionContext["session"] | undefined;
+  #session: TransactionBodyContext["session"] | undefined;
   #outer: ParentCall | undefined;
   #hasBodyEnded = false;
 
@@ -161,7 +161,7 @@ export class Attempt implements RemoteBranchContext {
 
   /** Runs the body. Its calls inherit from `outer`, and fail on a key that the attempt holds. */
   async runBody<T>(
-    body: (tx: TransactionContext) => T,
+    body: (tx: TransactionBodyContext) => T,
     outer: ParentCall | undefined,
   ): Promise<Awaited<T>> {
     this.#outer = outer;
@@ -181,7 +181,7 @@ export class Attempt implements RemoteBranchContext {
     return [...this.branches.keys()].filter((it) => it !== this.#keyBranch);
   }
 
-  #context(): TransactionContext {
+  #context(): TransactionBodyContext {
     const { id, attempt, deadline, signal } = this;
     return {
       id,

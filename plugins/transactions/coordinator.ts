@@ -3,7 +3,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { transactionId } from "@mycnet/protocols/transactions";
 import { sessionLimits } from "../../core/contracts/sessions.ts";
 import {
-  type TransactionContext,
+  type TransactionBodyContext,
   transactionLimits,
   type TransactionOptions,
 } from "../../core/contracts/transactions.ts";
@@ -40,7 +40,7 @@ const optionRules: OptionRules<TransactionOptions> = {
   },
 };
 
-type Body<T> = (tx: TransactionContext) => T;
+type Body<T> = (tx: TransactionBodyContext) => T;
 
 /** The state of one transaction across its attempts. */
 interface Run {
