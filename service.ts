@@ -71,7 +71,6 @@ export type {
   StepInfo,
   StepOptions,
   StepProgress,
-  StepTransaction,
   WorkflowBody,
   WorkflowDefinition,
   WorkflowInput,

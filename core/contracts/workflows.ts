@@ -3,7 +3,7 @@ import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { JobInput, JobOptions, JobResult, QueueDefinition } from "./queues.ts";
 import type { AnySchema, ReadinessProbe, ServeOptions } from "./services.ts";
-import type { Transactions } from "./transactions.ts";
+import type { TransactionBodyContext } from "./transactions.ts";
 
 /** The limits of workflows. */
 export const workflowLimits = {
@@ -83,9 +83,6 @@ export interface StepOptions<T, Context = StepContext> {
   readonly undo?: (result: T, context: Context) => unknown;
 }
 
-/** The argument of a transaction step, as of `node.transaction`. */
-export type StepTransaction = Parameters<Parameters<Transactions["run"]>[0]>[0];
-
 /** The second argument of a workflow's body. The body may await only these methods' promises. */
 export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> {
   /** The run's id. */
@@ -99,8 +96,8 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> 
   /** Runs a step as a transaction, which takes effect exactly once. So does its undo. */
   transaction<T>(
     name: string,
-    work: (tx: StepTransaction) => T,
-    options?: StepOptions<Awaited<T>, StepTransaction>,
+    work: (tx: TransactionBodyContext) => T,
+    options?: StepOptions<Awaited<T>, TransactionBodyContext>,
   ): Promise<Awaited<T>>;
   /** Runs a step as a job, with the queue's workers, retries and limits. */
   job<Q extends QueueDefinition>(
@@ -138,11 +135,10 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> 
 }
 
 /** The body of a workflow. It runs again after each wait, so its effects belong in steps. */
-export type WorkflowBody<D extends WorkflowDefinition> = (
-  input: SchemaOutput<D["workflow"]["input"]>,
-  run: WorkflowRun<D>,
-) => D extends WorkflowDefinition<AnySchema, infer O>
-  ? O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
+export type WorkflowBody<D> = D extends WorkflowDefinition<infer I, infer O> ? (
+    input: SchemaOutput<I>,
+    run: WorkflowRun<D>,
+  ) => O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
   : never;
 
 /** The state of a run. A `blocked` one needs other code, and a `stuck` one needs an operator. */

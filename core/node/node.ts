@@ -70,7 +70,6 @@ import {
   type StoreOptions,
 } from "../contracts/shared_stores.ts";
 import {
-  type HostWorkflowOptions,
   type RunClient,
   type RunCollection,
   type WorkflowBody,
@@ -340,45 +339,29 @@ export class Node extends NodeMessages implements AsyncDisposable {
   }
 
   /**
-   * Hosts one version of a workflow until disposed. The hosts share its runs and replicate them.
-   * @throws `duplicate_handler` if this node already hosts that version; `plugin_missing`.
-   */
-  host<D extends WorkflowDefinition>(
-    definition: D,
-    body: NoInfer<WorkflowBody<D>>,
-    options?: HostWorkflowOptions,
-  ): Serving;
-  /**
-   * Hosts a session type until disposed. The hosts share its keys and replicate their state.
-   * Disposal moves this node's share to the other hosts.
+   * Hosts a session type, or one version of a workflow, until disposed. The hosts share its keys or
+   * runs, and replicate their state. Disposal moves this node's share to the other hosts.
+   * @param handlers a session type's handlers, or a workflow's body.
    * @param options includes `allow`, the permitted callers. Default: every node.
    * @throws `duplicate_handler` if this node already serves that name; `invalid_argument` if a
    * handler is missing; `plugin_missing` without the sessions plugin.
    */
-  host<D extends SessionDefinition>(
+  host<D extends SessionDefinition | WorkflowDefinition>(
     definition: D,
-    handlers: NoInfer<SessionHandlers<D>>,
-    options?: HostSessionOptions,
-  ): Serving;
-  host(
-    definition: SessionDefinition | WorkflowDefinition,
-    handlers: never,
+    // With overloads, the literal types that handlers return would widen.
+    handlers: NoInfer<SessionHandlers<D> | WorkflowBody<D>>,
     options: HostSessionOptions = {},
   ): Serving {
     if (isWorkflow(definition)) {
       this.#require("node.host", workflows, "mycnet.workflows");
-      const attach = (it: Workflows) => it.host(definition, handlers, options);
-      return this.#catalog.withReadiness(
-        this.#serving,
-        `workflow "${definition.name}"`,
-        workflows,
-        attach,
-      );
+      const attach = (it: Workflows) => it.host(definition, handlers as never, options);
+      const subject = `workflow "${definition.name}"`;
+      return this.#catalog.withReadiness(this.#serving, subject, workflows, attach);
     }
     checkSessionType("node.host", definition);
     validateStrictly("node.host", options, rules.host);
     this.#require("node.host", sessions, "sessions");
-    const attach = (it: Sessions) => it.host(definition, handlers, options);
+    const attach = (it: Sessions) => it.host(definition, handlers as never, options);
     const subject = `session type "${definition.name}"`;
     return this.#catalog.withReadiness(this.#serving, subject, sessions, attach);
   }

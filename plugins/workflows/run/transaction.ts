@@ -5,8 +5,8 @@
  * run's current host has the token for the lock, so a former host can start no further attempt.
  */
 import type { SessionContext, SessionMethods } from "../../../core/contracts/sessions.ts";
-import type { Transactions } from "../../../core/contracts/transactions.ts";
-import type { StepContext, StepTransaction } from "../../../core/contracts/workflows.ts";
+import type { TransactionBodyContext, Transactions } from "../../../core/contracts/transactions.ts";
+import type { StepContext } from "../../../core/contracts/workflows.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError } from "../../../core/kit/failure.ts";
@@ -48,7 +48,7 @@ export async function runTransaction(
   const token = host.id();
   let { isUncertain } = progress;
   let isUnstorable = false;
-  const body = async (tx: StepTransaction): Promise<CommitRow> => {
+  const body = async (tx: TransactionBodyContext): Promise<CommitRow> => {
     const { commit } = tx.session(
       connection.typeOf(name),
       owner.store.commitKey(owner.record, step.index),
