@@ -37,6 +37,7 @@ export type {
   SessionEntry,
   SessionEvent,
   SessionHandlers,
+  SessionJobs,
   SessionListOptions,
   SessionMethods,
   SessionQueryOptions,

@@ -161,16 +161,24 @@ export interface SessionContext<State, M extends SessionMethods, Event> extends 
   setTimer(name: string, timer: SessionTimer<M> | RepeatingSessionTimer<M>): void;
   /** Cancels a timer, if it exists. */
   clearTimer(name: string): void;
-  /** Returns a queue whose jobs are added if this handler's changes are committed. */
-  queue<D extends QueueDefinition>(
-    definition: D,
-  ): { add(input: JobInput<D>, options?: JobOptions): { readonly id: string } };
   /** Deletes the session with its timers and events when the handler returns. */
   delete(): void;
 }
 
-/** The implementation of a session type: `create`, and one handler per method. */
-export type SessionHandlers<D> = D extends SessionDefinition<infer S, infer M, infer _E, infer V> ?
+/** The part of a handler's context that adds jobs. */
+export interface SessionJobs {
+  /** Returns a queue whose jobs are added if this handler's changes are committed. */
+  queue<D extends QueueDefinition>(
+    definition: D,
+  ): { add(input: JobInput<D>, options?: JobOptions): { readonly id: string } };
+}
+
+/**
+ * The implementation of a session type: `create`, and one handler per method. For handlers that add
+ * jobs, `Extra` is {@linkcode SessionJobs}.
+ */
+export type SessionHandlers<D, Extra = unknown> = D extends
+  SessionDefinition<infer S, infer M, infer _E, infer V> ?
     & {
       /** Returns the state of a new session. */
       readonly create: (key: string) => SchemaInput<S> | Promise<SchemaInput<S>>;
@@ -180,7 +188,9 @@ export type SessionHandlers<D> = D extends SessionDefinition<infer S, infer M, i
     & {
       readonly [K in keyof M]: (
         input: SchemaOutput<M[K]["input"]>,
-        context: SessionContext<SchemaOutput<S>, M, V extends AnySchema ? SchemaInput<V> : never>,
+        context:
+          & SessionContext<SchemaOutput<S>, M, V extends AnySchema ? SchemaInput<V> : never>
+          & Extra,
       ) => SchemaInput<M[K]["output"]> | Promise<SchemaInput<M[K]["output"]>>;
     }
   : never;

@@ -34,6 +34,7 @@ import {
   type SessionCollection,
   type SessionDefinition,
   type SessionHandlers,
+  type SessionJobs,
   type Sessions,
   sessions,
 } from "../contracts/sessions.ts";
@@ -349,7 +350,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   host<D extends SessionDefinition | WorkflowDefinition>(
     definition: D,
     // With overloads, the literal types that handlers return would widen.
-    handlers: NoInfer<SessionHandlers<D> | WorkflowBody<D>>,
+    handlers: NoInfer<SessionHandlers<D, SessionJobs> | WorkflowBody<D>>,
     options: HostSessionOptions = {},
   ): Serving {
     if (isWorkflow(definition)) {

@@ -3,6 +3,7 @@ import type {
   Node,
   QueueDefinition,
   SessionContext,
+  SessionDefinition,
   SessionHandlers,
   TransactionContext,
 } from "../../mod.ts";
@@ -18,7 +19,19 @@ Deno.test("a transaction's test double needs no queue", () => {
   ]);
 });
 
-Deno.test("a helper can pass its SessionContext on to a handler", () => {
-  type Context = SessionContext<{ balance: number }, typeof account.methods, number>;
+Deno.test("node.host takes handlers of any type, and gives inline ones a queue", () => {
+  void (<D extends SessionDefinition>(node: Node, type: D, handlers: SessionHandlers<D>) =>
+    node.host(type, handlers));
+  void ((
+    node: Node,
+    type: typeof account,
+    old: SessionHandlers<typeof account>,
+    jobs: QueueDefinition,
+  ) =>
+    node.host(type, { ...old, add: (it, context) => (context.queue(jobs), old.add(it, context)) }));
+});
+
+Deno.test("a handler's test double needs no queue", () => {
+  type Context = Omit<SessionContext<{ balance: number }, typeof account.methods, number>, "queue">;
   void ((handlers: SessionHandlers<typeof account>, context: Context) => handlers.add(1, context));
 });
