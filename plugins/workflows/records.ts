@@ -84,6 +84,8 @@ export interface Ending extends Outcome {
   readonly step?: number | undefined;
   /** True once the body is no longer needed. */
   isSettled?: boolean | undefined;
+  /** True if an operator has it finish even if its parent does not answer. */
+  isDetached?: boolean | undefined;
 }
 
 /** One run. Its steps have rows of their own, and do not rewrite it. */

@@ -45,13 +45,13 @@ export async function compareCrashes<T>(
       throw failure(`${when}, the test fails: ${probe.divergence() ?? textOf(cause)}`, cause);
     }
   };
-  const first = new CrashProbe();
+  const first = new CrashProbe(seed);
   const expected = await run(first, "without a crash");
   const divergence = first.divergence();
   if (divergence !== undefined) throw failure(divergence);
   for (const [index, point] of first.points.entries()) {
     if (!crashes(point)) continue;
-    const probe = new CrashProbe(index, first.values);
+    const probe = new CrashProbe(seed, index, first.values);
     const actual = await run(probe, `with a crash ${point}`);
     if (probe.points[index] !== point) {
       throw failure(

@@ -20,7 +20,7 @@ interface Execution {
 export class CrashProbe implements Probe {
   /** The descriptions of the points that were passed. */
   readonly points: string[] = [];
-  /** The results of `run.now` and `run.random`. */
+  /** The results of `run.now`. */
   readonly values: Map<string, number>;
   /** All runs, by their label. */
   readonly runs: Map<string, Execution> = new Map();
@@ -28,22 +28,24 @@ export class CrashProbe implements Probe {
   crash: () => void = () => {};
   /** True from the crash until the restart. The dead host's pending microtasks must have no effect. */
   isDown = false;
+  readonly #seed: number | string;
   readonly #crashAt: number | undefined;
   #divergence: string | undefined;
 
   /** @param values those of the undisturbed simulation. */
-  constructor(crashAt?: number, values?: ReadonlyMap<string, number>) {
+  constructor(seed: number | string, crashAt?: number, values?: ReadonlyMap<string, number>) {
+    this.#seed = seed;
     this.#crashAt = crashAt;
     this.values = new Map(values);
   }
 
   seed(workflow: string, id: string): string {
     const expired = this.runs.get(runLabel(workflow, id))?.record;
-    return hashOf(workflow, id, expired && isFinished(expired) ? expired.seed : "");
+    return hashOf(this.#seed, workflow, id, expired && isFinished(expired) ? expired.seed : "");
   }
 
-  value({ record }: TaskOwner, name: string, value: number): number {
-    return this.values.getOrInsert(record.seed + name, value);
+  now({ record, store }: TaskOwner, name: string): number {
+    return this.values.getOrInsert(record.seed + name, store.time);
   }
 
   replaying({ workflow, record, record: { seed } }: TaskOwner, replay: Replay): void {

@@ -9,6 +9,7 @@ import type { HeldCalls } from "../../shared/held_calls.ts";
 import { formatTraceparent } from "../../shared/tracing.ts";
 import { isFinished, type Parent, runLabel, type RunRecord, type StepRecord } from "../records.ts";
 import { probe } from "../run/probe.ts";
+import { notifyParent } from "../run/remote.ts";
 import { encodeParsed, hashOf, idempotencyKeyOf, signalSchema } from "../values.ts";
 import { headerOf } from "../views.ts";
 import { longPollMs, noSuchRun, type Requests } from "../wire.ts";
@@ -109,8 +110,14 @@ export const requests: Handlers = {
     const { runs, id, context } = call;
     if (force) authorize(call, "serve", runs.workflow.name);
     const run = existing(call);
-    if (force ? run.ending?.isSettled : hasEnded(run)) return false;
+    if (force ? isFinished(run) : hasEnded(run)) return false;
     return runs.store.atomically(() => {
+      if (hasEnded(run) && run.ending!.isSettled) {
+        // It only waits for its parent, which may already have the outcome.
+        run.ending!.isDetached = true;
+        runs.store.save(run);
+        return true;
+      }
       if (force) runs.evict(id, new CallError("cancelled", `${labelOf(call)} was cancelled`));
       run.ending = { state: "cancelled", isSettled: force };
       runs.active(id)?.end(run.ending);
@@ -134,15 +141,18 @@ export const requests: Handlers = {
     return resume(call, run, {});
   },
 
-  startChild(call, { parent, ...request }) {
+  async startChild(call, { parent, ...request }) {
     authorize(call, "serve", parent.name);
-    const run = call.runs.find(call.id) ?? create(call, request, { parent });
+    let run = call.runs.find(call.id);
+    if (run === undefined || wasUndone(run, parent)) run = create(call, request, { parent }, run);
     if (run.parent?.key !== parent.key) {
       throw new CallError("already_exists", `${labelOf(call)} already exists`, {
         remedy: "Give each child its own id.",
       });
     }
     if (run.parent.retries < parent.retries) retryChild(call.runs, run, parent);
+    // A parent that was restored from a backup has not heard of it.
+    else if (isFinished(run)) await notifyParent(call.runs, run);
     return null;
   },
 
@@ -179,6 +189,7 @@ function create(
   call: Call,
   request: Parameters<Requests["start"]>[0],
   origin: Pick<RunRecord, "startedBy" | "parent">,
+  replaced?: RunRecord,
 ): RunRecord {
   const { runs, runs: { store, workflow }, id } = call;
   if (Buffer.byteLength(id) > maxIdBytes) {
@@ -201,8 +212,21 @@ function create(
     trace: trace && formatTraceparent(trace),
     ...origin,
   };
-  runs.wake(run, []);
+  store.atomically(() => {
+    if (replaced !== undefined) store.delete(replaced);
+    runs.wake(run, []);
+  });
   return run;
+}
+
+/** True if the step that started a child was undone, and now needs a new child under the same id. */
+function wasUndone(child: RunRecord, { name, id, step, key, retries }: Parent): boolean {
+  const { parent } = child;
+  const isSameStep = parent?.name === name && parent.id === id && parent.step === step;
+  if (!isSameStep || parent.key === key || parent.retries >= retries) return false;
+  if (isFinished(child)) return true;
+  if (child.ending?.isSettled) throw notOwner("the child is just ending", false);
+  return false;
 }
 
 /** The parent's step runs again. A child that has completed meanwhile only reports that again. */

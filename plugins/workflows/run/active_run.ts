@@ -244,12 +244,15 @@ export class ActiveRun implements TaskOwner {
         seed: hashOf(record.seed),
         input: value!,
         version,
+        wasRetried: undefined,
       };
       return void this.#rest("waiting", { ...next, ending: undefined, wakesAt: store.time });
     }
     if (record.parent !== undefined) {
       store.save(record);
-      await notifyParent(this);
+      await notifyParent(this, record).catch((error) => {
+        if (!record.ending?.isDetached) throw error;
+      });
     }
     const reason = step === undefined
       ? undefined

@@ -16,7 +16,7 @@ import {
   validateStrictly,
 } from "../../../core/kit/options.ts";
 import { jobDelay, jobName, priorities, userId } from "../../shared/jobs.ts";
-import { encodeValue, signalSchema } from "../values.ts";
+import { encodeValue, hashOf, signalSchema } from "../values.ts";
 import { probe } from "./probe.ts";
 import { foreignAwait, type Replay, stepErrors } from "./replay.ts";
 import type { StepSpec, TaskOwner } from "./task.ts";
@@ -69,8 +69,8 @@ export function runApi(owner: TaskOwner, replay: Replay): WorkflowRun {
         return { kind: "sleep", name, dueAt: timeOf(until, owner.store.time) };
       }),
     signal: (name: string, options: Options) => calls.signal(name, options),
-    now: (name?: string) => calls.record("now", name, owner.store.time),
-    random: (name?: string) => calls.record("random", name, owner.workflow.parts.host.random()),
+    now: (name?: string) => calls.record("now", name),
+    random: (name?: string) => calls.record("random", name),
     continueAsNew: (value: unknown, next = replay.version.definition) =>
       calls.guard("continueAsNew", () => {
         checkWorkflow("run.continueAsNew", next);
@@ -137,13 +137,16 @@ class BodyCalls {
     return received;
   }
 
-  record(kind: "now" | "random", name: string | undefined, value: number): number {
+  record(kind: "now" | "random", name: string | undefined): number {
     if (!this.#replay.isInTurn) throw this.#late(kind);
     try {
       if (name !== undefined) check(kind, name, "the name", name, userId);
       name ??= this.#nextName(kind);
-      value = probe?.value?.(this.#owner, name, value) ?? value;
-      return this.#replay.record({ kind, name }, this.#owner.store.time, value);
+      const { record: { seed }, store: { time } } = this.#owner;
+      const value = kind === "random"
+        ? randomOf(seed, name)
+        : probe?.now?.(this.#owner, name) ?? time;
+      return this.#replay.record({ kind, name }, time, value);
     } catch (error) {
       this.#replay.fail(error);
       stepErrors.set(error as Error, undefined);
@@ -176,6 +179,11 @@ function check(kind: string, name: unknown, what: string, value: unknown, rule: 
   if (rule.accepts(value)) return;
   const shown = typeof name === "string" ? JSON.stringify(name.slice(0, 200)) : "";
   throw invalidOption(`run.${kind}(${shown})`, `${what} must be ${rule.expected}`);
+}
+
+/** It is derived like the idempotency keys, so that a restored run repeats a step with the same values. */
+function randomOf(seed: string, name: string): number {
+  return parseInt(hashOf(seed, name).slice(0, 13), 16) / 16 ** 13;
 }
 
 function timeOf(until: Until, now: number): number {

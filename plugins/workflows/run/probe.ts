@@ -6,8 +6,8 @@ import type { Task, TaskOwner } from "./task.ts";
 export interface Probe {
   /** Returns the seed of a new run's idempotency keys. */
   seed?(workflow: string, id: string): string;
-  /** Replaces the value of a `run.now` or `run.random`. */
-  value?(owner: TaskOwner, name: string, value: number): number;
+  /** Replaces the value of a `run.now`. */
+  now?(owner: TaskOwner, name: string): number;
   /** A body starts from the top. */
   replaying?(owner: TaskOwner, replay: Replay): void;
   /** Runs an attempt, or a request to a queue or child. */

@@ -6,7 +6,7 @@ import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import { runError } from "../client.ts";
-import { isRollingBack, runLabel } from "../records.ts";
+import { isRollingBack, runLabel, type RunRecord } from "../records.ts";
 import { idempotencyKeyOf, storedError } from "../values.ts";
 import { completion, traced } from "./attempt.ts";
 import { type AttemptEnd, noteFailure, recordFailure } from "./failures.ts";
@@ -122,8 +122,10 @@ function unlessNotFound(error: unknown): void {
 }
 
 /** Tells a child's parent how it has ended. */
-export async function notifyParent({ store, record, workflow, shard }: TaskOwner): Promise<void> {
-  const { id, parent, ending } = record;
+export async function notifyParent(
+  { store, workflow, shard }: Pick<TaskOwner, "store" | "workflow" | "shard">,
+  { id, parent, ending }: RunRecord,
+): Promise<void> {
   const { state, value, error } = ending!;
   const outcome = state === "failed" || state === "cancelled"
     ? { error: storedError(runError({ name: workflow.name, id }, { state, error })) }

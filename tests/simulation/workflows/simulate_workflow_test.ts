@@ -69,6 +69,12 @@ Deno.test("a step and its undo have three points each", async () => {
   assert.deepEqual(points.sort(), expected.sort());
 });
 
+Deno.test("the seed determines the random numbers", async () => {
+  const draw = (seed) => check((run) => run.random(), { seed });
+  assert.deepEqual(await draw(1), await draw(1));
+  assert.notDeepEqual(await draw(1), await draw(2));
+});
+
 let outside = 0;
 const mistakes = {
   "a step that ignores its key": [
