@@ -246,7 +246,7 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
    */
   cancel(options?: { readonly force?: boolean }): Promise<boolean>;
   /**
-   * Resumes a failed, cancelled or stuck run. The failed step and the undone ones run again.
+   * Resumes a failed, cancelled, stuck or blocked run. Its failed and undone steps run again.
    * @returns false for any other run. @throws `not_found`.
    */
   retry(): Promise<boolean>;

@@ -35,8 +35,10 @@ export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
     const { name } = await statusOf(visit);
     const { signal } = visit.request;
     const answer = await connection.ask(name, request, input, { signal, timeout });
-    const what = `queues/${name}${typeof input === "string" ? `/${input}` : ""}`;
-    audit(accessEntry(visit, what, input === false ? "resume" : request));
+    // The log merges entries with the same `what`, which would hide a cancel behind a retry.
+    const action = input === false ? "resume" : request;
+    const what = `queues/${name}/${action}${typeof input === "string" ? `/${input}` : ""}`;
+    audit(accessEntry(visit, what, action));
     return answer;
   };
   const changeJob = (request: "retry" | "cancel", summary: string) =>

@@ -10,12 +10,15 @@ export interface StoredError {
   readonly message: string;
   /** Its other fields, encoded. */
   readonly fields?: Uint8Array | undefined;
+  readonly cause?: StoredError | undefined;
 }
 
 /** An error, or else a value. An absent value is `undefined`. */
 export interface Outcome {
   value?: Uint8Array | undefined;
   error?: StoredError | undefined;
+  /** True if an attempt without a result may have taken effect. */
+  isUncertain?: boolean | undefined;
 }
 
 /** The attempts and the outcome of a step, or of its undo. */
@@ -26,8 +29,6 @@ export interface Progress extends Outcome {
   failures?: { readonly node: string; readonly reason: string; readonly at: number }[] | undefined;
   /** The end of its wait or backoff. */
   dueAt?: number | undefined;
-  /** True if an attempt without a result may have taken effect. */
-  isUncertain?: boolean | undefined;
   isStuck?: boolean | undefined;
   /** Set together with the outcome. */
   endedAt?: number | undefined;
@@ -47,7 +48,7 @@ export interface StepRecord extends Progress {
   index: number;
   readonly startedAt: number;
   /** The number of outcomes that the run had when it started. */
-  readonly after: number;
+  after: number;
   /** The number of its outcome. A step that was undone keeps it while it runs again. */
   order?: number | undefined;
   /** True if its name was a string literal in the body. See run/changes.ts. */
@@ -60,6 +61,10 @@ export interface StepRecord extends Progress {
   retries?: number | undefined;
   /** Stored before the first request to the job's queue or the child's host. */
   target?: Target | undefined;
+  /** A checksum of the input that the target got. */
+  inputSum?: number | undefined;
+  /** True if it has failed after the body had ended or the run was cancelled. */
+  isLate?: boolean | undefined;
   /** The last request that the target has accepted. */
   sent?: "start" | "cancel" | undefined;
   /** The child's outcome, until it becomes the step's. */
@@ -80,8 +85,8 @@ export interface Ending extends Outcome {
   readonly state: typeof finishedStates[number] | "continued";
   /** The version with which it continues. Its value is the input then. */
   readonly version?: number | undefined;
-  /** The index of the step whose error has failed the run. */
-  readonly step?: number | undefined;
+  /** The indexes of the steps whose errors have failed the run. */
+  readonly steps?: readonly number[] | undefined;
   /** True once the body is no longer needed. */
   isSettled?: boolean | undefined;
   /** True if an operator has it finish even if its parent does not answer. */
@@ -115,8 +120,8 @@ export interface RunRecord {
   /** Hashes of the latest signals' idempotency keys. */
   signalKeys?: string[] | undefined;
   ending?: Ending | undefined;
-  /** True once an operator has resumed it after its body had ended. */
-  wasRetried?: boolean | undefined;
+  /** The number of its outcomes when an operator last resumed it. Its path may differ since. */
+  retriedAfter?: number | undefined;
 }
 
 export function isFinished({ state }: Pick<RunRecord, "state">): boolean {
@@ -128,10 +133,6 @@ export function isRollingBack({ ending }: RunRecord): boolean {
   return ending?.state === "failed" || ending?.state === "cancelled";
 }
 
-export function hasSucceeded({ endedAt, error }: Progress): boolean {
-  return endedAt !== undefined && error === undefined;
-}
-
 /** True if a step has taken effect, or may have. */
 export function mayHaveEffect(step: StepRecord): boolean {
   if (step.endedAt !== undefined) return step.error === undefined;
@@ -141,6 +142,27 @@ export function mayHaveEffect(step: StepRecord): boolean {
 /** True if a rollback would need a step's undo. */
 export function needsUndo(step: StepRecord): boolean {
   return step.hasUndo === true && step.undo?.endedAt === undefined && mayHaveEffect(step);
+}
+
+/** Returns the number of the next outcome. */
+export function countOutcomes(steps: readonly StepRecord[]): number {
+  return steps.reduce((count, it) => Math.max(count, it.after, (it.order ?? -1) + 1), 0);
+}
+
+/** Returns the failures and timeouts that the body has thrown, or after which it started no step. */
+export function unhandledFailures(run: RunRecord, steps: readonly StepRecord[]): StepRecord[] {
+  const thrown = new Set(run.ending?.steps);
+  const lastStart = steps.findLast(({ kind }) => kind !== "now" && kind !== "random")?.after ?? 0;
+  return steps.filter((step) => {
+    const isTimeout = step.kind === "signal" && step.endedAt !== undefined && !step.value;
+    return (isTimeout || step.error) &&
+      (thrown.has(step.index) || step.isLate || step.order! >= lastStart);
+  });
+}
+
+/** Returns the changes with which a step takes effect again, under a new key. */
+export function nextRound({ round = 0 }: StepRecord): Partial<StepRecord> {
+  return { round: round + 1, target: undefined };
 }
 
 /** Names a run in a message. */

@@ -50,15 +50,15 @@ export function signalSchema({ name, workflow }: WorkflowDefinition, signal: str
   });
 }
 
-/** Keeps an error's name and message, and those of its own fields that are small plain data. */
-export function storedError(error: unknown): StoredError {
-  const { name, message } = partsOf(error, "name", "message");
+/** Keeps an error's name, message and first causes, and those of its own fields that are small plain data. */
+export function storedError(error: unknown, causes = 2): StoredError {
+  const { name, message, cause } = partsOf(error, "name", "message", "cause");
   const fields: Record<string, unknown> = {};
   let room = maxFieldBytes;
-  for (const key of new Set(["code", ...ownKeys(error), "cause"])) {
+  for (const key of new Set(["code", ...ownKeys(error)])) {
     try {
       const value = (error as typeof fields)[key];
-      if (value === undefined || ["name", "message", "stack"].includes(key)) continue;
+      if (value === undefined || ["name", "message", "stack", "cause"].includes(key)) continue;
       const bytes = encode({ [key]: value });
       if (bytes.length > room) continue;
       Object.assign(fields, decode(bytes));
@@ -72,6 +72,7 @@ export function storedError(error: unknown): StoredError {
     name: typeof name === "string" ? cut(name) : "Error",
     message: cut(typeof message === "string" ? message : textOf(error)),
     fields: encode(fields),
+    cause: cause === undefined || causes === 0 ? undefined : storedError(cause, causes - 1),
   };
 }
 
@@ -80,8 +81,9 @@ function ownKeys(error: unknown): string[] {
 }
 
 /** Returns a stored error as the body sees it, the first time and in each replay. */
-export function restoredError({ name, message, fields }: StoredError): Error {
-  return Object.assign(new Error(message), fields && decode(fields), { name });
+export function restoredError({ name, message, fields, cause }: StoredError): Error {
+  const error = new Error(message, cause && { cause: restoredError(cause) });
+  return Object.assign(error, fields && decode(fields), { name });
 }
 
 /** Returns 128 bits of a hash, in hexadecimal. */

@@ -43,7 +43,9 @@ export interface Requests {
   cancel(force: boolean): boolean;
   retry(request: null): boolean;
   skip(request: null): boolean;
-  startChild(request: { input?: unknown; version: number; parent: Parent }): null;
+  startChild(
+    request: { input?: unknown; version: number; parent: Parent; isCancelled: boolean },
+  ): null;
   childEnded(request: { parent: Parent; outcome: Outcome }): null;
   /** These two are about the key's whole shard. A run comes with its position in the listing. */
   list(request: { state: RunState; after: string; limit: number }): [string, RunHeader][];
@@ -81,7 +83,9 @@ export function workflowType(name: string): SessionDefinition {
   });
   const bytes = z.instanceof(Uint8Array).refine((it) => it.length <= workflowLimits.valueBytes)
     .optional();
-  const error = z.object({ name: text, message: text, fields: bytes }).optional();
+  const cause = z.lazy(() => error);
+  const error: z.ZodType = z.object({ name: text, message: text, fields: bytes, cause }).optional();
+  const outcome = z.object({ value: bytes, error, isUncertain: z.boolean().optional() });
   const workflow = z.string().regex(serviceName);
   const parent = z.object({ name: workflow, id: text, key: text, step: count, retries: count });
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
@@ -93,8 +97,8 @@ export function workflowType(name: string): SessionDefinition {
     cancel: write(z.boolean()),
     retry: write(z.null()),
     skip: write(z.null()),
-    startChild: read(z.object({ input: value, version, parent })),
-    childEnded: read(z.object({ parent, outcome: z.object({ value: bytes, error }) })),
+    startChild: read(z.object({ input: value, version, parent, isCancelled: z.boolean() })),
+    childEnded: read(z.object({ parent, outcome })),
     list: read(z.object({ state, after: text, limit: count.min(1).max(1000) })),
     status: read(z.null()),
     commit: write(z.object({ token: text, row: value })),

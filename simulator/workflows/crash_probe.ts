@@ -53,7 +53,7 @@ export class CrashProbe implements Probe {
     const last = this.runs.get(label);
     this.#divergence ??= last && divergenceOf(label, last);
     // A crash or an operator's retry discards outcomes, so the body may then take another path.
-    const mustMatch = last?.seed === seed && this.#crashAt === undefined && !record.wasRetried;
+    const mustMatch = last?.seed === seed && this.#crashAt === undefined && !record.retriedAfter;
     const expected = mustMatch ? [...last.replay.reached.keys()] : [];
     this.runs.set(label, { definition: replay.version.definition, record, seed, replay, expected });
   }

@@ -1,5 +1,12 @@
 /** An operator's `retry` and `skip`. Each step is changed on its own, so a crash midway is harmless. */
-import { hasSucceeded, type Progress, type RunRecord, type StepRecord } from "../records.ts";
+import {
+  countOutcomes,
+  nextRound,
+  type Progress,
+  type RunRecord,
+  type StepRecord,
+  unhandledFailures,
+} from "../records.ts";
 import type { RunStore } from "./store.ts";
 
 const fresh: Progress = {
@@ -14,53 +21,46 @@ const fresh: Progress = {
 /** Resets the steps that are to run again, and returns the changes to the run itself. */
 export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord> {
   const steps = [...store.steps(run)];
+  const after = countOutcomes(steps);
+  const reset = (step: StepRecord, changes?: Partial<StepRecord>): void => {
+    const again = { sent: undefined, reply: undefined, retries: (step.retries ?? 0) + 1 };
+    store.saveStep(run, Object.assign(step, fresh, again, changes));
+  };
   const stuck = stuckSteps(steps);
   for (const step of stuck) {
     if (step.undo === undefined) reset(step);
-    else Object.assign(step.undo, fresh);
-    store.saveStep(run, step);
+    else store.saveStep(run, { ...step, undo: { ...step.undo, ...fresh } });
   }
   if (run.state === "stuck" && stuck.length > 0) return {};
-  const lastStart = steps.at(-1)?.after ?? 0;
-  for (const step of steps) {
-    const isTimeout = step.kind === "signal" && hasSucceeded(step) && step.value === undefined;
-    // A failure after which the body has started another step was handled, and must stay.
-    const isUnhandled = step.index === run.ending?.step || step.order! >= lastStart;
-    if (step.undo?.endedAt !== undefined) {
-      const round = (step.round ?? 0) + 1;
-      reset(step, { round, undo: undefined, target: undefined });
-    } else if ((isTimeout || step.error !== undefined) && isUnhandled) {
-      const dueAt = isTimeout ? store.time + step.endedAt! - step.startedAt : undefined;
-      reset(step, { dueAt, startedAt: store.time, order: undefined });
-    } else continue;
-    store.saveStep(run, step);
+  // A forced cancellation has interrupted an undo, so its step is neither done nor undone.
+  if (run.state !== "blocked" && steps.some(({ undo }) => undo && undo.endedAt === undefined)) {
+    return { ending: { ...run.ending!, isSettled: undefined } };
   }
-  return { wasRetried: true, ending: undefined };
+  for (const step of unhandledFailures(run, steps)) {
+    if (run.state === "blocked" && step.kind === "signal") continue;
+    const dueAt = step.dueAt && store.time + step.dueAt - step.startedAt;
+    reset(step, { dueAt, startedAt: store.time, order: undefined, after });
+  }
+  if (run.state === "blocked") return {};
+  for (const step of steps) if (step.undo) reset(step, { ...nextRound(step), undo: undefined });
+  return { retriedAfter: after, ending: undefined };
 }
 
-/** Ends the stuck steps and undos as failed. */
+/** Ends the stuck undos and the steps of unknown outcome as failed. */
 export function skipStuck(store: RunStore, run: RunRecord): void {
   const steps = [...store.steps(run)];
   const stuck = stuckSteps(steps);
-  let order = steps.reduce((next, it) => Math.max(next, it.after, (it.order ?? -1) + 1), 0);
-  for (const step of stuck) {
-    const progress = step.undo ?? step;
-    const error = { name: "Error", message: `skipped after: ${progress.failures!.at(-1)!.reason}` };
-    Object.assign(progress, {
-      error,
-      endedAt: store.time,
-      isStuck: undefined,
-      isUncertain: undefined,
-    });
+  let order = countOutcomes(steps);
+  const unknown = unhandledFailures(run, steps).filter((it) => it.isUncertain);
+  for (const step of stuck.length > 0 ? stuck : unknown) {
+    const progress = step.undo ?? Object.assign(step, nextRound(step));
+    const message = `skipped after: ${progress.failures!.at(-1)!.reason}`;
+    progress.error ??= { name: "Error", message };
+    progress.endedAt ??= store.time;
+    progress.isStuck = progress.isUncertain = undefined;
     step.order ??= order++;
     store.saveStep(run, step);
   }
-  const failed = steps[run.ending?.step ?? -1];
-  if (stuck.length === 0 && failed) store.saveStep(run, { ...failed, isUncertain: undefined });
-}
-
-function reset(step: StepRecord, changes?: Partial<StepRecord>): void {
-  Object.assign(step, fresh, { sent: undefined, retries: (step.retries ?? 0) + 1 }, changes);
 }
 
 function stuckSteps(steps: readonly StepRecord[]): StepRecord[] {

@@ -129,7 +129,7 @@ export const requests: Handlers = {
   retry(call) {
     authorize(call, "serve", call.runs.workflow.name);
     const run = existing(call);
-    if (!["failed", "cancelled", "stuck"].includes(run.state)) return false;
+    if (!["failed", "cancelled", "stuck", "blocked"].includes(run.state)) return false;
     return resume(call, run, prepareRetry(call.runs.store, run));
   },
 
@@ -141,10 +141,13 @@ export const requests: Handlers = {
     return resume(call, run, {});
   },
 
-  async startChild(call, { parent, ...request }) {
+  async startChild(call, { parent, isCancelled, ...request }) {
     authorize(call, "serve", parent.name);
     let run = call.runs.find(call.id);
-    if (run === undefined || wasUndone(run, parent)) run = create(call, request, { parent }, run);
+    const ending = isCancelled ? { state: "cancelled" } as const : undefined;
+    if (run === undefined || wasUndone(run, parent)) {
+      run = create(call, request, { parent, ending }, run);
+    }
     if (run.parent?.key !== parent.key) {
       throw new CallError("already_exists", `${labelOf(call)} already exists`, {
         remedy: "Give each child its own id.",
@@ -188,7 +191,7 @@ export const requests: Handlers = {
 function create(
   call: Call,
   request: Parameters<Requests["start"]>[0],
-  origin: Pick<RunRecord, "startedBy" | "parent">,
+  origin: Pick<RunRecord, "startedBy" | "parent" | "ending">,
   replaced?: RunRecord,
 ): RunRecord {
   const { runs, runs: { store, workflow }, id } = call;
@@ -203,7 +206,10 @@ function create(
   const run: RunRecord = {
     id,
     number: store.nextNumber(),
-    seed: origin.parent?.key ?? probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
+    // A child that has expired before a retry must not reuse the keys of its undone steps.
+    seed: origin.parent
+      ? hashOf(origin.parent.key, origin.parent.retries)
+      : probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
     version,
     input,
     startedAt: store.time,

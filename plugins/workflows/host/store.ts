@@ -30,7 +30,7 @@ import { WriteBacklog } from "./write_backlog.ts";
 /** Changes are appended early when they reach this size, so that they fit in a log entry. */
 const checkpointBytes = 512 * 1024;
 /** The most that an error or a failed attempt takes. */
-const errorBytes = 10_000;
+const errorBytes = 25_000;
 /** The number of steps that are deleted at a time. */
 const trashSteps = 50;
 const never = Number.MAX_SAFE_INTEGER;

@@ -5,16 +5,9 @@ import type { HostWorkflowOptions, WorkflowDefinition } from "../../../core/cont
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../core/kit/options.ts";
 import { literalsOf } from "../run/changes.ts";
-import { stepErrors, stepOfError } from "../run/replay.ts";
+import { keepBodyErrors } from "../run/replay.ts";
 import type { Version } from "../run/task.ts";
 import { type HostDependencies, HostedWorkflow } from "./hosted_workflow.ts";
-
-/** A branch that the body awaits later may fail first. That would end each host that replays it. */
-function keepStepErrors(event: PromiseRejectionEvent): void {
-  if (!stepErrors.has(event.reason) && stepOfError(event.reason) === undefined) return;
-  event.preventDefault();
-  event.stopImmediatePropagation();
-}
 
 /** Hosts workflows, and reports on them. */
 export class WorkflowHost {
@@ -35,7 +28,7 @@ export class WorkflowHost {
     if (typeof body !== "function") {
       throw invalidOption("node.host", "a workflow's body must be a function");
     }
-    globalThis.addEventListener("unhandledrejection", keepStepErrors, { capture: true });
+    globalThis.addEventListener("unhandledrejection", keepBodyErrors);
     const { name } = definition;
     const workflow = this.#workflows.getOrInsertComputed(
       name,

@@ -3,6 +3,7 @@ import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { type RunState, workflowLimits } from "../../../core/contracts/workflows.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
+import { errorFields } from "../../../core/kernel/host.ts";
 import type { EngineShard } from "../../shared/shard_engine.ts";
 import type { RunStore } from "../host/store.ts";
 import {
@@ -13,12 +14,14 @@ import {
   runLabel,
   type RunRecord,
   type StepRecord,
+  unhandledFailures,
 } from "../records.ts";
-import { hashOf } from "../values.ts";
+import { hashOf, restoredError } from "../values.ts";
 import { runApi } from "./api.ts";
 import { attempt } from "./attempt.ts";
-import { unsafeChange } from "./changes.ts";
+import { hasEffects, unsafeChange } from "./changes.ts";
 import { endingOf } from "./ending.ts";
+import { recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
 import { foreignAwait, microtasksEnded, Replay } from "./replay.ts";
@@ -92,9 +95,11 @@ export class ActiveRun implements TaskOwner {
       endedAt,
       isUncertain,
       node: undefined,
-      dueAt: undefined,
+      // A retry waits as long again for a signal that has timed out.
+      dueAt: step.kind === "signal" ? step.dueAt : undefined,
     });
     step.reply = undefined;
+    step.isLate = error && this.record.ending && true;
     this.bytes += value?.length ?? 0;
     if (progress === step) this.#replay!.ended(step);
     this.store.saveStep(this.record, step);
@@ -128,9 +133,12 @@ export class ActiveRun implements TaskOwner {
       const reason = `"${workflow.parts.node}" does not host version ${record.version}`;
       return this.#rest("blocked", { reason });
     }
-    const replay = this.#replay = new Replay(version, this.steps);
+    const replay = this.#replay = new Replay(version, this.steps, record.retriedAfter);
     probe?.replaying?.(this, replay);
-    return replay.start(() => version.body(decode(record.input), runApi(this, replay)));
+    return replay.start(() => version.body(decode(record.input), runApi(this, replay)), (error) => {
+      const fields = { workflow: workflow.name, id: record.id, ...errorFields(error) };
+      workflow.parts.log.say("warn", "A branch of a run failed before it was awaited", fields);
+    });
   }
 
   #plan(replay: Replay): boolean {
@@ -138,19 +146,22 @@ export class ActiveRun implements TaskOwner {
     const reason = unsafeChange(replay, record, this.steps);
     if (reason !== undefined) return this.#rest("blocked", { reason });
     // A step that a deploy has added may stand between the body and an undo.
-    const needsBody = () =>
-      record.ending === undefined || replay.unreached.values().some(needsUndo);
-    this.#open(replay, needsBody());
+    const missed = replay.unreached.values().find(needsUndo);
+    this.#open(replay, record.ending === undefined || missed !== undefined);
     if (record.ending === undefined && replay.end !== undefined) {
       this.end(endingOf(this, replay.version, replay.end));
     }
-    if (!needsBody()) {
+    if (record.ending !== undefined && missed === undefined) {
       for (const task of this.#idle) if (!outlastsBody(record, task)) this.#idle.delete(task);
+    } else if (record.ending && missed && !this.#idle.values().some((it) => hasEffects(it.step))) {
+      const reason = `the step "${missed.name}" must be undone, but the body now waits before it`;
+      return this.#rest("blocked", { reason });
     }
     if (this.#idle.size > 0) return this.#runDue();
     if (this.#busy.size > 0) return false;
-    if (!needsBody()) return this.#undoNext(replay, record.ending!);
-    replay.fail(foreignAwait("the body waits for something else"));
+    if (record.ending === undefined) replay.fail(foreignAwait("the body waits for something else"));
+    else if (isRollingBack(record)) return this.#rollBack(replay, record.ending);
+    else record.ending.isSettled = true;
     return true;
   }
 
@@ -167,6 +178,8 @@ export class ActiveRun implements TaskOwner {
           replay.fail(new MycnetError("too_large", message));
           continue;
         }
+        // A signal that is already there is in time, whatever the clock says.
+        if (this.record.inbox?.some(([name]) => name === task.spec.signal)) step.dueAt = undefined;
         step.index = this.steps.push(step) - 1;
         this.store.saveStep(this.record, step);
       }
@@ -212,6 +225,11 @@ export class ActiveRun implements TaskOwner {
         this.settle(task, { value: store.takeSignal(record, signal!) })
       );
     }
+    if (reply?.isUncertain) {
+      task.step.reply = undefined;
+      recordFailure(this, task, { kind: "unrecorded", error: restoredError(reply.error!) });
+      return void (task.step.isStuck && this.#idle.add(task));
+    }
     if (reply || kind === "sleep" || kind === "signal") return this.settle(task, reply ?? {});
     this.#busy.add(task);
     (kind === "job" || kind === "child" ? request : attempt)(this, task).then(() => {
@@ -222,19 +240,30 @@ export class ActiveRun implements TaskOwner {
     }, (error) => this.#tryLater(error));
   }
 
-  #undoNext(replay: Replay, ending: Ending): boolean {
-    const undos = this.#undos ??= !isRollingBack(this.record) ? [] : [...replay.reached.values()]
-      .filter((it) => needsUndo(it.step)).sort((a, b) => a.step.order! - b.step.order!);
-    const step = this.steps[ending.step ?? -1];
-    if (undos.length === 0) ending.isSettled = true;
-    // If that step has taken effect, undoing the earlier ones would be wrong.
-    else if (step?.isUncertain) {
-      return this.#rest("stuck", { reason: stuckReason({ step, progress: step }) });
-    } else this.#idle.add(undoOf(undos.pop()!));
+  /** Adds the next task of a rollback. */
+  #rollBack(replay: Replay, ending: Ending): boolean {
+    // These are children that the code no longer has.
+    for (const step of replay.unreached.values()) {
+      if (step.kind !== "child" || !step.sent || step.endedAt !== undefined) continue;
+      this.#idle.add({ spec: { kind: step.kind, name: step.name }, step, progress: step });
+    }
+    if (this.#idle.size > 0) return true;
+    if (this.#undos === undefined) {
+      this.#undos = [...replay.reached.values()].filter((it) => needsUndo(it.step))
+        .sort((a, b) => a.step.order! - b.step.order!);
+      // If that step has taken effect, undoing the earlier ones would be wrong, here or in a parent.
+      const step = unhandledFailures(this.record, this.steps).find((it) => it.isUncertain);
+      ending.isUncertain = step && true;
+      if (step && this.#undos.length > 0) {
+        return this.#rest("stuck", { reason: stuckReason({ step, progress: step }) });
+      }
+    }
+    if (this.#undos.length === 0) ending.isSettled = true;
+    else this.#idle.add(undoOf(this.#undos.pop()!));
     return true;
   }
 
-  async #finish({ state, value, version, step, error }: Ending): Promise<void> {
+  async #finish({ state, value, version, steps: [step] = [], error }: Ending): Promise<void> {
     const { record, store } = this;
     if (state === "continued") {
       this.close();
@@ -244,7 +273,7 @@ export class ActiveRun implements TaskOwner {
         seed: hashOf(record.seed),
         input: value!,
         version,
-        wasRetried: undefined,
+        retriedAfter: undefined,
       };
       return void this.#rest("waiting", { ...next, ending: undefined, wakesAt: store.time });
     }

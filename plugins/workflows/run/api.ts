@@ -18,7 +18,7 @@ import {
 import { jobDelay, jobName, priorities, userId } from "../../shared/jobs.ts";
 import { encodeValue, hashOf, signalSchema } from "../values.ts";
 import { probe } from "./probe.ts";
-import { foreignAwait, type Replay, stepErrors } from "./replay.ts";
+import { foreignAwait, type Replay } from "./replay.ts";
 import type { StepSpec, TaskOwner } from "./task.ts";
 
 type Options = StepSpec["options"];
@@ -149,7 +149,6 @@ class BodyCalls {
       return this.#replay.record({ kind, name }, time, value);
     } catch (error) {
       this.#replay.fail(error);
-      stepErrors.set(error as Error, undefined);
       throw error;
     }
   }
@@ -170,7 +169,6 @@ class BodyCalls {
       id,
       reason: error.message,
     }, name);
-    stepErrors.set(error, undefined);
     return Object.assign(error, { nonRetryable: true });
   }
 }

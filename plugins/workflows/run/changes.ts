@@ -24,12 +24,12 @@ export function unsafeChange(
 ): string | undefined {
   const { mismatch, reached, unreached, end } = replay;
   if (mismatch !== undefined || unreached.size === 0) return mismatch;
-  const last = steps.at(-1)!.name;
-  // After a retry, a step that runs again may fail this time.
-  if (end?.state === "failed" && unreached.has(last) && !run.wasRetried && !run.ending) {
-    return `the body now throws before it reaches the step "${last}": ${
-      textOf(end.error).slice(0, 500)
-    }`;
+  if (end?.state === "failed") {
+    // After a retry, a step that runs again may fail this time.
+    const last = run.retriedAfter || run.ending ? undefined : unreached.get(steps.at(-1)!.name);
+    const missed = unreached.values().find(needsUndo) ?? last;
+    const error = textOf(end.error).slice(0, 500);
+    if (missed) return `the body now throws before it reaches the step "${missed.name}": ${error}`;
   }
   const furthest = steps.findLastIndex((it) => reached.has(it.name));
   for (const step of unreached.values()) {
@@ -39,7 +39,7 @@ export function unsafeChange(
       return `the step "${name}" has an undo, but was removed or renamed`;
     }
     const hasSiblings = name.startsWith("@") && reached.has(name.replace(/\d+$/, "1"));
-    if (hasSiblings && reached.has(steps[index + 1]?.name)) {
+    if (hasSiblings && !run.retriedAfter && reached.has(steps[index + 1]?.name)) {
       return `one of several run.${kind}() was removed ("${name}" is not reached)`;
     }
     if (!isGone || index < furthest || !hasEffects(step) || !mayHaveEffect(step)) continue;
@@ -48,6 +48,6 @@ export function unsafeChange(
   }
 }
 
-function hasEffects({ kind }: StepRecord): boolean {
+export function hasEffects({ kind }: StepRecord): boolean {
   return kind === "step" || kind === "transaction" || kind === "job" || kind === "child";
 }

@@ -3,7 +3,7 @@ import { errorFields } from "../../../core/kernel/host.ts";
 import { invalidOption } from "../../../core/kit/options.ts";
 import type { Ending } from "../records.ts";
 import { encodeParsed, storedError } from "../values.ts";
-import { type BodyEnd, stepOfError } from "./replay.ts";
+import { type BodyEnd, stepsOfError } from "./replay.ts";
 import type { TaskOwner, Version } from "./task.ts";
 
 /** An invalid result or next input fails the run. */
@@ -35,6 +35,6 @@ export function endingOf(
       { workflow: name, id: record.id, ...errorFields(error) },
       name,
     );
-    return { state: "failed", error: storedError(error), step: stepOfError(error)?.index };
+    return { state: "failed", error: storedError(error), steps: stepsOfError(error) };
   }
 }

@@ -1,4 +1,5 @@
 /** Steps that run elsewhere: jobs and child workflows. Each request is repeated until it is answered. */
+import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { QueueDefinition } from "../../../core/contracts/queues.ts";
@@ -6,7 +7,7 @@ import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 import { runError } from "../client.ts";
-import { isRollingBack, runLabel, type RunRecord } from "../records.ts";
+import { isRollingBack, nextRound, runLabel, type RunRecord } from "../records.ts";
 import { idempotencyKeyOf, storedError } from "../values.ts";
 import { completion, traced } from "./attempt.ts";
 import { type AttemptEnd, noteFailure, recordFailure } from "./failures.ts";
@@ -20,10 +21,15 @@ const refusals: readonly unknown[] = ["invalid_argument", "too_large", "already_
 /** Sends a task's next request, and stores its effect. */
 export async function request(owner: TaskOwner, task: Task): Promise<void> {
   const { store, record, workflow } = owner;
-  const { spec: { kind, target, options }, step } = task;
+  const { spec: { kind, target, options, input }, step } = task;
   const stopping = new AbortController();
   const { signal } = stopping;
   task.abort = (reason) => stopping.abort(reason);
+  if (step.attempts === 0) {
+    // In a retry, the undone steps before it may have other results.
+    const inputSum = crc32(input!);
+    Object.assign(step, step.target && step.inputSum !== inputSum && nextRound(step), { inputSum });
+  }
   step.target ??= { name: target!.name, id: options?.id ?? idempotencyKeyOf(record, step) };
   if (step.sent === undefined) step.attempts++;
   store.saveStep(record, step);
@@ -45,7 +51,7 @@ export async function request(owner: TaskOwner, task: Task): Promise<void> {
     noteFailure(owner, task, end.error);
     const run = runLabel(workflow.name, record.id);
     workflow.report(
-      `${taskLabel(task)} of ${run} waits for "${target!.name}": ${textOf(end.error)}`,
+      `${taskLabel(task)} of ${run} waits for "${step.target.name}": ${textOf(end.error)}`,
     );
   }
   step.dueAt = end && retryTime(owner, step.failures!.length - 1);
@@ -67,7 +73,12 @@ async function askChild(
     const [{ id }, { retries = 0 }] = [record, step];
     const parent = { name, id, step: step.index, key: idempotencyKeyOf(record, step), retries };
     const { version } = (spec.target as WorkflowDefinition).workflow;
-    const start = { input: decode(spec.input!), version, parent };
+    const start = {
+      input: decode(spec.input!),
+      version,
+      parent,
+      isCancelled: isRollingBack(record),
+    };
     await connection.ask(step.target!, "startChild", start, { signal, timeout });
     return void (step.sent = "start");
   }
@@ -126,9 +137,9 @@ export async function notifyParent(
   { store, workflow, shard }: Pick<TaskOwner, "store" | "workflow" | "shard">,
   { id, parent, ending }: RunRecord,
 ): Promise<void> {
-  const { state, value, error } = ending!;
+  const { state, value, error, isUncertain } = ending!;
   const outcome = state === "failed" || state === "cancelled"
-    ? { error: storedError(runError({ name: workflow.name, id }, { state, error })) }
+    ? { error: storedError(runError({ name: workflow.name, id }, { state, error })), isUncertain }
     : { value };
   await store.committed();
   const options = { signal: shard.signal, timeout };

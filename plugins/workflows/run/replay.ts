@@ -4,11 +4,12 @@
  * The body advances in turns: it gets one outcome, and runs until its microtasks have ended. A
  * first run and a replay get the same decoded outcomes in the same order, so they cannot differ.
  */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { nextTick } from "node:process";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type WorkflowDefinition, workflowLimits } from "../../../core/contracts/workflows.ts";
 import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { needsUndo, type StepRecord } from "../records.ts";
+import { countOutcomes, needsUndo, type StepRecord } from "../records.ts";
 import { restoredError } from "../values.ts";
 import type { StepSpec, Task, Version } from "./task.ts";
 
@@ -21,18 +22,36 @@ export type BodyEnd =
 type Call = Task & PromiseWithResolvers<unknown>;
 
 /** The errors that were passed to bodies, with their steps. */
-export const stepErrors: WeakMap<object, StepRecord | undefined> = new WeakMap();
+const stepErrors = new WeakMap<object, StepRecord>();
+/** Set in a body's code. It takes the errors of promises that nothing awaits yet. */
+const bodies = new AsyncLocalStorage<(error: unknown) => void>();
+
+/**
+ * Handles a rejection, and returns true, if it is a body's. A branch that is awaited later may fail
+ * first, which would otherwise end each host that replays it.
+ */
+export function keepBodyErrors(event: PromiseRejectionEvent): boolean {
+  const take = bodies.getStore();
+  if (take === undefined) return false;
+  event.preventDefault();
+  event.stopImmediatePropagation();
+  take(event.reason);
+  return true;
+}
 
 /** Resolves when the microtask queue is empty. Unlike a barrier, it does not wait for other I/O. */
 export function microtasksEnded(): Promise<void> {
   return new Promise((resolve) => void Promise.resolve().then(() => nextTick(resolve)));
 }
 
-/** Returns the step that has caused an error, if any. */
-export function stepOfError(error: unknown): StepRecord | undefined {
-  for (let depth = 0; depth < 10; depth++, error = partsOf(error, "cause").cause) {
-    if (stepErrors.has(error as object)) return stepErrors.get(error as object);
+/** Returns the indexes of the steps that have caused an error. */
+export function stepsOfError(error: unknown): number[] {
+  const causes = new Set([error]);
+  for (const it of causes) {
+    const { cause, errors } = partsOf(it, "cause", "errors");
+    if (causes.size < workflowLimits.steps) [cause, errors].flat().forEach((it) => causes.add(it));
   }
+  return [...causes].flatMap((it) => stepErrors.get(it as object)?.index ?? []);
 }
 
 /** Returns the error for a body that goes on between turns. */
@@ -58,26 +77,31 @@ export class Replay {
   /** The steps whose outcome the body has not got, and those of them that it has reached, by order. */
   readonly #undelivered = new Map<number, StepRecord>();
   readonly #ready = new Map<number, Call>();
-  #outcomes = 0;
+  /** See `RunRecord.retriedAfter`. */
+  readonly #retriedAfter: number;
+  #outcomes: number;
+  /** The highest order that the body has got. */
+  #highest = -1;
   /** No ready step has a lower order. */
   #lowest = 0;
   /** The method of an unnamed value that is new although the run has others. */
   #extraValue: string | undefined;
 
-  constructor(version: Version, steps: readonly StepRecord[]) {
+  constructor(version: Version, steps: readonly StepRecord[], retriedAfter = 0) {
+    this.#retriedAfter = retriedAfter;
+    this.#outcomes = countOutcomes(steps);
     this.version = version;
     for (const step of steps) {
       this.unreached.set(step.name, step);
-      this.#outcomes = Math.max(this.#outcomes, step.after, (step.order ?? -1) + 1);
       if (step.order !== undefined) this.#undelivered.set(step.order, step);
     }
   }
 
   /** Runs the first turn. */
-  start(body: () => unknown): Promise<void> {
+  start(body: () => unknown, unhandled: (error: unknown) => void): Promise<void> {
     const late = () => foreignAwait("the body returned after awaiting something else");
     return this.#turn(() =>
-      Promise.try(body).then(
+      Promise.try(() => bodies.run(unhandled, body)).then(
         (value) => this.isInTurn ? this.end ??= { state: "completed", value } : this.fail(late()),
         (error) => this.fail(error),
       )
@@ -91,13 +115,15 @@ export class Replay {
     const order = this.#lowest;
     const { step, resolve, reject } = this.#ready.get(order)!;
     if (step.endedAt === undefined) return undefined;
-    const overtaken = step.after < order && this.#undelivered.get(order - 1);
+    const overtaken = Math.max(step.after, this.#retriedAfter) < order &&
+      this.#undelivered.get(order - 1);
     if (overtaken) {
       this.mismatch =
         `the step "${overtaken.name}" ended before the parallel step "${step.name}", ` +
         "but is no longer reached by then";
       return undefined;
     }
+    this.#highest = Math.max(this.#highest, order);
     this.#ready.delete(order);
     this.#undelivered.delete(order);
     if (step.error === undefined) {
@@ -126,14 +152,15 @@ export class Replay {
     if (step.endedAt !== undefined) return step.value ? decode(step.value) as number : value;
     Object.assign(step, { value: encode(value), endedAt: time });
     const first = spec.name.startsWith("@") && this.reached.get(`@${spec.kind}#1`);
-    if (first && first.step.index >= 0) this.#extraValue = spec.kind;
+    if (first && first.step.index >= 0 && this.#retriedAfter === 0) this.#extraValue = spec.kind;
     return value;
   }
 
   /** Numbers a step's new outcome, and queues it for the body. */
   ended(step: StepRecord): void {
     step.order ??= this.#outcomes++;
-    this.#makeReady(this.reached.get(step.name)!);
+    const call = this.reached.get(step.name);
+    if (call !== undefined) this.#makeReady(call);
   }
 
   #makeReady(call: Call): void {
@@ -168,6 +195,8 @@ export class Replay {
       };
     } else {
       this.unreached.delete(name);
+      // A step that a deploy has added before it is not parallel to it.
+      if (step.order === undefined) step.after = Math.max(step.after, this.#highest + 1);
       this.mismatch ??= this.#compare(step, spec);
     }
     if (this.mismatch === undefined) step.hasUndo = options?.undo && true;

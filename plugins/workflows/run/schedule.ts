@@ -8,8 +8,7 @@ export function signalTime({ inbox }: RunRecord, { spec, step }: Task): number |
   const at = spec.signal === undefined
     ? undefined
     : inbox?.find((it) => it[0] === spec.signal)?.[2];
-  const deadline = Math.max(step.startedAt, step.dueAt ?? Infinity);
-  return at !== undefined && at <= deadline ? at : undefined;
+  return at !== undefined && at <= (step.dueAt ?? Infinity) ? at : undefined;
 }
 
 /** Returns the time at which a task is due, or `Infinity` if it waits for a request. */
