@@ -181,9 +181,10 @@ export interface QueueClient<Input = unknown, Result = unknown> {
   retry(id: string): Promise<boolean>;
   /**
    * Cancels a job. A running one has its signal aborted, and counts as cancelled when it ends.
-   * @returns false if it has already finished. @throws `not_found`.
+   * With `unlessStarted`, a job that has had an attempt is left alone.
+   * @returns false if it has already finished, or is left alone. @throws `not_found`.
    */
-  cancel(id: string): Promise<boolean>;
+  cancel(id: string, options?: { readonly unlessStarted?: boolean }): Promise<boolean>;
   /** Keeps jobs from starting. Running ones finish, and `add` still works. */
   pause(): Promise<void>;
   /** Lets jobs start again. */

@@ -57,7 +57,7 @@ export function programQueue<I, R>(current: CurrentPlugin<QueueClient<I, R>>): Q
     },
     status: () => current.use((it) => it.status()),
     retry: (id) => current.use((it) => it.retry(id)),
-    cancel: (id) => current.use((it) => it.cancel(id)),
+    cancel: (id, options) => current.use((it) => it.cancel(id, options)),
     pause: () => current.use((it) => it.pause()),
     resume: () => current.use((it) => it.resume()),
   };

@@ -70,7 +70,11 @@ export function queueClient(connection: Connection, definition: QueueDefinition)
     },
     status: () => connection.ask(name, "status", null),
     retry: async (id) => await connection.ask(name, "retry", checked("retry", "id", id)),
-    cancel: async (id) => await connection.ask(name, "cancel", checked("cancel", "id", id)),
+    async cancel(id, options = {}) {
+      validateStrictly("cancel", options, { unlessStarted: option.boolean });
+      const request = options.unlessStarted ? "withdraw" : "cancel";
+      return await connection.ask(name, request, checked("cancel", "id", id));
+    },
     pause: async () => void await connection.ask(name, "pause", true),
     resume: async () => void await connection.ask(name, "pause", false),
   };

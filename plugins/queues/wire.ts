@@ -103,6 +103,8 @@ export interface Requests {
   ): { jobs: Job[]; next?: string | undefined };
   retry(id: string): boolean;
   cancel(id: string): boolean;
+  /** Cancels a job unless it has had an attempt. */
+  withdraw(id: string): boolean;
   pause(isPaused: boolean): null;
   status(input: null): QueueStatus;
   /** All queues of the key's shard. */
@@ -157,6 +159,7 @@ function define(): SessionDefinition {
     ),
     retry: write(name),
     cancel: write(name),
+    withdraw: write(name),
     pause: write(z.boolean()),
     status: read(z.null()),
     queues: read(z.null()),

@@ -73,6 +73,9 @@ export const requests: Handlers = {
     return isCancelled;
   },
 
+  withdraw: (hosted, id, context) =>
+    existing(hosted, id).attempts === 0 && requests.cancel(hosted, id, context),
+
   pause: (hosted, paused, context) =>
     hosted.step(({ queue }) => (queue.configure({ paused }), null), context),
 

@@ -112,9 +112,7 @@ async function askQueue(
   }
   try {
     // A job that has started is waited for, so that it can be undone.
-    if (isRollingBack(owner.record) && (await queue.get(id))?.attempts === 0) {
-      await queue.cancel(id);
-    }
+    if (isRollingBack(owner.record)) await queue.cancel(id, { unlessStarted: true });
     return completion(task, await queue.result(id, { signal }));
   } catch (error) {
     const code = codeOf(error);
