@@ -7,7 +7,7 @@ import { serveCommands } from "../lib/program.ts";
 import { runCommands } from "../lib/run_load.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const flow = defineWorkflow("flow", {
+const flow = defineWorkflow("checkout", {
   version: 1,
   input: z.union([z.int(), z.enum(["sleep", "tick"])]),
   output: z.number().optional(),

@@ -1,5 +1,6 @@
 /** An engine's rows under one prefix, with buffered writes and ordered indexes. */
 import { decode, encode } from "@mycnet/protocols/codec";
+import type { RowLayout } from "./row_layout.ts";
 import type { CallResult, ShardRows } from "./shard_engine.ts";
 
 /** The number of an index's first entries that are read at a time. Twice as many may be in memory. */
@@ -22,26 +23,20 @@ export function ordered(number: number): string {
   return Math.ceil(Math.max(0, number)).toString(36).padStart(11, "0");
 }
 
-/** Leaves out an object's undefined fields, which would be half of a small job. */
-function compact(value: unknown): unknown {
-  if (value?.constructor !== Object) return value;
-  const [all, defined]: Record<string, unknown>[] = [value as never, {}];
-  for (const name in all) if (all[name] !== undefined) defined[name] = all[name];
-  return defined;
-}
-
 /** A part of a shard. If a method throws, its memory is out of date: use a new one. */
 export class Table {
   /** The estimated size of the buffered writes. */
   bufferedBytes = 0;
   readonly #rows: ShardRows;
   readonly #prefix: string;
+  readonly #layouts: readonly RowLayout<unknown>[];
   readonly #writes = new Map<string, unknown>();
   /** The buffered rows that the shard does not have, so that deleting them writes nothing. */
   readonly #inserted = new Set<string>();
   readonly #heads = new Map<string, IndexHead>();
 
-  constructor(rows: ShardRows, prefix: string) {
+  constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
+    this.#layouts = layouts;
     this.#rows = rows;
     this.#prefix = `${prefix}/`;
   }
@@ -49,7 +44,7 @@ export class Table {
   get<T>(key: string): T | undefined {
     if (this.#writes.has(key)) return this.#writes.get(key) as T;
     const bytes = this.#rows.get(this.#prefix + key);
-    return bytes && decode(bytes) as T;
+    return bytes && this.#decode(key, bytes) as T;
   }
 
   /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
@@ -98,7 +93,7 @@ export class Table {
       const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after, limit)
     ) {
       const key = path.slice(this.#prefix.length);
-      if (!this.#writes.has(key) && rows.push([key, decode(bytes)]) === limit) break;
+      if (!this.#writes.has(key) && rows.push([key, this.#decode(key, bytes)]) === limit) break;
     }
     const stored = rows.length;
     for (const row of this.#writes) {
@@ -110,13 +105,24 @@ export class Table {
 
   /** Appends the buffered writes to the shard's log, as one atomic change. */
   flush(call: CallResult | undefined): void {
-    const rows = this.#writes.entries().map(([key, value]) =>
-      [this.#prefix + key, value === undefined ? undefined : encode(compact(value))] as const
-    );
+    const rows: [string, Uint8Array | undefined][] = [];
+    this.#writes.forEach((value, key) => {
+      const bytes = value === undefined ? value : encode(this.#layoutOf(key)?.pack(value) ?? value);
+      rows.push([this.#prefix + key, bytes]);
+    });
     this.#rows.write(rows, call);
     this.#writes.clear();
     this.#inserted.clear();
     this.bufferedBytes = 0;
+  }
+
+  #layoutOf(key: string): RowLayout<unknown> | undefined {
+    for (const layout of this.#layouts) if (key.startsWith(layout.prefix)) return layout;
+  }
+
+  #decode(key: string, bytes: Uint8Array): unknown {
+    const value = decode(bytes);
+    return Array.isArray(value) ? this.#layoutOf(key)?.unpack(value) ?? value : value;
   }
 
   /** Returns the head whose range has this key. */

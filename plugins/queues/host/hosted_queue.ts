@@ -6,6 +6,7 @@ import type { SessionCallContext } from "../../../core/kit/session_call.ts";
 import { LazyTimer } from "../../../core/kit/time.ts";
 import { type JobBatch, type QueueSettings, settingsOf } from "../../shared/jobs.ts";
 import type { CallResult, EngineShard } from "../../shared/shard_engine.ts";
+import { jobLayout } from "../state/jobs.ts";
 import { Queue } from "../state/queue.ts";
 import { Table } from "../../shared/shard_table.ts";
 import type { HeldCalls } from "../../shared/held_calls.ts";
@@ -52,7 +53,7 @@ export class HostedQueue {
   get queue(): Queue {
     this.#shard.signal.throwIfAborted();
     if (this.#queue !== undefined) return this.#queue;
-    const table = new Table(this.#shard, this.name);
+    const table = new Table(this.#shard, this.name, [jobLayout]);
     const queue = new Queue(table, settingsOf({ queue: { version: 0 } }));
     const prefix = `${this.name}/staged/`;
     for (const [key] of this.#shard.scan(prefix, prefix, 1)) this.stage(key);

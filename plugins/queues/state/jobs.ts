@@ -21,6 +21,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../core/contracts/queues.ts";
 import type { QueueSettings } from "../../shared/jobs.ts";
 import type { RateWindow } from "./rate.ts";
+import { RowLayout } from "../../shared/row_layout.ts";
 import { ordered, type Table } from "../../shared/shard_table.ts";
 
 /** A larger input has a row of its own, so that a change of state does not copy it. */
@@ -74,6 +75,27 @@ export interface Job {
   progress?: Uint8Array | undefined;
   result?: Uint8Array | undefined;
 }
+
+export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
+  id: 0,
+  version: 1,
+  addedAt: 2,
+  input: 3,
+  place: 4,
+  at: 5,
+  attempts: 6,
+  attempt: 7,
+  key: 8,
+  priority: 9,
+  trace: 10,
+  failures: 11,
+  losses: 12,
+  holdsKey: 13,
+  agePlace: 14,
+  unreadable: 15,
+  progress: 16,
+  result: 17,
+});
 
 /** The value of an index row. */
 export type IndexEntry = readonly [id: string, at: number, hasInputRow: boolean];

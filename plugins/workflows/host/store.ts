@@ -25,6 +25,7 @@ import {
   type StepRecord,
 } from "../records.ts";
 import { keyInShard, shardCount } from "../wire.ts";
+import { layouts } from "./layouts.ts";
 import { WriteBacklog } from "./write_backlog.ts";
 
 /** Changes are appended early when they reach this size, so that they fit in a log entry. */
@@ -62,7 +63,7 @@ export class RunStore {
     this.#shard = shard;
     this.#prefix = keyInShard("", shard.number);
     this.#backlog = new WriteBacklog(host, shard);
-    this.#table = new Table(this.#backlog, this.#prefix);
+    this.#table = new Table(this.#backlog, this.#prefix, layouts);
     this.meta = this.#table.get<Meta>("meta") ?? {
       format: formatVersions["workflow runs"],
       number: shard.number,
