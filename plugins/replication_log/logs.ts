@@ -95,7 +95,9 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     const monitor = new HostMonitor({ host, policy, channel, config, own, versions, changed });
     this.#monitor = this.#owned.use(monitor);
     this.#reachability = this.#owned.use(new Reachability(host, channel, this.hosted));
-    this.#sweeper = this.#owned.use(new Sweeper({ ...dependencies, hosted: this.hosted }));
+    this.#sweeper = this.#owned.use(
+      new Sweeper({ ...dependencies, node: dependencies.identity.self.id, hosted: this.hosted }),
+    );
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
     this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
@@ -104,6 +106,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   /** The logs that this node calls without hosting them, and of which it reaches no host. */
   get unreachable(): LogRecords[] {
     return this.#reachability.unreachable;
+  }
+
+  /** See `Sweeper.unhosted`. */
+  get unhosted(): string[] {
+    return this.#sweeper.unhosted;
   }
 
   host(

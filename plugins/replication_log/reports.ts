@@ -25,6 +25,12 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
     const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
     reasons.push(`"${name}" has all shards out of service: none of its hosts answers (${nodes})`);
   }
+  for (const name of logs.unhosted) {
+    reasons.push(
+      `"${name}" has shards out of service, because this node no longer hosts it; ` +
+        `host it again, or delete its data with \`mycnet sessions drop ${name}\``,
+    );
+  }
   if (reasons.length === 0) return { status: "healthy" };
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
   return { status: "degraded", reason: [...reasons.slice(0, maxReasons), ...more].join("; ") };

@@ -18,6 +18,8 @@ const maxTransfers = 4;
 const stepMs = 15_000;
 /** The pause after a failed transfer, in ms. */
 const retryMs = 500;
+/** The step with which a receiver refuses a transfer. Release 3 ignores it, and times out. */
+const refusedStep = 2 ** 31 - 1;
 const end = new Uint8Array(0);
 
 interface Outgoing {
@@ -63,7 +65,9 @@ export class Snapshots {
   /** Handles a receiver's confirmation. */
   handleLoaded(node: string, { copy, step }: ShardLoaded): void {
     const it = this.#outgoing.get(copy);
-    if (it?.node === node && it.step === step) it.loaded();
+    if (it?.node !== node) return;
+    if (step === it.step) it.loaded();
+    if (step === refusedStep) it.cancel.abort(new MycnetError("conflict", "the copy has changed"));
   }
 
   /** True while the shard loads a snapshot. */
@@ -80,12 +84,18 @@ export class Snapshots {
   async handleSnapshot(shard: Shard, node: string, message: ShardSnapshot): Promise<void> {
     const { copy, step, chunk } = message;
     if (message.epoch < shard.copy.epoch) return this.#owner.send(node, shard.copy.reject(0, 0));
-    if (step === 0) {
-      if (message.replaces !== shard.copy.id) return;
-      this.#incoming.set(shard, { copy, step });
-    }
+    if (step === 0 && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
     const incoming = this.#incoming.get(shard);
-    if (incoming?.copy !== copy || incoming.step !== step) return;
+    // The copy has changed since the primary asked, as when this node too tried to create the shard.
+    if (incoming?.copy !== copy) {
+      return this.#owner.send(node, {
+        kind: "loaded",
+        shard: shard.number,
+        copy,
+        step: refusedStep,
+      });
+    }
+    if (incoming.step !== step) return;
     incoming.step++;
     const isCurrent = () => this.#incoming.get(shard) === incoming;
     try {
