@@ -118,8 +118,8 @@ export interface JobInfo {
   /** The last ten failed attempts. */
   readonly failures: readonly {
     readonly node: string;
-    /** `fatal` is not retried. `lost` ended with its worker, and so may have taken effect. */
-    readonly kind: "failed" | "fatal" | "lost";
+    /** `fatal` is not retried. `lost` ended with its worker; like `timeout`, it may have taken effect. */
+    readonly kind: "failed" | "fatal" | "lost" | "timeout";
     readonly reason: string;
     readonly at: Date;
   }[];

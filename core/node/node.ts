@@ -319,6 +319,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   ): Serving {
     validateStrictly("node.serve", options, rules.serve);
     checkArgument(!isSessionType(definition), "serve", "this is a session type; use node.host");
+    checkArgument(!isWorkflow(definition), "serve", "this is a workflow; use node.host");
     const { requires } = options;
     if (requires !== undefined && requires !== "quorum") {
       const message = `requires: must be "quorum", not ${textOf(requires)}`;
@@ -334,6 +335,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   ): Client<ServiceDefinition<M, E>> {
     validateOptions(this.#host, "node.client", options ?? undefined, rules.client);
     checkArgument(!isSessionType(definition), "client", "this is a session type; use node.session");
+    checkArgument(!isWorkflow(definition), "client", "this is a workflow; use node.workflow");
     return programClient(this.#program, definition, options) as unknown as Client<
       ServiceDefinition<M, E>
     >;

@@ -56,7 +56,7 @@ export class JobRun {
         { queue: name, id: job.id, reason },
         name,
       );
-      this.stop(new MycnetError("deadline_exceeded", reason), { kind: "failed", reason });
+      this.stop(new MycnetError("deadline_exceeded", reason), { kind: "timeout", reason });
     });
     const trace = parseTraceparent(job.trace);
     this.#span = tracing.begin({ kind: "consumer", service: name, method: "job" }, trace);

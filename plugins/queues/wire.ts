@@ -177,7 +177,7 @@ function syncSchema(settings: z.ZodType): z.ZodType {
   const [reason, reader] = [z.string().max(maxReasonLength), z.string().regex(/^[0-9a-f]{12}$/)];
   const outcome = z.discriminatedUnion("kind", [
     z.object({ kind: z.literal("completed"), result: bytes(queueLimits.valueBytes).optional() }),
-    z.object({ kind: z.enum(["failed", "fatal", "lost"]), reason }),
+    z.object({ kind: z.enum(["failed", "fatal", "lost", "timeout"]), reason }),
     z.object({ kind: z.literal("unreadable"), reason, reader }),
     z.object({ kind: z.literal("released") }),
   ]);

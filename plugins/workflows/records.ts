@@ -51,8 +51,8 @@ export interface StepRecord extends Progress {
   after: number;
   /** The number of its outcome. A step that was undone keeps it while it runs again. */
   order?: number | undefined;
-  /** True if its name was a string literal in the body. See run/changes.ts. */
-  readonly isLiteral?: boolean | undefined;
+  /** How often its name was a string literal in the body. See run/changes.ts. */
+  readonly literals?: number | undefined;
   hasUndo?: boolean | undefined;
   undo?: Progress | undefined;
   /** Rises when the step must take effect again, and so needs another idempotency key. */

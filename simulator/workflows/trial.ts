@@ -36,6 +36,8 @@ const quietMs = 1000;
 const recoveryMs = 15_000;
 /** The test fails if runs wait for this long without a timer. */
 const hungMs = 600_000;
+/** It also fails after this much time that was not skipped. A jump of the clock takes about 2 s. */
+const maxMs = 3_600_000;
 const restartMs = 10;
 
 /** Runs a script once. */
@@ -126,7 +128,10 @@ export class Trial {
       const next = Math.min(await this.#nextWork(), ...this.#alarms.filter((it) => it > since));
       const isQuiet = progress() === before && sim.now >= this.#jumpsFrom;
       if (!isQuiet || next < Infinity) activeAt = sim.now;
-      if (sim.now - activeAt > hungMs) return sim.fail(this.#describeHang());
+      if (sim.now - activeAt > hungMs) {
+        return sim.fail(`it waits, but no run has a timer${this.#describeRuns()}`);
+      }
+      if (sim.now > maxMs) return sim.fail(`it does not end${this.#describeRuns()}`);
       if (!isQuiet || next === Infinity || next <= clock.wall) continue;
       const ms = next - clock.wall;
       for (const node of sim.nodes) node.clock.step(ms);
@@ -146,12 +151,14 @@ export class Trial {
     return next;
   }
 
-  #describeHang(): string {
+  #describeRuns(): string {
     const lines = [...this.#runs].filter(([, run]) => !isFinished(run)).map(([label, run]) => {
-      const steps = run.steps.filter((it) => it.state === "waiting").map((it) => it.name);
+      const steps = run.steps.filter((it) => it.state === "waiting").map(({ name, failures }) =>
+        failures.length > 0 ? `${name} (${failures.at(-1)!.reason})` : name
+      );
       return `\n  ${label} is ${run.state}: ${run.reason ?? steps.join(", ")}`;
     });
-    return `it waits, but no run has a timer${lines.join("")}`;
+    return lines.join("");
   }
 }
 

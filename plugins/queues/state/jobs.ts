@@ -63,7 +63,7 @@ export interface Job {
   attempts: number;
   attempt?: Attempt | undefined;
   failures?:
-    | { node: string; kind: "failed" | "fatal" | "lost"; reason: string; at: number }[]
+    | { node: string; kind: "failed" | "fatal" | "lost" | "timeout"; reason: string; at: number }[]
     | undefined;
   /** How many of its latest attempts in a row have lost their worker. */
   losses?: number | undefined;

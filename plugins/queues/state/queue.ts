@@ -38,7 +38,7 @@ const maxSkewMs = 60_000;
 /** How an attempt has ended. `released` and `unreadable` use up no attempt. */
 export type Outcome =
   | { readonly kind: "completed"; readonly result?: Uint8Array | undefined }
-  | { readonly kind: "failed" | "fatal" | "lost"; readonly reason: string }
+  | { readonly kind: "failed" | "fatal" | "lost" | "timeout"; readonly reason: string }
   | { readonly kind: "unreadable"; readonly reason: string; readonly reader: string }
   | { readonly kind: "released" };
 

@@ -14,7 +14,7 @@ export const layouts: readonly RowLayout<unknown>[] = [
     endedAt: 7,
     order: 8,
     value: 9,
-    isLiteral: 10,
+    literals: 10,
     hasUndo: 11,
     dueAt: 12,
     error: 13,

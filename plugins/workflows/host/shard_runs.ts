@@ -103,6 +103,13 @@ export class ShardRuns implements RunHost {
     this.#tickAt(isUrgent ? 0 : wakesAt ?? this.store.time + maxSleepMs);
   }
 
+  block({ id, number }: RunRecord, reason: string): void {
+    const record = this.shard.signal.aborted ? undefined : this.find(id);
+    if (record?.number !== number || record.state !== "waiting") return;
+    this.evict(id);
+    this.store.move(record, "blocked", { reason });
+  }
+
   /** Tries the blocked runs again. */
   codeChanged(): void {
     for (const id of this.#cached.keys()) this.evict(id);

@@ -34,7 +34,7 @@ export class WorkflowHost {
       name,
       () => new HostedWorkflow(this.#dependencies, name, options),
     );
-    const version = { definition, body, hasLiteral: literalsOf(body) };
+    const version = { definition, body, countLiterals: literalsOf(body) };
     workflow.add(version, options);
     const stop = async (): Promise<void> => {
       if (workflow.versions.size > 1) return workflow.remove(version);

@@ -37,6 +37,7 @@ export const maxSleepMs = 60_000;
 export interface RunHost extends Pick<TaskOwner, "workflow" | "shard" | "store"> {
   /** The run's state is no longer `running`. */
   rested(run: ActiveRun): void;
+  block(run: RunRecord, reason: string): void;
 }
 
 /** Drives one run while its state is `running`. */
@@ -85,6 +86,10 @@ export class ActiveRun implements TaskOwner {
     for (const task of this.#busy) task.abort?.(reason);
   }
 
+  block(reason: string): void {
+    this.#host.block(this.record, reason);
+  }
+
   settle(task: Task, { value, error }: Outcome): void {
     const { step, progress } = task;
     const isUncertain = error && progress.isUncertain;
@@ -130,7 +135,7 @@ export class ActiveRun implements TaskOwner {
     if (this.#replay !== undefined) return this.#replay.advance() ?? this.#plan(this.#replay);
     const version = workflow.versions.get(record.version);
     if (version === undefined) {
-      const reason = `"${workflow.parts.node}" does not host version ${record.version}`;
+      const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
       return this.#rest("blocked", { reason });
     }
     const replay = this.#replay = new Replay(version, this.steps, record.retriedAfter);

@@ -169,6 +169,8 @@ class BodyCalls {
       id,
       reason: error.message,
     }, name);
+    // A run that has left memory meanwhile would never see the error.
+    this.#owner.block(error.message);
     return Object.assign(error, { nonRetryable: true });
   }
 }

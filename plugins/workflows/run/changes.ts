@@ -2,18 +2,18 @@
  * Detects the changes of code that are unsafe for a run, from the stored steps that it has not reached.
  *
  * A renamed step looks like an added one until the new name has run, which repeats its effect. To
- * tell them apart before that, a step records whether its name is a literal in the body's source.
+ * tell them apart before that, a step records how often its name is a literal in the body's source.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { mayHaveEffect, needsUndo, type RunRecord, type StepRecord } from "../records.ts";
 import { LruCache } from "../../shared/lru_cache.ts";
 import type { Replay } from "./replay.ts";
 
-/** Returns `Version.hasLiteral` for a body. */
-export function literalsOf(body: object): (text: string) => boolean {
-  const source = `${body}`.replace(/['`]/g, '"');
-  const known = new LruCache<boolean>(1000);
-  return (text) => known.get(text) ?? known.set(text, source.includes(`"${text}"`));
+/** Returns `Version.countLiterals` for a body. */
+export function literalsOf(body: object): (text: string) => number {
+  const source = `${body}`.replace(/['`]/g, '"').replace(/\(\s+"/g, '("');
+  const known = new LruCache<number>(1000);
+  return (text) => known.get(text) ?? known.set(text, source.split(`("${text}"`).length - 1);
 }
 
 /** Describes why a replay that has run out of outcomes must not go on, if it must not. */
@@ -34,7 +34,7 @@ export function unsafeChange(
   const furthest = steps.findLastIndex((it) => reached.has(it.name));
   for (const step of unreached.values()) {
     const { name, kind, index } = step;
-    const isGone = step.isLiteral && !replay.version.hasLiteral(name);
+    const isGone = replay.version.countLiterals(name) < (step.literals ?? 0);
     if (needsUndo(step) && (isGone || end !== undefined)) {
       return `the step "${name}" has an undo, but was removed or renamed`;
     }

@@ -121,7 +121,8 @@ async function askQueue(
     const job = await queue.get(id);
     const kinds = job?.failures.map((it) => it.kind) ?? [];
     const isCertain = job?.attempts === 0 ||
-      (job?.state === "failed" && (kinds.at(-1) === "fatal" || !kinds.includes("lost")));
+      (job?.state === "failed" &&
+        (kinds.at(-1) === "fatal" || kinds.every((it) => it === "failed" || it === "fatal")));
     return { kind: isCertain ? "fatal" : "unrecorded", error };
   }
 }

@@ -182,7 +182,7 @@ export class Replay {
     }
     let step = this.unreached.get(name);
     if (step === undefined) {
-      const isLiteral = this.version.hasLiteral(name) || undefined;
+      const literals = this.version.countLiterals(name) || undefined;
       step = {
         name,
         kind,
@@ -191,7 +191,7 @@ export class Replay {
         after: this.#outcomes,
         attempts: 0,
         dueAt,
-        isLiteral,
+        literals,
       };
     } else {
       this.unreached.delete(name);

@@ -19,8 +19,8 @@ import { encodeValue } from "../values.ts";
 export interface Version {
   readonly definition: WorkflowDefinition;
   readonly body: (input: unknown, run: WorkflowRun) => unknown;
-  /** True if the body's source has this string in quotes. */
-  hasLiteral(text: string): boolean;
+  /** Counts the calls in the body's source whose first argument is this string. */
+  countLiterals(text: string): number;
 }
 
 /** A step as the body describes it. It is not stored: each replay describes it again. */
@@ -79,6 +79,8 @@ export interface TaskOwner {
   readonly record: RunRecord;
   /** True once it has left this node's memory. Its tasks must store nothing then. */
   readonly isClosed: boolean;
+  /** Blocks the run, if it is waiting. */
+  block(reason: string): void;
   /** Stores a task's outcome. */
   settle(task: Task, outcome: Outcome): void;
 }

@@ -36,6 +36,7 @@ for (const [what, before, after, effects] of safe) {
 }
 
 const unsafe = [
+  [`s("a");String("a")`, `s("b");String("a")`, /"a" seems to be renamed to "b"/],
   [`u("a");s("b")`, `s("b")`, /"a" has an undo, but was removed or renamed/],
   [`u("a")`, `u("b")`, /"a" has an undo, but was removed or renamed/],
   [`u("a" + 1)`, `0`, /"a1" has an undo, but was removed or renamed/],

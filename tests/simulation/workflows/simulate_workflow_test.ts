@@ -106,3 +106,14 @@ for (const [name, [body, message]] of Object.entries(mistakes)) {
   Deno.test(`it reports ${name}`, () =>
     assert.rejects(check(body), { code: "simulation_failed", message }));
 }
+
+Deno.test("a test that cannot end names the run and the step", async () => {
+  const [parent, absent] = ["parent", "absent"].map((it) => workflowOf({}, it));
+  await assert.rejects(
+    simulateWorkflow(async ({ host, client }) => {
+      await host((node) => node.host(parent, (_, run) => run.child("c", absent, 0)));
+      await (await client.workflow(parent, "p").start(0)).result();
+    }),
+    /does not end\n.*"parent".*c \(absent/,
+  );
+});

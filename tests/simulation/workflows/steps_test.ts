@@ -183,6 +183,15 @@ test("a stop lets a running step finish, and a reload ends no wait", async (t) =
   assert.deepEqual([await result, t.ran], [1, ["a"]]);
 });
 
+test("a body that awaits something else beside a signal is blocked", async (t) => {
+  await t.start(async (_, run) => {
+    void run.signal("go");
+    await sleep(100);
+    await run.step("a", () => {});
+  });
+  assert.match((await t.until("blocked")).reason, /after awaiting something else/);
+});
+
 const large = new Uint8Array(250_000);
 const mistakes = {
   'name "a" is used twice': async (run) => {

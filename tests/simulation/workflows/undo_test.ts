@@ -125,3 +125,12 @@ test("a forced cancellation aborts the running step and undoes nothing", async (
   assert.equal((await t.until("cancelled")).steps[1].state, "abandoned");
   assert.deepEqual(t.ran, ["a", "aborted"]);
 });
+
+test("a job that has timed out may have taken effect", async (t) => {
+  const jobs = queueOf({ attempts: 1, timeout: 100 });
+  await t.start(
+    (_, run) => run.job("j", jobs, 0, { undo() {} }),
+    (node) => node.work(jobs, (_, { signal }) => sleep(5000, signal)),
+  );
+  await assert.rejects(t.run.result(), { code: "run_stuck" });
+});
