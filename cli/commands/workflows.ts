@@ -124,7 +124,7 @@ const verbs: Verbs<Context> = {
   show: ["<workflow> <id>", show],
   signal: ["<workflow> <id> <name> [json]", signal],
   cancel: ["<workflow> <id> [--force]", cancel],
-  retry: ["<workflow> <id>", resume("failed, cancelled or stuck")],
+  retry: ["<workflow> <id>", resume("failed, cancelled, stuck or blocked")],
   skip: ["<workflow> <id>", resume("stuck")],
 };
 

@@ -134,7 +134,7 @@ function runRoutes(ask: Ask): AdminRoute[] {
       query: cancelQuery,
       handler: async (it) => ({ changed: await ask(it, "cancel", it.query.force === "true") }),
     }),
-    resume("retry", "Resumes a failed, cancelled or stuck run."),
+    resume("retry", "Resumes a failed, cancelled, stuck or blocked run."),
     resume("skip", "Resumes a stuck run without its stuck step or undo."),
   ];
 }

@@ -153,7 +153,7 @@ function runCards(path, id) {
   const summary = card(
     "Run",
     loaded(run, runSummary),
-    isIn("failed", "cancelled", "stuck") && action("Retry", `${path}/retry?${query}`),
+    isIn("failed", "cancelled", "stuck", "blocked") && action("Retry", `${path}/retry?${query}`),
     isIn("stuck") &&
       action("Skip", `${path}/skip?${query}`, "Skip the stuck step? Reverse its effect first."),
     isUnfinished && [

@@ -58,7 +58,7 @@ clusterTest(
     await it.node.stop();
     assert.match(
       Deno.readTextFileSync(`${folder}/audit.log`),
-      /"act":"write","what":"queues\/mails\/<b>/,
+      /"act":"write","what":"queues\/mails\/retry\/<b>.*"queues\/mails\/cancel\/<b>/s,
     );
   },
 );
