@@ -9,8 +9,7 @@ const steps = DBOS.registerWorkflow(async () => {
   }
 }, { name: "steps" });
 
-const systemDatabaseUrl =
-  `postgres://bench@127.0.0.1:${argument.port}/postgres`;
+const systemDatabaseUrl = `postgres://bench@127.0.0.1:${argument.port}/postgres`;
 DBOS.setConfig({
   name: "bench",
   systemDatabaseUrl,

@@ -13,9 +13,7 @@ const address = `127.0.0.1:${ports.server}`;
 const starts = {};
 if (role === "server") {
   const server = new grpc.Server();
-  server.addService(Echo.service, {
-    echo: ({ request }, reply) => reply(null, request),
-  });
+  server.addService(Echo.service, { echo: ({ request }, reply) => reply(null, request) });
   await promisify(server.bindAsync.bind(server))(
     address,
     grpc.ServerCredentials.createInsecure(),
@@ -23,7 +21,6 @@ if (role === "server") {
 } else {
   const client = new Echo(address, grpc.credentials.createInsecure());
   const message = { body: sampleBytes };
-  starts.message = (done) =>
-    void client.echo(message, (error) => error ? fail(error) : done());
+  starts.message = (done) => void client.echo(message, (error) => error ? fail(error) : done());
 }
 await serve(starts);

@@ -14,26 +14,16 @@ const { [role]: bind, ...others } = addresses;
 const file = fileURLToPath(new URL("./echo.proto", import.meta.url));
 const { Echo } = grpc.loadPackageDefinition(loadSync(file));
 if (role === "client") {
-  const client = new Echo(
-    `ipv4:${Object.values(others)}`,
-    grpc.credentials.createInsecure(),
-    {
-      "grpc.service_config": JSON.stringify({
-        loadBalancingConfig: [{ round_robin: {} }],
-      }),
-    },
-  );
+  const client = new Echo(`ipv4:${Object.values(others)}`, grpc.credentials.createInsecure(), {
+    "grpc.service_config": JSON.stringify({ loadBalancingConfig: [{ round_robin: {} }] }),
+  });
   const echo = promisify(client.echo.bind(client));
-  const who = async () =>
-    String((await echo({}, { deadline: Date.now() + timeoutMs })).body);
+  const who = async () => String((await echo({}, { deadline: Date.now() + timeoutMs })).body);
   await serveCommands({ who, steady: (options) => steady(who, options) });
 } else {
   const server = new grpc.Server();
   const name = { body: Buffer.from(role) };
   server.addService(Echo.service, { echo: (_, reply) => reply(null, name) });
-  await promisify(server.bindAsync.bind(server))(
-    bind,
-    grpc.ServerCredentials.createInsecure(),
-  );
+  await promisify(server.bindAsync.bind(server))(bind, grpc.ServerCredentials.createInsecure());
   await serveCommands({});
 }

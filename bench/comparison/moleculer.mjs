@@ -15,9 +15,7 @@ const broker = new ServiceBroker({
     options: {
       udpDiscovery: false,
       port: ports[role],
-      urls: Object.entries(ports).map(([name, port]) =>
-        `tcp://127.0.0.1:${port}/${name}`
-      ),
+      urls: Object.entries(ports).map(([name, port]) => `tcp://127.0.0.1:${port}/${name}`),
     },
   },
 });
@@ -44,8 +42,7 @@ await broker.start();
 const body = "x".repeat(sampleBytes.length);
 const starts = {
   message: (done) => void broker.call("bench.echo", { body }).then(done, fail),
-  typed: (done) =>
-    void broker.call("bench.order", sampleOrder).then(done, fail),
+  typed: (done) => void broker.call("bench.order", sampleOrder).then(done, fail),
 };
 if (role === "client") await broker.waitForServices("bench");
 await serve(starts, () => broker.stop());

@@ -6,9 +6,7 @@
 import { ServiceBroker } from "moleculer";
 import { mock } from "node:test";
 
-const { strategy, tenth, servers, serviceMs, busy, ms } = JSON.parse(
-  process.argv[2],
-);
+const { strategy, tenth, servers, serviceMs, busy, ms } = JSON.parse(process.argv[2]);
 mock.timers.enable({ apis: ["setTimeout", "setInterval", "Date"] });
 let nowMs = 0;
 
@@ -41,24 +39,15 @@ function server(at) {
   const run = async () => {
     if (bad) toTenth++;
     if (bad && tenth === "fails at once") throw new Error("broken");
-    await (turn = turn.then(() =>
-      new Promise((done) => setTimeout(done, takesMs))
-    ));
+    await (turn = turn.then(() => new Promise((done) => setTimeout(done, takesMs))));
   };
   broker.createService({ name: "work", actions: { run } });
   return broker;
 }
 
 const count = tenth === "not there" ? servers : servers + 1;
-const client = new ServiceBroker({
-  ...common,
-  nodeID: "client",
-  requestTimeout: 3000,
-});
-const brokers = [
-  ...Array.from({ length: count }, (_, at) => server(at)),
-  client,
-];
+const client = new ServiceBroker({ ...common, nodeID: "client", requestTimeout: 3000 });
+const brokers = [...Array.from({ length: count }, (_, at) => server(at)), client];
 await settled(Promise.all(brokers.map((broker) => broker.start())));
 await run(2000);
 

@@ -11,20 +11,13 @@ const broker = new ServiceBroker({
     type: "TCP",
     options: {
       udpDiscovery: false,
-      urls: Object.entries(addresses).map(([name, address]) =>
-        `tcp://${address}/${name}`
-      ),
+      urls: Object.entries(addresses).map(([name, address]) => `tcp://${address}/${name}`),
       // In a network namespace the name of the host leads to nobody else.
       useHostname: addresses[role].startsWith("127."),
     },
   },
 });
-if (role !== "client") {
-  broker.createService({
-    name: "names",
-    actions: { who: () => role },
-  });
-}
+if (role !== "client") broker.createService({ name: "names", actions: { who: () => role } });
 await broker.start();
 if (role === "client") await broker.waitForServices("names");
 const who = () => broker.call("names.who", {}, { timeout: timeoutMs });

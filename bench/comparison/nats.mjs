@@ -11,9 +11,7 @@ import { argument, fail, serve } from "./serve.mjs";
 const { role, ports: { broker: port } } = argument;
 let server;
 if (role === "server") {
-  server = spawn("nats-server", ["-a", "127.0.0.1", "-p", String(port)], {
-    stdio: "ignore",
-  });
+  server = spawn("nats-server", ["-a", "127.0.0.1", "-p", String(port)], { stdio: "ignore" });
   server.on("error", fail);
   process.on("exit", () => server.kill());
 }
@@ -23,18 +21,13 @@ const connection = await connect({
   reconnectTimeWait: 50,
 });
 if (role === "server") {
-  connection.subscribe("echo", {
-    callback: (_error, message) => message.respond(message.data),
-  });
+  connection.subscribe("echo", { callback: (_error, message) => message.respond(message.data) });
   await connection.flush();
 }
 await serve(
   {
     message: (done) =>
-      void connection.request("echo", sampleBytes, { timeout: 10_000 }).then(
-        done,
-        fail,
-      ),
+      void connection.request("echo", sampleBytes, { timeout: 10_000 }).then(done, fail),
   },
   async () => {
     await connection.close();

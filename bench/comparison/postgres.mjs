@@ -14,9 +14,7 @@ const { folder, ports: [primary, standby], hasStandby = true } = argument;
 const root = "/usr/lib/postgresql";
 const programs = `${root}/${readdirSync(root).sort().at(-1)}/bin`;
 /** PostgreSQL refuses to run as root. */
-const nobody = process.getuid() === 0
-  ? ["--reuid=65534", "--regid=65534", "--clear-groups"]
-  : [];
+const nobody = process.getuid() === 0 ? ["--reuid=65534", "--regid=65534", "--clear-groups"] : [];
 if (nobody.length > 0) chownSync(folder, 65534, 65534);
 const command = (program, ...args) => [
   "setpriv",
@@ -30,18 +28,7 @@ const start = (data, port) =>
     ...hasStandby ? ["-c", "synchronous_standby_names=*"] : [],
   )).on("error", fail);
 
-execFileSync(
-  ...command(
-    "initdb",
-    "-D",
-    "primary",
-    "-U",
-    "bench",
-    "-A",
-    "trust",
-    "--no-locale",
-  ),
-);
+execFileSync(...command("initdb", "-D", "primary", "-U", "bench", "-A", "trust", "--no-locale"));
 const servers = [start("primary", primary)];
 const url = `postgres://bench@127.0.0.1:${primary}/postgres`;
 const pool = new pg.Pool({ connectionString: url, max: 16 }).on(
@@ -50,9 +37,7 @@ const pool = new pg.Pool({ connectionString: url, max: 16 }).on(
 );
 while (!await pool.query("SELECT").catch(() => false)) await setTimeout(100);
 if (hasStandby) {
-  execFileSync(
-    ...command("pg_basebackup", "-d", url, "-D", "standby", "-c", "fast", "-R"),
-  );
+  execFileSync(...command("pg_basebackup", "-d", url, "-D", "standby", "-c", "fast", "-R"));
   servers.push(start("standby", standby));
 }
 await pool.query(`
@@ -60,8 +45,7 @@ await pool.query(`
   INSERT INTO accounts SELECT generate_series(0, 9999), 0;
   ANALYZE accounts`);
 
-const text =
-  "UPDATE accounts SET balance = balance + $2 WHERE id = $1 RETURNING balance";
+const text = "UPDATE accounts SET balance = balance + $2 WHERE id = $1 RETURNING balance";
 
 async function transfer() {
   const [from, to] = [0, 1].map(() => Math.floor(Math.random() * 10_000));
@@ -88,26 +72,16 @@ await serve(
       await pool.query(
         "DROP TABLE accounts; CREATE TABLE sessions (key text PRIMARY KEY, state text)",
       );
-      const insert =
-        "INSERT INTO sessions SELECT * FROM unnest($1::text[], $2::text[])";
+      const insert = "INSERT INTO sessions SELECT * FROM unnest($1::text[], $2::text[])";
       await importSessions(
         path,
-        (rows) =>
-          pool.query(insert, [0, 1].map((at) => rows.map((it) => it[at]))),
+        (rows) => pool.query(insert, [0, 1].map((at) => rows.map((it) => it[at]))),
       );
-      for (
-        const it of [
-          "VACUUM sessions",
-          "CREATE DATABASE postgres2",
-          "CHECKPOINT",
-        ]
-      ) {
+      for (const it of ["VACUUM sessions", "CREATE DATABASE postgres2", "CHECKPOINT"]) {
         await pool.query(it);
       }
     },
-    backup: () =>
-      void execFileSync(...command("pg_dump", "-Fc", "-f", "dump", url)),
-    restore: () =>
-      void execFileSync(...command("pg_restore", "-d", `${url}2`, "dump")),
+    backup: () => void execFileSync(...command("pg_dump", "-Fc", "-f", "dump", url)),
+    restore: () => void execFileSync(...command("pg_restore", "-d", `${url}2`, "dump")),
   },
 );

@@ -11,15 +11,7 @@ const { folder, ports: [primary, replica], isDurable = true } = argument;
 const servers = (isDurable ? [primary, replica] : [primary]).map((port) => {
   mkdirSync(`${folder}/${port}`);
   return spawn("setpriv", [
-    ...[
-      "--pdeathsig",
-      "KILL",
-      "redis-server",
-      "--bind",
-      "127.0.0.1",
-      "--port",
-      port,
-    ],
+    ...["--pdeathsig", "KILL", "redis-server", "--bind", "127.0.0.1", "--port", port],
     ...["--dir", `${folder}/${port}`],
     ...isDurable ? ["--save", "", "--appendonly", "yes"] : [],
     ...["--appendfsync", "always", "--repl-diskless-sync-delay", 0],
@@ -44,21 +36,15 @@ function update(done) {
 }
 
 if (isDurable) await new Promise(update);
-await serve(
-  { redis: update },
-  () => servers.forEach((it) => it.kill("SIGKILL")),
-  {
-    async fill(path) {
-      await idle[0].config("SET", "appendonly", "no");
-      await importSessions(path, (rows) => idle[0].mset(rows.flat()));
-      await idle[0].wait(1, 0);
-    },
-    async list() {
-      for await (const keys of idle[0].scanStream({ count: 1000 })) {
-        for (
-          const value of keys.length > 0 ? await idle[1].mget(keys) : []
-        ) JSON.parse(value);
-      }
-    },
+await serve({ redis: update }, () => servers.forEach((it) => it.kill("SIGKILL")), {
+  async fill(path) {
+    await idle[0].config("SET", "appendonly", "no");
+    await importSessions(path, (rows) => idle[0].mset(rows.flat()));
+    await idle[0].wait(1, 0);
   },
-);
+  async list() {
+    for await (const keys of idle[0].scanStream({ count: 1000 })) {
+      for (const value of keys.length > 0 ? await idle[1].mget(keys) : []) JSON.parse(value);
+    }
+  },
+});

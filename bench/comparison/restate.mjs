@@ -15,16 +15,12 @@ import { argument, fail, serve } from "./serve.mjs";
 
 const { folder, ports, role, servers = 3 } = argument;
 const url = (port) => `http://127.0.0.1:${port}`;
-const [fabric, ingress, admin] = [0, 3, 6].map((at) =>
-  ports.slice(at, at + servers)
-);
+const [fabric, ingress, admin] = [0, 3, 6].map((at) => ports.slice(at, at + servers));
 
 // The SDK needs this, and Node 20 lacks it.
 Promise.withResolvers ??= () => {
   const parts = {};
-  parts.promise = new Promise((resolve, reject) =>
-    Object.assign(parts, { resolve, reject })
-  );
+  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
   return parts;
 };
 
@@ -38,8 +34,7 @@ function start(command, args, env) {
 }
 
 function startServer(at) {
-  const name =
-    `@restatedev/restate-server-${process.platform}-${process.arch}/package.json`;
+  const name = `@restatedev/restate-server-${process.platform}-${process.arch}/package.json`;
   const program = join(
     dirname(createRequire(import.meta.url).resolve(name)),
     "bin/restate-server",
@@ -85,8 +80,7 @@ function post(session, path) {
     })
       .on(
         "response",
-        ({ ":status": status }) =>
-          status === 200 || reject(new Error(`${status}`)),
+        ({ ":status": status }) => status === 200 || reject(new Error(`${status}`)),
       )
       .on("error", reject).on("end", resolve).end("1").resume();
   });

@@ -12,10 +12,7 @@ export const argument = JSON.parse(process.argv[2]);
 
 /** Answers `load` with calls of these kinds, and any other commands. */
 export function serve(starts, ending, commands = {}) {
-  return serveCommands({
-    load: (options) => load(starts, options),
-    ...commands,
-  }, ending);
+  return serveCommands({ load: (options) => load(starts, options), ...commands }, ending);
 }
 
 /** Passes the sessions in the output of `mycnet backup export` to `insert`, as keys and JSON. */
@@ -35,9 +32,7 @@ export async function serveCommands(commands, ending = () => {}) {
   for await (const line of createInterface({ input: process.stdin })) {
     const { id, command, argument } = JSON.parse(line);
     try {
-      console.log(
-        JSON.stringify({ id, result: await commands[command](argument) }),
-      );
+      console.log(JSON.stringify({ id, result: await commands[command](argument) }));
     } catch (error) {
       console.log(JSON.stringify({ id, error: error.stack }));
     }
