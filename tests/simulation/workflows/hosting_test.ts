@@ -1,5 +1,6 @@
 // Hosts that start together, and hosts that no longer have the code.
 import assert from "node:assert/strict";
+import { replicationLog } from "../../../plugin.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, once, test } from "./fixture.ts";
 
@@ -30,4 +31,25 @@ test("health reports runs whose hosts have restarted without the workflow", asyn
   await t.sim.until(() => /"flow".*no longer hosts/.test(t.cluster.reasons));
   t.node.host(flow, body);
   assert.doesNotMatch(t.cluster.reasons, /no longer hosts/);
+});
+
+test("dropping a retired workflow ends that report", async (t) => {
+  await t.start((_, run) => run.signal("go"));
+  t.program = () => {};
+  await t.restart();
+  await t.sim.until(() => t.cluster.reasons.includes("no longer hosts"));
+  await t.node.get(replicationLog).drop("flow");
+  await t.sim.until(() => !t.cluster.reasons.includes('"flow"'));
+});
+
+scenario("a node that leaves a workflow to the other hosts is not reported", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "abcd");
+  const hosted = cluster.hosts.map((it) => it.value.host(flow, () => 1));
+  await sim.run(10_000);
+  sim.crash("d");
+  await sim.restart("d");
+  await hosted[0][Symbol.asyncDispose]();
+  await sim.run(20_000);
+  assert.doesNotMatch(cluster.reasons, /no longer hosts/);
+  assert.equal(await (await cluster.node.workflow(flow, "r").start(0)).result(), 1);
 });
