@@ -62,8 +62,10 @@ export interface ShardState {
   /**
    * Returns the state in chunks, for a new copy. That copy then applies all entries committed since
    * this call, so the chunks may include later changes only if applying those twice is harmless.
+   * @param advance declares that the chunks, with those still to come, have all entries that are
+   * applied by now. The copy then starts after those, and the log need not keep them in memory.
    */
-  snapshot(): Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
+  snapshot(advance?: () => void): Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
   /** Deletes the state, before a snapshot is loaded or when the shard has moved away. */
   clear(): void | Promise<void>;
   /** Adds a chunk of another copy's snapshot. A checkpoint follows the last one. */

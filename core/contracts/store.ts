@@ -144,6 +144,11 @@ export interface BackgroundDatabase extends AsyncDisposable {
    * @throws `unavailable` if the disk is full or fails.
    */
   write(batches: readonly SqlBatch[]): Promise<void>;
+  /**
+   * Runs a query on another thread. It sees all writes that have resolved, and waits for no other.
+   * @throws `unavailable` if the disk fails.
+   */
+  read?(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]>;
 }
 
 /**

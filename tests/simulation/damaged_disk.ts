@@ -3,6 +3,7 @@ import { DatabaseSync } from "node:sqlite";
 import { databases } from "../../core/contracts/store.ts";
 import type { Node } from "../../mod.ts";
 import type { SimNode, Simulation } from "../../simulation.ts";
+import { rotRows, type RowName } from "../harness/session_rows.ts";
 import { storeOf } from "./coordination/damage.ts";
 
 // A simulation replaces the functions of `Deno`.
@@ -92,9 +93,9 @@ export class DamagedDisk {
     }
   }
 
-  /** Changes the session database behind the node's back. */
-  sql(statement: string): void {
-    this.#databases!.get("sessions.db")!.exec(statement);
+  /** Damages rows of the session database, by default all. */
+  rot(isChosen?: (row: RowName) => boolean): void {
+    rotRows(this.#databases!.get("sessions.db")!, isChosen);
   }
 
   /** Replaces a file, or removes it. */

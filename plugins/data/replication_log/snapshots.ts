@@ -174,10 +174,16 @@ export class Snapshots {
       it.step++;
     };
     await send(end, 0, 0);
-    const sequence = shard.applied;
-    const sequenceEpoch = log.epochAt(sequence)!;
-    shard.snapshots.set(it.node, sequence);
-    for await (const chunk of shard.state.snapshot()) {
+    let sequence = 0;
+    let sequenceEpoch = 0;
+    const advance = (): void => {
+      signal.throwIfAborted();
+      sequence = shard.applied;
+      sequenceEpoch = log.epochAt(sequence)!;
+      shard.snapshots.set(it.node, sequence);
+    };
+    advance();
+    for await (const chunk of shard.state.snapshot(advance)) {
       if (chunk.length > logLimits.entryBytes) {
         const message = `a chunk is ${chunk.length} bytes; the limit is ${logLimits.entryBytes}`;
         throw new MycnetError("too_large", message);

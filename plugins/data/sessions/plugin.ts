@@ -25,7 +25,7 @@ import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
 import { dropRoutes } from "./drop.ts";
 import { SessionHost } from "./host/session_host.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
-import { diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
+import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
 import { transactionalSessions } from "./participant/branches.ts";
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -82,6 +82,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(healthSources, () => hosting.health());
     contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));
     contribute(metricFamilies, diskMetric(() => hosting.diskBytes));
+    contribute(metricFamilies, conversionMetric(() => hosting.shardsToConvert));
     for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
     return {
       host: (definition, handlers, options) =>

@@ -25,7 +25,7 @@ export const formatVersions = {
   "delivery.db": 5,
   "issued.db": 1,
   "invitations.db": 1,
-  "sessions.db": 1,
+  "sessions.db": 2,
   "failover report": 1,
   "seed file": 1,
   "transaction record": 2,

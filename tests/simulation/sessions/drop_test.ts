@@ -79,8 +79,10 @@ class World {
     const node = this.nodes[name].value;
     const files = (await node.get(store).list()).filter((it) => /^shards-cart-[^g]*$/.test(it));
     const { database } = node.get(databases).open("sessions.db");
-    return files.length + ["rows", "shards", "checksums"]
-      .flatMap((it) => database.prepare(`SELECT 1 FROM ${it} WHERE type = 'Cart'`).all()).length;
+    return files.length +
+      ["rows", "shards", "checksums", "trees", "sstables", "blocks"].flatMap((it) =>
+        database.prepare(`SELECT 1 FROM ${it} WHERE type = 'Cart'`).all()
+      ).length;
   }
 
   /** Backs the coordination store up, and returns a function that restores it. */

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { databases } from "../../../core/contracts/store.ts";
 import { backups } from "../../../plugin.ts";
+import { storedRows, storeRows } from "../../harness/session_rows.ts";
 import { scenario } from "../harness.ts";
 import { many, once } from "../queues/fixture.ts";
 import { LossWorld, mails, order, patient } from "./loss_fixture.ts";
@@ -23,9 +24,9 @@ const ofRun = (id: string, key: string) => (rows) => {
   return run(key)(rows.filter((it) => it.shard === shard));
 };
 
-async function afterLoss(sim, choose): Promise<{ world: LossWorld; lost: string[] }> {
+async function afterLoss(sim, choose, part?): Promise<{ world: LossWorld; lost: string[] }> {
   const world = await LossWorld.start(sim);
-  await world.rot(choose);
+  await world.rot(choose, part);
   await world.acceptLoss();
   return { world, lost: await world.lost() };
 }
@@ -128,11 +129,11 @@ scenario("a run in an older copy does not commit its transaction again", once, a
   await world.node.workflow(order, "late").start("late");
   await world.checkpoint("order");
   const database = world.node.get(databases).files.get("sessions.db");
-  database.exec("CREATE TEMP TABLE older AS SELECT * FROM rows WHERE type = 'order'");
+  const older = (await storedRows(database)).filter((it) => it.type === "order");
   await world.node.workflow(order, "late").signal("extra", 1);
   await sim.run(1000);
-  await world.rot(() => {
-    database.exec("DELETE FROM rows WHERE type = 'order'; INSERT INTO rows SELECT * FROM older");
+  await world.rot(async () => {
+    await storeRows(database, older, true);
     return [];
   });
   await world.acceptLoss();
@@ -151,13 +152,8 @@ scenario("a job without its input fails, and cannot be retried", once, async (si
   assert.equal(await client.retry("holder"), false);
 });
 
-scenario("a step that vanishes with its checksum is not repeated", once, async (sim) => {
-  const { world, lost } = await afterLoss(sim, (rows, database) => {
-    const [{ type, shard, key }] = ofRun("runs", 'step/\\d+\\.2"')(rows);
-    database.prepare("DELETE FROM checksums WHERE type = ? AND shard = ? AND key = ?")
-      .run(type, shard, key);
-    return [];
-  });
+scenario("a step whose key is damaged is not repeated", once, async (sim) => {
+  const { world, lost } = await afterLoss(sim, ofRun("runs", 'step/\\d+\\.2"'), "key");
   assert.match(lost.join("\n"), /names were unreadable too\nperhaps steps of the run "runs"/);
   assert.equal((await world.node.workflow(order, "runs").get()).state, "stuck");
 });

@@ -64,7 +64,9 @@ scenario("all files from before an accepted loss are not used", few, async (sim)
   const before = await world.session("k").entries();
   for (const host of world.hosts) host.crash();
   await world.disks.get(old)!.damage(["sessions.db", "shard journal"], "older");
-  for (const host of new Set([old, ...world.hosts])) await host.start(), await sim.run(4000);
+  for (const host of new Set([old, ...world.hosts])) {
+    await host.start(), await sim.run(4000);
+  }
   await world.heal();
   assert.deepEqual(await world.session("k").entries(undefined, patient), before);
   await world.assertIntact();
@@ -131,7 +133,7 @@ scenario("a host repairs its sessions.db three times", few, async (sim) => {
   for (let round = 0; round < 3; round++) {
     await world.heal();
     await host.stop();
-    world.disks.get(host)!.sql("UPDATE rows SET value = x'00'");
+    world.disks.get(host)!.rot();
     await host.start();
     await world.underLoad(() => sim.run(3000));
   }
@@ -183,7 +185,9 @@ scenario("a repair on a full disk finishes once there is space", few, async (sim
 scenario("sessions.db is repaired once there is space for a second one", once, async (sim) => {
   using world = await DiskWorld.start(sim, "a");
   const [host] = world.hosts;
-  for (let at = 0; at < 600; at++) await world.session(`${at}`.padEnd(200, "x")).book(at);
+  for (let at = 0; at < 600; at++) {
+    await world.session(`${at}`.padEnd(200, "x")).book(at);
+  }
   await world.session("k").book(1);
   await host.stop();
   await host.start();
@@ -202,7 +206,7 @@ scenario("sessions.db is repaired once there is space for a second one", once, a
     opened.database.exec(`PRAGMA max_page_count = ${limit}`);
     return opened;
   };
-  world.disks.get(host)!.sql("UPDATE rows SET value = x'00' WHERE length(key) < 9");
+  world.disks.get(host)!.rot((it) => it.key.length < 9);
   await world.session("k").entries().catch(() => {});
   await sim.run(30_000);
   assert.match(reasons(host), /repair needs as much free space again/);
@@ -275,7 +279,9 @@ scenario("one damaged segment after compaction, with three hosts", few, async (s
   bytes[sim.random.below(100_000)] ^= 4;
   if (sim.random.chance(0.5)) await storeOf(victim).remove(name);
   else await storeOf(victim).write(name, bytes);
-  for (const it of new Set([victim.name, ..."xyz"])) await sim.restart(it), await sim.run(4000);
+  for (const it of new Set([victim.name, ..."xyz"])) {
+    await sim.restart(it), await sim.run(4000);
+  }
   await sim.run(20_000);
   await world.assertIntact();
 });
@@ -341,12 +347,14 @@ scenario("a copy is damaged while the members change", few, async (sim) => {
 scenario("a shard's snapshot is read from a damaged sessions.db", few, async (sim) => {
   using world = await DiskWorld.start(sim, "abcd");
   await world.changeAll();
-  for (const host of world.hosts) await host.stop(), await host.start(), await world.heal();
+  for (const host of world.hosts) {
+    await host.stop(), await host.start(), await world.heal();
+  }
   const source = world.ownerOf(keys[0]);
   const [{ shards }] = await source.value.get(replicationLog).status();
   const shard = world.caller.value.get(replicationLog).routes("account").shardOf(keys[0])!;
   const backup = world.hosts.find((it) => it.name === shards[shard].copies[1].node)!;
-  world.disks.get(source)!.sql("UPDATE rows SET value = x'00'");
+  world.disks.get(source)!.rot();
   backup.crash();
   await sim.run(40_000);
   assert.ok(sim.logs.some((it) => /Replaced the damaged session/.test(it.message)));

@@ -9,6 +9,7 @@ import { readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { storeOf } from "../coordination/damage.ts";
+import { rotRows, storedRows, storeRows } from "../../harness/session_rows.ts";
 import { journalsOf } from "../damaged_disk.ts";
 import { Cluster } from "../queues/fixture.ts";
 
@@ -83,17 +84,25 @@ export class LossWorld {
   }
 
   /** Crashes the node after a checkpoint, and damages the rows that `choose` returns. */
-  async rot(choose: (rows, database) => { type; shard; key }[]): Promise<void> {
+  async rot(choose: (rows, database) => { type; shard; key }[], part?: "key"): Promise<void> {
     const [host] = this.cluster.hosts;
     await Promise.all(
       types.map((it) => this.checkpoint(it)),
     );
     const database = this.node.get(databases).files.get("sessions.db");
     host.crash();
-    const rows = database.prepare("SELECT type, shard, key FROM rows").all();
-    // A checksum without its row is damage too, so a row need not exist.
-    const rot = database.prepare("INSERT OR REPLACE INTO checksums VALUES (?, ?, ?, 1)");
-    for (const { type, shard, key } of choose(rows, database)) rot.run(type, shard, key);
+    const rows = await storedRows(database);
+    const chosen = await choose(rows, database);
+    const names = new Set(chosen.map(({ type, shard, key }) => `${type}/${shard}/${key}`));
+    // A chosen row need not exist.
+    const absent = chosen.filter((it) => !rows.includes(it)).map((it) => ({
+      ...it,
+      value: Uint8Array.of(0),
+      due: 0,
+      sealed: 0,
+    }));
+    await storeRows(database, absent);
+    rotRows(database, ({ type, shard, key }) => names.has(`${type}/${shard}/${key}`), part);
     for (const name of await journalsOf(host)) await storeOf(host).remove(name);
     this.isHolding = false;
     await host.start();

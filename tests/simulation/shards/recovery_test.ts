@@ -91,7 +91,7 @@ scenario("damage that a running primary reads moves its calls on", once, async (
   await host.start();
   await world.heal();
   await sim.until(() => world.ownerOf(keys[0]) === host);
-  world.disks.get(host)!.sql("UPDATE rows SET value = x'00'");
+  world.disks.get(host)!.rot();
   assert.equal((await world.session(keys[0]).entries()).length, 1);
   await world.heal();
   await world.assertIntact();
@@ -138,7 +138,9 @@ scenario("health and metrics name shards that are short of copies", once, async 
 scenario("hosts without a copy report a shard whose members are all down", once, async (sim) => {
   const world = await LogWorld.start(sim, "wxyz", { voters: "v", config: { copies: 2 } });
   using watch = watchHealth(sim, Object.values(world.nodes), 2);
-  for (const { node } of (await world.status()).shards[0].copies) sim.crash(node);
+  for (const { node } of (await world.status()).shards[0].copies) {
+    sim.crash(node);
+  }
   await sim.run(35_000);
   const left = world.nodes[world.hosts[0]];
   assert.match(health(left), /out of service \(0\b.*none of its in-sync copies is running/);

@@ -1,5 +1,5 @@
 /**
- * The checksums of `sessions.db`. SQLite has none of its own.
+ * The checksums of checkpoints, and of the rows in the plain table. SQLite has none of its own.
  *
  * They are a second table with the same keys, so a row that has vanished is noticed too. Triggers
  * clear the checksum of whatever is written, so a release that knows no checksums can use the file and
@@ -35,6 +35,11 @@ export interface StoredRow {
   readonly due: number;
   readonly sealed: number;
   readonly value: Uint8Array;
+}
+
+/** A row to store. Without a value, it deletes the row. */
+export interface StoredWrite extends Omit<StoredRow, "value"> {
+  readonly value: Uint8Array | undefined;
 }
 
 /**

@@ -8,7 +8,9 @@ import type {
   Sealer,
   SqlBatch,
   SqlDatabase,
+  SqlRow,
   SqlStatement,
+  SqlValue,
 } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { notOwner } from "../../../../core/kit/session_call.ts";
@@ -16,11 +18,12 @@ import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts"
 import type { Shrinkable } from "../../../shared/storage/shrinkable.ts";
 import { isTruncation, remedyFor } from "../../../shared/storage/sqlite_errors.ts";
 import { checksumSchema } from "./checksums.ts";
+import { defaultBudgetBytes } from "./row_budget.ts";
 
 /** The name of the database on disk. */
 export const fileName = "sessions.db";
 
-/** A shard's `key_id` names the state key of all its rows, or is empty. */
+/** Version 1. A shard's `key_id` names the state key of all its rows, or is empty. */
 const schema = `
   BEGIN;
   CREATE TABLE shards (
@@ -32,6 +35,20 @@ const schema = `
     PRIMARY KEY (type, shard, key)
   ) WITHOUT ROWID;
   CREATE INDEX due_rows ON rows (type, shard, due) WHERE due > 0;
+  PRAGMA user_version = 1;
+  COMMIT;
+`;
+
+/** What version 2 adds: the LSM trees of `lsm/`, which take the place of `rows`. */
+const treeSchema = `
+  BEGIN IMMEDIATE;
+  CREATE TABLE trees (
+    type TEXT, shard INTEGER, digest INTEGER, PRIMARY KEY (type, shard)
+  ) WITHOUT ROWID;
+  CREATE TABLE sstables (
+    type TEXT, shard INTEGER, id INTEGER, summary BLOB, sum INTEGER, PRIMARY KEY (type, shard, id)
+  ) WITHOUT ROWID;
+  CREATE TABLE blocks (id INTEGER PRIMARY KEY, type TEXT, shard INTEGER, data BLOB);
   PRAGMA user_version = ${formatVersions[fileName]};
   COMMIT;
 `;
@@ -40,12 +57,22 @@ const schema = `
 const damageErrors = new WeakSet<object>();
 /** The messages of SQLite for a damaged file. */
 const damageMessage =
-  /not a database|malformed|unsupported file|no such (table|column)|already exists|too large to be/;
+  /not a database|malformed|unsupported file|no such (table|column)|already exists|too large to be|UNIQUE/;
 
 /** True for an error that a damaged database causes. */
 export function isDamage(error: unknown): boolean {
   return damageErrors.has(error as object) || isTruncation(error) ||
     damageMessage.test(textOf(error));
+}
+
+/** Returns what `read` gives, or undefined if it finds damage. */
+export function unlessDamaged<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (isDamage(error)) return undefined;
+    throw error;
+  }
 }
 
 /** An open database with the tables of sessions. */
@@ -54,20 +81,54 @@ export class SessionDatabase implements AsyncDisposable {
   readonly sealer: Sealer | undefined;
   /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
   readonly diverged: Set<string> = new Set();
+  /** The size from which those of the caches are derived, in bytes. */
+  readonly cacheBytes: number;
   readonly #statements = new Map<string, SqlStatement>();
   readonly #damage = new AbortController();
   /** Aborts with the first damage that is found. */
   readonly damage: AbortSignal = this.#damage.signal;
 
-  /** Creates the tables if needed. @throws `format_too_new`. */
-  constructor(file: BackgroundDatabase, sealer?: Sealer) {
+  #hasTrees: boolean;
+  #lastWrite: Promise<unknown> = Promise.resolve();
+  /** Set while writes wait for a change of the schema. */
+  #schemaChange: Promise<void> | undefined;
+
+  /** Creates the tables of version 1 if needed. @throws `format_too_new`. */
+  constructor(file: BackgroundDatabase, sealer?: Sealer, cacheBytes: number = defaultBudgetBytes) {
     this.file = file;
+    this.cacheBytes = cacheBytes;
     this.sealer = sealer;
     const version = file.database.prepare("PRAGMA user_version").get()!.user_version;
     checkFormat(fileName, file.path, version);
+    this.#hasTrees = version === formatVersions[fileName];
     if (version === 0) file.database.exec(schema);
     const hasChecksums = definitionsOf(file.database).some((it) => it.includes("checksums"));
     if (!hasChecksums) file.database.exec(checksumSchema);
+  }
+
+  /** True if the file has version 2, which release 4 refuses. */
+  get hasTrees(): boolean {
+    return this.#hasTrees;
+  }
+
+  /** Raises the file to version 2, between two writes. */
+  addTrees(): Promise<void> {
+    return this.#schemaChange ??= this.#lastWrite.then(() => this.addTreesNow()).finally(() =>
+      this.#schemaChange = undefined
+    );
+  }
+
+  /** Like `addTrees`, for a database that nothing writes yet. */
+  addTreesNow(): void {
+    if (this.#hasTrees) return;
+    const { database } = this.file;
+    try {
+      database.exec(treeSchema);
+    } catch (error) {
+      rollBack(database);
+      throw this.#noted(error);
+    }
+    this.#hasTrees = true;
   }
 
   /** Notes damage, and returns an error that has a caller retry on another host. */
@@ -80,9 +141,28 @@ export class SessionDatabase implements AsyncDisposable {
 
   /** As `BackgroundDatabase.write`. */
   write(batches: readonly SqlBatch[]): Promise<void> {
-    return this.file.write(batches).catch((error) => {
-      throw isDamage(error) ? this.damaged(textOf(error)) : error;
-    });
+    const again = () => this.write(batches);
+    if (this.#schemaChange !== undefined) {
+      return this.#schemaChange.then(again, again);
+    }
+    const written = this.file.write(batches).catch((error) => Promise.reject(this.#noted(error)));
+    this.#lastWrite = written.catch(() => {});
+    return written;
+  }
+
+  /** Returns the result of a query, which runs on the event loop. */
+  all(sql: string, ...values: SqlValue[]): SqlRow[] {
+    try {
+      return this.statement(sql).all(...values);
+    } catch (error) {
+      throw this.#noted(error);
+    }
+  }
+
+  /** Like `all`, but in the background if the database can do that. */
+  async read(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]> {
+    if (this.file.read === undefined) return this.all(sql, ...values);
+    return await this.file.read(sql, values).catch((error) => Promise.reject(this.#noted(error)));
   }
 
   /** Returns a cached prepared statement. */
@@ -93,6 +173,18 @@ export class SessionDatabase implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.file[Symbol.asyncDispose]();
   }
+
+  #noted(error: unknown): unknown {
+    return isDamage(error) ? this.damaged(textOf(error)) : error;
+  }
+}
+
+function rollBack(database: SqlDatabase): void {
+  try {
+    database.exec("ROLLBACK");
+  } catch {
+    // The transaction has not begun, or SQLite has rolled it back already.
+  }
 }
 
 /** Returns the SQL that defines a database's tables, indexes and triggers. */
@@ -102,13 +194,18 @@ function definitionsOf(database: SqlDatabase): string[] {
 }
 
 /** Opens a session database on disk. @throws `unavailable`, `format_too_new`. */
-export function openOnDisk(databases: Databases, name: string = fileName): SessionDatabase {
+export function openOnDisk(
+  databases: Databases,
+  name: string = fileName,
+  cacheBytes?: number,
+): SessionDatabase {
   const file = databases.openInBackground?.(name) ?? writtenInline(databases.open(name));
   try {
-    const database = new SessionDatabase(file, databases.sealer);
+    const database = new SessionDatabase(file, databases.sealer, cacheBytes);
     // SQLite keeps the definitions as text, and accepts many damaged ones.
     const stored = definitionsOf(file.database).map((it) => `${it};`);
-    const expected = (schema + checksumSchema).match(/CREATE (TRIGGER.*?END|.*?);/gs)!;
+    const all = schema + checksumSchema + (database.hasTrees ? treeSchema : "");
+    const expected = all.match(/CREATE (TRIGGER.*?END|.*?);/gs)!;
     if (expected.every((it) => stored.includes(it))) return database;
     throw database.damaged("its tables are not those of sessions");
   } catch (error) {
@@ -122,9 +219,10 @@ export function openInMemory(): SessionDatabase {
   const database = new DatabaseSync(":memory:");
   database.exec("PRAGMA temp_store=MEMORY");
   const close = (): void => database.close();
-  return new SessionDatabase(
-    writtenInline({ database, path: ":memory:", [Symbol.dispose]: close }),
-  );
+  const file = writtenInline({ database, path: ":memory:", [Symbol.dispose]: close });
+  const opened = new SessionDatabase(file);
+  opened.addTreesNow();
+  return opened;
 }
 
 /** Adapts a database that has no worker thread. Its writes block the event loop. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
-import { recordRow, writeRecord } from "@mycnet/protocols/sessions";
+import { encodeChange, recordRow, writeRecord } from "@mycnet/protocols/sessions";
 import { Random } from "../../../../simulator/random.ts";
 import { openInMemory, type SessionDatabase } from "./database.ts";
 import { decodeWithDifferences, encodeWithDifferences, hasDifferences } from "./differences.ts";
@@ -84,7 +84,7 @@ Deno.test("a copy converges from a snapshot with later changes, across a restart
     let sequence = log.length;
     let copy = await open(database, 1);
     await copy.clear();
-    for (const chunk of source.snapshot()) {
+    for await (const chunk of source.snapshot(() => sequence = log.length)) {
       await copy.load(chunk);
       for (let count = 0; count < 60; count++) write(random.pick(keys));
       await source.checkpoint(0);
@@ -97,6 +97,19 @@ Deno.test("a copy converges from a snapshot with later changes, across a restart
     await copy.checkpoint(0);
     for (const key of keys) assert.deepEqual(copy.get(key), source.get(key), `seed ${seed}`);
   }
+});
+
+Deno.test("a difference that a snapshot of release 4 has overtaken is skipped", async () => {
+  await using database = openInMemory();
+  const copy = await open(database, 0);
+  const later = new Uint8Array(5000).fill(2);
+  const rows = [{ key, value: later, due: 0 }, { key: "s", value: encode(1), due: 0 }];
+  await copy.load(Uint8Array.of(1, ...encodeChange({ time: 0, rows })));
+  const change = { time: 0, rows: [{ key, value: new Uint8Array(5000), due: 0 }] };
+  const entry = encodeWithDifferences(change, () => new Uint8Array(5001)).slice();
+  copy.defer(entry, 1);
+  assert.deepEqual(copy.get(key), later);
+  assert.throws(() => copy.defer(entry, 2), { message: /lacks the state/ });
 });
 
 Deno.test("a copy that lacks the base of a difference fails instead of diverging", async () => {

@@ -27,6 +27,7 @@ import { type Placement, placementKey, placementOf } from "../../../shared/shard
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
+import { prefetchFor } from "./prefetch.ts";
 import { restoreProblem } from "./restore_state.ts";
 import type { RowBudget } from "./row_budget.ts";
 import { Semaphore } from "./semaphore.ts";
@@ -249,7 +250,7 @@ export class HostedType implements AsyncDisposable {
   }
 
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const { key, chain, transaction, after } = context.sessionCall;
+    const { key, chain, transaction } = context.sessionCall;
     const { name } = this.#type;
     const isRead = method.readOnly && transaction === undefined;
     if (!isRead && chain.length > 0 && chain.includes(`${name}/${key}`)) {
@@ -260,7 +261,24 @@ export class HostedType implements AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
-    const { calls, reads, participant, engine } = this.#primaryFor(context.sessionCall);
+    const primary = this.#primaryFor(context.sessionCall);
+    const reading = primary.engine === undefined ? prefetchFor(primary.term, context) : undefined;
+    if (reading === undefined) {
+      return this.#run(primary, method, input, context);
+    }
+    return reading.then(() =>
+      this.#run(this.#primaryFor(context.sessionCall), method, input, context)
+    );
+  }
+
+  #run(
+    { calls, reads, participant, engine }: Primary,
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> {
+    const { key, transaction, after } = context.sessionCall;
+    const isRead = method.readOnly && transaction === undefined;
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
     if (after !== undefined && !(runner === calls && calls.mayRunAhead(context.sessionCall))) {
       throw outOfTurn();

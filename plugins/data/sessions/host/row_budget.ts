@@ -12,7 +12,8 @@ export interface RowBuffer {
   release(): void;
 }
 
-const defaultBytes = 12 * 1024 * 1024;
+/** The budget of a host without a memory limit, in bytes. */
+export const defaultBudgetBytes: number = 12 * 1024 * 1024;
 /** The buffers are measured whenever they have grown by this part of the budget. */
 const slack = 1 / 64;
 
@@ -23,7 +24,7 @@ export class RowBudget {
   #grownBytes = 0;
   #isReleasing = false;
 
-  constructor(bytes: number = defaultBytes) {
+  constructor(bytes: number = defaultBudgetBytes) {
     this.bytes = bytes;
   }
 

@@ -1,4 +1,4 @@
-/** The order of rows, which is SQLite's: by Unicode code point. */
+/** Sorts, merges and groups rows. Their order is SQLite's: by Unicode code point. */
 import type { Row } from "@mycnet/protocols/sessions";
 
 /** The keys between two bounds, which are both left out. */
@@ -50,6 +50,11 @@ export function sortedRows(rows: Iterable<Row>, range: RowRange): Row[] {
   return found.sort(byOrder).map((it) => it.row);
 }
 
+/** Returns rows with distinct keys in order. */
+export function inKeyOrder<T extends Row>(rows: readonly T[]): T[] {
+  return rows.map((row) => ({ order: sortable(row.key), row })).sort(byOrder).map((it) => it.row);
+}
+
 /** Compares items by their `order`, which is unique. */
 export function byOrder(a: { readonly order: string }, b: { readonly order: string }): number {
   return a.order < b.order ? -1 : 1;
@@ -73,4 +78,23 @@ export function* overlay(rows: Iterable<LiveRow>, writes: Iterable<Row>): Genera
 
 function isLive(row: Row): row is LiveRow {
   return row.value !== undefined;
+}
+
+/** Estimates the memory that a row takes, in bytes. */
+export function sizeOfRow({ key, value }: Row): number {
+  return 256 + key.length + (value?.length ?? 0);
+}
+
+/** Splits rows into groups that exceed `bytes` by at most one row. */
+export function* groupRows<T extends Row>(rows: Iterable<T>, bytes: number): Generator<T[]> {
+  let group: T[] = [];
+  let size = 0;
+  for (const row of rows) {
+    group.push(row);
+    if ((size += sizeOfRow(row)) < bytes) continue;
+    yield group;
+    group = [];
+    size = 0;
+  }
+  if (group.length > 0) yield group;
 }

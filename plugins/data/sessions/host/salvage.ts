@@ -8,10 +8,12 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { StoredRow } from "./checksums.ts";
-import { isDamage, type SessionDatabase } from "./database.ts";
-import { unnamedRows, unreadablePrefix } from "./repair/loss_rows.ts";
-import { ShardTable, tablesOf } from "./shard_table.ts";
-import { groupRows } from "./stored_shard.ts";
+import { isDamage, type SessionDatabase, unlessDamaged } from "./database.ts";
+import { salvageTree } from "./lsm/salvaged_rows.ts";
+import { unnamedRows, unreadableNote } from "./repair/loss_rows.ts";
+import { groupRows } from "./row_order.ts";
+import { blockStoreOf, ShardRows } from "./shard_rows.ts";
+import type { ShardTable } from "./shard_table.ts";
 
 const writeBytes = 1024 * 1024;
 const firstEntry: StoredRow = { key: "", due: 1, sealed: 0, value: encode([]) };
@@ -23,30 +25,65 @@ export async function salvage(
   signal: AbortSignal,
 ): Promise<string[]> {
   const damaged: string[] = [];
-  for (const source of tablesOf(from)) {
-    const name = `${source.type}/${source.shard}`;
-    const target = new ShardTable(to, source.type, source.shard);
-    const copy = async (rows: Iterable<StoredRow>): Promise<void> => {
-      for (const group of groupRows(rows, writeBytes)) {
-        signal.throwIfAborted();
-        await to.write(target.put(group));
-      }
-    };
+  if (from.hasTrees) await to.addTrees();
+  await Promise.all(ShardRows.openedOf(from).map((it) => it.idle));
+  for (const source of ShardRows.allOf(from)) {
+    const { type, shard } = source.table;
+    const name = `${type}/${shard}`;
+    const target = ShardRows.of(to, type, shard);
     try {
       if (from.diverged.has(name)) throw from.damaged(`${name} has diverged`);
-      const checkpoint = source.checkpoint();
-      await copy(source.rows());
-      if (checkpoint) await to.write(target.putCheckpoint(checkpoint, `${checkpoint.key_id}`));
+      await copyIntact(source, target, signal);
     } catch (error) {
       if (!isDamage(error)) throw error;
-      await copy(readableRows(source));
-      // Rows without a sequence number are the remains of a snapshot, and must stay so.
-      const due = unlessDamaged(() => source.checkpoint())?.due === 0 ? 0 : firstEntry.due;
-      await to.write(target.putCheckpoint({ ...firstEntry, due }, ""));
+      await copyReadable(from, source, target, signal);
       damaged.push(name);
     }
+    await target.merge();
   }
   return damaged;
+}
+
+/** @throws if the shard has any damage. */
+async function copyIntact(
+  source: ShardRows,
+  target: ShardRows,
+  signal: AbortSignal,
+): Promise<void> {
+  const checkpoint = source.table.checkpoint();
+  let page = await source.page("");
+  if (checkpoint === undefined && page === undefined) return;
+  await target.write([], [], true);
+  for (; page !== undefined; page = await source.page(page.last)) {
+    signal.throwIfAborted();
+    await target.write(page.rows);
+  }
+  if (checkpoint === undefined) return;
+  await target.write([], target.table.putCheckpoint(checkpoint, `${checkpoint.key_id}`));
+}
+
+async function copyReadable(
+  from: SessionDatabase,
+  source: ShardRows,
+  target: ShardRows,
+  signal: AbortSignal,
+): Promise<void> {
+  const { table } = source;
+  await target.write([], [], true);
+  // Undefined if the damage hides which of the two has the rows.
+  const isTree = unlessDamaged(() => source.tree !== undefined);
+  if (isTree !== true) {
+    for (const group of groupRows(readableRows(table), writeBytes)) {
+      signal.throwIfAborted();
+      await target.write([...new Map(group.map((it) => [it.key, it])).values()]);
+    }
+  }
+  if (isTree !== false) {
+    await salvageTree(blockStoreOf(from), table, target, signal);
+  }
+  // Rows without a sequence number are the remains of a snapshot, and must stay so.
+  const due = unlessDamaged(() => table.checkpoint())?.due === 0 ? 0 : firstEntry.due;
+  await target.write([], target.table.putCheckpoint({ ...firstEntry, due }, ""));
 }
 
 /** Reads the rows one by one, and replaces each damaged one by a note of its key. */
@@ -57,26 +94,14 @@ function* readableRows(table: ShardTable): Generator<StoredRow> {
     const start: string = after;
     starts.add(start);
     const keys = unlessDamaged(() => table.keysAfter(start));
-    if (keys === undefined) yield noteOf(unnamedRows);
-    for (const key of keys ?? []) yield unlessDamaged(() => table.row(key)) ?? noteOf(key);
+    if (keys === undefined) yield unreadableNote(unnamedRows);
+    for (const key of keys ?? []) {
+      yield unlessDamaged(() => table.row(key)) ?? unreadableNote(key);
+    }
     after = keys?.at(-1);
   }
   // A row whose checksum has vanished is in none of those pages.
-  if (unlessDamaged(() => table.hasUnlistedRows()) !== false) yield noteOf(unnamedRows);
-}
-
-function noteOf(key: string): StoredRow {
-  // No row's key has these characters, so this one is damaged itself.
-  const isDamaged = [...key].some((it) => it < " ");
-  const name = isDamaged ? unnamedRows : key;
-  return { key: unreadablePrefix + name, due: 0, sealed: 0, value: encode(true) };
-}
-
-function unlessDamaged<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch (error) {
-    if (isDamage(error)) return undefined;
-    throw error;
+  if (unlessDamaged(() => table.hasUnlistedRows()) !== false) {
+    yield unreadableNote(unnamedRows);
   }
 }

@@ -27,7 +27,8 @@ function open(path: string): SessionDatabase {
   return openOnDisk({ open: opener } as never);
 }
 
-async function fill(database: SessionDatabase): Promise<void> {
+async function fill(database: SessionDatabase, layout = "table"): Promise<void> {
+  if (layout === "tree") await database.addTrees();
   for (const shard of shards) {
     await new StoredShard(database, "t", shard).write(rows, { sequence: 9, receipts: [] }, true);
   }
@@ -37,7 +38,7 @@ async function fill(database: SessionDatabase): Promise<void> {
 function readAll(stored: StoredShard, expected = rows): number {
   const reads = [
     ...expected.map((it) => () => assert.deepEqual(stored.get(it.key), it.value)),
-    () => assert.deepEqual([...stored.rows()], expected),
+    () => assert.deepEqual([...stored.scan(["", "~"], 10)], expected),
   ];
   return reads.filter((read) => {
     try {
@@ -49,56 +50,78 @@ function readAll(stored: StoredShard, expected = rows): number {
   }).length;
 }
 
-Deno.test("no flipped bit changes what is read, and the intact shards are salvaged", async () => {
-  await using folder = await tempFolder();
-  const path = join(folder.path, "sessions.db");
-  {
+for (const layout of ["table", "tree"]) {
+  Deno.test(`no flipped bit changes what is read of a ${layout}, and intact shards are salvaged`, async () => {
+    await using folder = await tempFolder();
+    const path = join(folder.path, "sessions.db");
+    {
+      await using database = open(path);
+      await fill(database, layout);
+    }
+    const intact = Deno.readFileSync(path);
+    const random = new Random(1);
+    let [found, saved] = [0, 0];
+    for (let round = 0; round < 60; round++) {
+      const bytes = intact.slice();
+      // The headers of pages hold the structure, and are a small part of the file.
+      const page = 4096 * (1 + random.below(bytes.length / 4096 - 1));
+      const at = round % 2 ? page + random.below(24) : 100 + random.below(bytes.length - 100);
+      bytes[at] ^= 1 << random.below(8);
+      Deno.writeFileSync(path, bytes);
+      let database: SessionDatabase;
+      try {
+        database = open(path);
+      } catch (error) {
+        assert.ok(isDamage(error), `byte ${at}: ${error}`);
+        continue;
+      }
+      await using _database = database;
+      await scrub(database, host, signal).catch((error) => assert.ok(isDamage(error), `${error}`));
+      const wasFound = database.damage.aborted;
+      for (const shard of shards) {
+        readAll(new StoredShard(database, "t", shard));
+      }
+      assert.equal(
+        database.damage.aborted,
+        wasFound,
+        `the scrub missed byte ${at}: ${database.damage.reason}`,
+      );
+      if (!wasFound) continue;
+      found++;
+      await using rebuilt = openInMemory();
+      await salvage(database, rebuilt, signal);
+      for (const shard of shards) {
+        const stored = new StoredShard(rebuilt, "t", shard);
+        if ((await stored.open())?.sequence !== 9) continue;
+        assert.equal(readAll(stored), rows.length + 1);
+        assert.equal(stored.earliest(100).length, 50);
+        saved++;
+      }
+    }
+    assert.ok(found > 10 && saved > found, `${found} found, ${saved} shards saved`);
+  });
+
+  Deno.test(`a truncated ${layout} that has a write-ahead log is salvaged`, async () => {
+    await using folder = await tempFolder();
+    const [path, copy] = ["sessions.db", "copy.db"].map((it) => join(folder.path, it));
     await using database = open(path);
-    await fill(database);
-  }
-  const intact = Deno.readFileSync(path);
-  const random = new Random(1);
-  let [found, saved] = [0, 0];
-  for (let round = 0; round < 60; round++) {
-    const bytes = intact.slice();
-    // The headers of pages hold the structure, and are a small part of the file.
-    const page = 4096 * (1 + random.below(bytes.length / 4096 - 1));
-    const at = round % 2 ? page + random.below(24) : 100 + random.below(bytes.length - 100);
-    bytes[at] ^= 1 << random.below(8);
-    Deno.writeFileSync(path, bytes);
-    let database: SessionDatabase;
-    try {
-      database = open(path);
-    } catch (error) {
-      assert.ok(isDamage(error), `byte ${at}: ${error}`);
-      continue;
-    }
-    await using _database = database;
-    await scrub(database, host, signal).catch((error) => assert.ok(isDamage(error), `${error}`));
-    const wasFound = database.damage.aborted;
-    for (const shard of shards) readAll(new StoredShard(database, "t", shard));
-    assert.equal(
-      database.damage.aborted,
-      wasFound,
-      `the scrub missed byte ${at}: ${database.damage.reason}`,
-    );
-    if (!wasFound) continue;
-    found++;
+    await fill(database, layout);
+    database.file.database.exec("PRAGMA journal_mode=WAL");
+    await new StoredShard(database, "t", 3).write(rows, { sequence: 9, receipts: [] }, true);
+    const bytes = Deno.readFileSync(path);
+    Deno.writeFileSync(copy, bytes.subarray(0, bytes.length - 5 * 4096));
+    Deno.copyFileSync(`${path}-wal`, `${copy}-wal`);
+
+    await using truncated = open(copy);
+    await assert.rejects(scrub(truncated, host, signal), isDamage);
     await using rebuilt = openInMemory();
-    await salvage(database, rebuilt, signal);
-    for (const shard of shards) {
-      const stored = new StoredShard(rebuilt, "t", shard);
-      if ((await stored.open())?.sequence !== 9) continue;
-      assert.equal(readAll(stored), rows.length + 1);
-      assert.equal(stored.earliest(100).length, 50);
-      saved++;
-    }
-  }
-  assert.ok(found > 10 && saved > found, `${found} found, ${saved} shards saved`);
-});
+    assert.ok((await salvage(truncated, rebuilt, signal)).length > 0);
+    assert.equal(readAll(new StoredShard(rebuilt, "t", 0)), rows.length + 1);
+  });
+}
 
 Deno.test("checksums survive the writes of a release that knows none", async () => {
-  await using database = openInMemory();
+  await using database = open(":memory:");
   await fill(database);
   const sql = database.file.database;
   const changed = { ...rows[3], value: encode("changed") };
@@ -116,22 +139,4 @@ Deno.test("checksums survive the writes of a release that knows none", async () 
     corrupt.run(key);
     assert.throws(() => stored.get(key), /is damaged: a checksum is wrong/);
   }
-});
-
-Deno.test("a truncated database that has a write-ahead log is salvaged", async () => {
-  await using folder = await tempFolder();
-  const [path, copy] = ["sessions.db", "copy.db"].map((it) => join(folder.path, it));
-  await using database = open(path);
-  await fill(database);
-  database.file.database.exec("PRAGMA journal_mode=WAL");
-  await new StoredShard(database, "t", 3).write(rows, { sequence: 9, receipts: [] }, true);
-  const bytes = Deno.readFileSync(path);
-  Deno.writeFileSync(copy, bytes.subarray(0, bytes.length - 5 * 4096));
-  Deno.copyFileSync(`${path}-wal`, `${copy}-wal`);
-
-  await using truncated = open(copy);
-  await assert.rejects(scrub(truncated, host, signal), isDamage);
-  await using rebuilt = openInMemory();
-  assert.ok((await salvage(truncated, rebuilt, signal)).length > 0);
-  assert.equal(readAll(new StoredShard(rebuilt, "t", 0)), rows.length + 1);
 });

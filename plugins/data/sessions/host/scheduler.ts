@@ -141,6 +141,8 @@ export class Scheduler {
     const { term, suspects } = this.#dependencies;
     this.#active.add(row);
     try {
+      const reading = term.copy.prefetch(row);
+      if (reading !== undefined) await reading;
       const key = sessionOfRow(row);
       if (key === undefined) this.#expireResult(row);
       let next = key === undefined ? undefined : await this.#handleSession(key);

@@ -1,11 +1,9 @@
 /** Reads the whole session database in the background, to find damage while other copies exist. */
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { SessionDatabase } from "./database.ts";
-import { tablesOf } from "./shard_table.ts";
-import { groupRows } from "./stored_shard.ts";
+import { ShardRows } from "./shard_rows.ts";
 
-/** It reads this much, and then pauses. */
-const stepBytes = 128 * 1024;
+/** The pause after each step, in ms. */
 const pauseMs = 10;
 
 /** Checks every row once, and adds the missing checksums. @throws as a read or a write. */
@@ -14,13 +12,14 @@ export async function scrub(
   host: Host,
   signal: AbortSignal,
 ): Promise<void> {
-  for (const table of tablesOf(database)) {
+  for (const shard of ShardRows.allOf(database)) {
     signal.throwIfAborted();
+    const { table } = shard;
     const checkpoint = table.checkpoint();
-    if (checkpoint?.sum === null) await database.write([table.addChecksums([checkpoint])]);
-    for (const rows of groupRows(table.rows(), stepBytes)) {
-      const unchecked = rows.filter((it) => it.sum === null);
-      if (unchecked.length > 0) await database.write([table.addChecksums(unchecked)]);
+    if (checkpoint?.sum === null) {
+      await database.write([table.addChecksums([checkpoint])]);
+    }
+    for (let after = await shard.check(""); after !== undefined; after = await shard.check(after)) {
       await host.sleep(pauseMs, signal);
     }
   }

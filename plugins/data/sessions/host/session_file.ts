@@ -1,4 +1,4 @@
-/** The life of `sessions.db`: opening it, scrubbing it, and replacing it when it is damaged. */
+/** The life of `sessions.db`: opening, converting and scrubbing it, and replacing it when it is damaged. */
 import { textOf } from "@mycnet/protocols/text";
 import type { Databases } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
@@ -6,6 +6,7 @@ import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { damagedPrefix } from "../../../shared/storage/damaged_files.ts";
+import { Conversion } from "./conversion.ts";
 import { fileName, isDamage, openOnDisk, type SessionDatabase } from "./database.ts";
 import { salvage } from "./salvage.ts";
 import { scrub } from "./scrub.ts";
@@ -19,6 +20,10 @@ const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 export interface SessionFileDependencies {
   readonly host: Host;
   readonly databases: Databases;
+  /** The size from which those of the caches are derived, in bytes. */
+  readonly cacheBytes: number;
+  /** Returns the cluster's format. */
+  format(): number;
   /** Resolves once no shard uses the present database any more. */
   release(): Promise<unknown>;
 }
@@ -27,6 +32,8 @@ export interface SessionFileDependencies {
 export class SessionFile implements AsyncDisposable {
   /** Why there is no database for now. */
   problem: string | undefined;
+  /** The conversion of the present database. */
+  conversion: Conversion | undefined;
   readonly #dependencies: SessionFileDependencies;
   readonly #stopped = new AbortController();
   readonly #running: Promise<void>;
@@ -58,13 +65,13 @@ export class SessionFile implements AsyncDisposable {
   }
 
   #open(): void {
-    const { databases } = this.#dependencies;
+    const { databases, cacheBytes } = this.#dependencies;
     // A repair was interrupted between its two renames.
     if (!databases.exists(fileName) && databases.exists(rebuiltName)) {
       databases.rename?.(rebuiltName, fileName);
     }
     try {
-      this.#database = openOnDisk(databases, fileName);
+      this.#database = openOnDisk(databases, fileName, cacheBytes);
       this.problem = undefined;
     } catch (error) {
       if (!isDamage(error)) throw error;
@@ -98,8 +105,10 @@ export class SessionFile implements AsyncDisposable {
   }
 
   async #scrubUntilDamaged(database: SessionDatabase): Promise<void> {
-    const { host } = this.#dependencies;
+    const { host, format } = this.#dependencies;
     const signal = AbortSignal.any([this.#stopped.signal, database.damage]);
+    this.conversion = new Conversion(database, host, format);
+    await using _conversion = this.conversion;
     while (!signal.aborted) {
       await scrub(database, host, signal).catch((error) => {
         if (!signal.aborted) host.log.warn("Could not check the sessions.", errorFields(error));
@@ -110,7 +119,7 @@ export class SessionFile implements AsyncDisposable {
 
   /** Replaces the file by one with its intact rows. A crash at any point leaves one of the two. */
   async #repair(damage: string): Promise<void> {
-    const { host, databases } = this.#dependencies;
+    const { host, databases, cacheBytes } = this.#dependencies;
     if (databases.rename === undefined || databases.remove === undefined) {
       throw new MycnetError("unavailable", `the databases plugin cannot replace ${fileName}`, {
         remedy: "Stop the node, move the file away and start the node again.",
@@ -124,7 +133,7 @@ export class SessionFile implements AsyncDisposable {
     if (this.#database !== undefined) {
       for (const name of [rebuiltName, damagedName]) databases.remove(name);
       try {
-        await using rebuilt = openOnDisk(databases, rebuiltName);
+        await using rebuilt = openOnDisk(databases, rebuiltName, cacheBytes);
         shards = await salvage(this.#database, rebuilt, this.#stopped.signal);
       } catch (error) {
         databases.remove(rebuiltName); // The disk may be full.

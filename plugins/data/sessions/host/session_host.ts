@@ -11,6 +11,7 @@ import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../../core/kit/define_service.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
+import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
@@ -22,7 +23,7 @@ import { RowBudget } from "./row_budget.ts";
 import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
-import { tablesOf } from "./shard_table.ts";
+import { ShardRows } from "./shard_rows.ts";
 import { Shrinker } from "./shrinker.ts";
 
 /** The dependencies of {@linkcode SessionHost}. */
@@ -59,6 +60,11 @@ export class SessionHost implements AsyncDisposable {
     return this.#file?.bytes ?? 0;
   }
 
+  /** The number of shards that the conversion of `sessions.db` has still to do. */
+  get shardsToConvert(): number {
+    return this.#file?.conversion?.shardsLeft ?? 0;
+  }
+
   /** See `Sessions.host`. */
   host(
     definition: SessionDefinition,
@@ -84,7 +90,7 @@ export class SessionHost implements AsyncDisposable {
     let hosted: HostedType;
     try {
       const database = own ? () => own.current() : this.#openDurable();
-      const changed = own ? undefined : this.#shrinker.changed;
+      const changed = own ? undefined : this.#changed;
       const dependencies = { ...this.#node, database, changed, budget: this.#budget };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options, engine));
     } catch (error) {
@@ -121,14 +127,10 @@ export class SessionHost implements AsyncDisposable {
     if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
     const database = this.#openDurable()();
     await encryptAll(database, host.log); // It would write rows back.
-    for (const table of tablesOf(database)) {
-      const stored = parseGenerationName(table.type);
+    for (const rows of ShardRows.allOf(database)) {
+      const stored = parseGenerationName(rows.table.type);
       if (stored.log !== type || !(stored.generation < generation)) continue;
-      await database.write(["rows", "shards", "checksums"].map((name) => ({
-        sql: `DELETE FROM ${name} WHERE type = ? AND shard = ?`,
-        width: 2,
-        values: [table.type, table.shard],
-      })));
+      await rows.erase();
       this.#shrinker.changed();
     }
   }
@@ -141,7 +143,8 @@ export class SessionHost implements AsyncDisposable {
   /** Reports durable sessions that have no disk, or whose disk cannot be written. */
   health(): HealthReport {
     const unavailable = this.#standIn?.reason;
-    if (this.#file?.problem) return { status: "degraded", reason: this.#file.problem };
+    const ofFile = this.#file?.problem ?? this.#file?.conversion?.problem;
+    if (ofFile !== undefined) return { status: "degraded", reason: ofFile };
     for (const [{ problem }, { type }] of this.#hosted) {
       if (problem !== undefined) return { status: "degraded", reason: problem };
       if (unavailable === undefined || type.definition.session.durability === "memory") continue;
@@ -168,9 +171,26 @@ export class SessionHost implements AsyncDisposable {
       const { database } = this.#standIn ??= { database: openInMemory(), reason };
       return () => database;
     }
-    const file = this.#file ??= new SessionFile({ host, databases, release: () => this.#reopen() });
+    const file = this.#file ??= new SessionFile({
+      host,
+      databases,
+      cacheBytes: this.#budget.bytes,
+      format: () => this.#format,
+      release: () => this.#reopen(),
+    });
     this.#shrinker.changed(); // An earlier process may have left free space.
     return () => file.current();
+  }
+
+  readonly #changed = (): void => {
+    this.#shrinker.changed();
+    this.#file?.conversion?.startIfDue();
+  };
+
+  /** The cluster's format, as far as the hosted types know it. */
+  get #format(): number {
+    const [first] = this.#hosted.values();
+    return first?.type.format() ?? baseFormat;
   }
 
   get #durable(): HostedType[] {
@@ -189,6 +209,7 @@ export class SessionHost implements AsyncDisposable {
     const database = this.#file.current();
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
+    for (const rows of ShardRows.openedOf(database)) await rows.merge();
     await database.file.shrink?.(isIdle);
   }
 }

@@ -87,8 +87,8 @@ export class Shard implements ShardState {
     return this.copy.checkpoint(sequence);
   }
 
-  snapshot(): Iterable<Uint8Array> {
-    return this.copy.snapshot();
+  snapshot(advance: () => void = () => {}): AsyncIterable<Uint8Array> {
+    return this.copy.snapshot(advance);
   }
 
   clear(): Promise<void> {

@@ -3,17 +3,16 @@
  *
  * Rows move from `dirty` to `flushing` to the database. A failed flush moves them back.
  *
- * A snapshot may hold rows of later entries, which the new copy then applies again. It skips a
- * difference whose base it lacks, because its row is already newer. The snapshot says up to which
- * entry that can be so; beyond that, a missing base means that the copy has diverged.
+ * A snapshot of release 4 may hold rows of later entries, which the new copy then applies again. It
+ * skips a difference whose base it lacks, because its row is already newer. The snapshot says up to
+ * which entry that can be so; beyond that, a missing base means that the copy has diverged.
  */
-import { joinBytes } from "@mycnet/protocols/bytes";
-import { decode, encode } from "@mycnet/protocols/codec";
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import { decode } from "@mycnet/protocols/codec";
 import {
   type Change,
   ChangeBuffer,
   decodeChange,
-  encodeChange,
   ReceiptTable,
   type Row,
   sessionOfRow,
@@ -23,14 +22,12 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
-import { type LiveRow, overlay, type RowRange, sortedRows } from "./row_order.ts";
-import { type Checkpoint, groupRows, sizeOfRow, type StoredShard } from "./stored_shard.ts";
+import { type LiveRow, overlay, type RowRange, sizeOfRow, sortedRows } from "./row_order.ts";
+import { chunkKinds, Snapshot } from "./snapshot.ts";
+import type { Checkpoint, StoredShard } from "./stored_shard.ts";
 
-const chunkBytes = 512 * 1024;
 const retryMs = 1000;
 const deferredBytes = 128 * 1024;
-/** The first byte of a snapshot chunk. */
-const chunkKinds = { rows: 1, receipts: 2 } as const;
 /** The row that holds the last entry whose changes a loaded snapshot may have included. */
 const snapshotEndRow = "s";
 /** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
@@ -76,7 +73,11 @@ export class ShardCopy implements Disposable {
   /** The stored rows do not count, and the next flush deletes them. */
   #storedIsStale: boolean;
   #storedSequence = 0;
-  #clears = 0;
+  /** The background reads in flight, by key. */
+  readonly #prefetches = new ChurnMap<string, Promise<void>>();
+  readonly #snapshots = new Set<Snapshot>();
+  /** Counts the flushes that have started. */
+  #flushNumber = 0;
   #flushes = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
   #retryAt = -Infinity;
@@ -136,18 +137,39 @@ export class ShardCopy implements Disposable {
 
   /** Returns a row. Its value is undefined if it does not exist. */
   get(key: string): Uint8Array | undefined {
-    const known = this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
+    const known = this.#inMemory(key);
     if (known !== undefined || this.#storedIsStale) return known?.value;
     const row = { key, value: this.#stored.get(key), due: 0 };
-    this.#cache.set(key, row);
-    this.#cacheBytes += sizeOfRow(row);
-    this.#budget.grew(sizeOfRow(row));
+    this.#addToCache(row);
     return row.value;
+  }
+
+  /**
+   * Brings a row into memory without blocking the event loop, so that `get` need not read it.
+   * Returns no promise if there is nothing to wait for. It never rejects: `get` reports the errors.
+   * The callers for one key resume in the order of their calls.
+   */
+  prefetch(key: string): Promise<void> | undefined {
+    const running = this.#prefetches.size > 0 ? this.#prefetches.get(key) : undefined;
+    if (running !== undefined) return running;
+    if (this.#inMemory(key) !== undefined || this.#storedIsStale) {
+      return undefined;
+    }
+    const flushNumber = this.#flushNumber;
+    const finish = (row: Row | undefined): void => {
+      this.#prefetches.delete(key);
+      // A flush may have stored a newer version meanwhile.
+      const isCurrent = flushNumber === this.#flushNumber && this.#inMemory(key) === undefined;
+      if (row !== undefined && isCurrent) this.#addToCache(row);
+    };
+    const started = this.#stored.fetch(key)?.then(finish, () => finish(undefined));
+    if (started !== undefined) this.#prefetches.set(key, started);
+    return started;
   }
 
   /** Like `get`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
-    const known = this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
+    const known = this.#inMemory(key);
     return known !== undefined || this.#storedIsStale ? known?.value : this.#stored.get(key);
   }
 
@@ -257,7 +279,10 @@ export class ShardCopy implements Disposable {
   /** Deletes everything. */
   clear(): Promise<void> {
     return this.#inOrder(() => {
-      this.#clears++;
+      const reason = "the shard was deleted while its snapshot was being read";
+      for (const it of this.#snapshots) {
+        it.fail(new MycnetError("aborted", reason));
+      }
       this.#deferred.take();
       this.#dirty = new Map();
       this.#dirtyBytes = this.applied = 0;
@@ -268,23 +293,25 @@ export class ShardCopy implements Disposable {
     });
   }
 
-  /** Returns the state in chunks. They may include changes that are applied meanwhile. */
-  *snapshot(): Generator<Uint8Array> {
-    this.catchUp();
-    const [clears, sequence] = [this.#clears, this.applied];
-    const receipts = this.receipts.save();
-    // These come last, so that they replace their stored versions.
-    const recent = [...this.#flushing?.values() ?? [], ...this.#dirty.values()];
-    for (const source of [this.#storedIsStale ? [] : this.#stored.rows(), recent]) {
-      for (const rows of groupRows(source, chunkBytes)) yield rowsChunk(rows);
+  /** As `ShardState.snapshot`. */
+  async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
+    const snapshot = new Snapshot({
+      stored: this.#storedIsStale ? undefined : this.#stored,
+      isUnwritten: (key) => this.#dirty.has(key) || this.#flushing?.has(key) === true,
+      receipts: () => {
+        this.catchUp();
+        return this.receipts.save();
+      },
+    });
+    for (const rows of [this.#flushing, this.#dirty]) {
+      rows?.forEach((it) => snapshot.add(it));
     }
-    if (clears !== this.#clears) {
-      throw new MycnetError("aborted", "the shard was deleted while its snapshot was being read");
+    this.#snapshots.add(snapshot);
+    try {
+      yield* snapshot.chunks(advance);
+    } finally {
+      this.#snapshots.delete(snapshot);
     }
-    if (this.applied > sequence) {
-      yield rowsChunk([{ key: snapshotEndRow, value: encode(this.applied), due: 0 }]);
-    }
-    for (const chunk of receipts) yield joinBytes([Uint8Array.of(chunkKinds.receipts), chunk]);
   }
 
   /** Adds a chunk of another copy's snapshot. */
@@ -321,7 +348,18 @@ export class ShardCopy implements Disposable {
     return { keys, next };
   }
 
+  #inMemory(key: string): Row | undefined {
+    return this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
+  }
+
+  #addToCache(row: Row): void {
+    this.#cache.set(row.key, row);
+    this.#cacheBytes += sizeOfRow(row);
+    this.#budget.grew(sizeOfRow(row));
+  }
+
   #put(row: Row): void {
+    if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.get(row.key);
     this.#dirty.set(row.key, row);
     const grown = sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
@@ -351,6 +389,7 @@ export class ShardCopy implements Disposable {
     const rows = this.#dirty;
     const sequence = this.applied;
     if (rows.size === 0 && sequence === this.#storedSequence) return;
+    this.#flushNumber++;
     this.#flushing = rows;
     this.#dirty = new Map();
     this.#dirtyBytes = this.#replayBytes = 0;
@@ -370,8 +409,4 @@ export class ShardCopy implements Disposable {
       this.#changed?.();
     }
   }
-}
-
-function rowsChunk(rows: readonly Row[]): Uint8Array {
-  return joinBytes([Uint8Array.of(chunkKinds.rows), encodeChange({ time: 0, rows })]);
 }

@@ -7,6 +7,7 @@ import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import type { Databases, Sealer } from "../../../../core/contracts/store.ts";
 import { Random } from "../../../../simulator/random.ts";
 import { tempFolder } from "../../../../tests/harness/processes.ts";
+import { storedRows } from "../../../../tests/harness/session_rows.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
 import { startPlugin } from "../../../../tests/harness/start_plugin.ts";
 import databasesPlugin from "../../../cluster/storage/databases.ts";
@@ -67,10 +68,11 @@ Deno.test("a copy matches its log through flushes, disk failures, restarts and s
       } else if (action === 2) {
         const target = await open(database, 1);
         await target.clear();
-        const sequence = copy.applied;
-        for (const chunk of copy.snapshot()) {
+        const end = copy.applied + 5;
+        let sequence = copy.applied;
+        for await (const chunk of copy.snapshot(() => sequence = copy.applied)) {
           await target.load(chunk);
-          if (history.length < sequence + 5) write();
+          if (history.length < end) write();
           await copy.checkpoint(0);
         }
         assertHolds(await open(database, 1), []);
@@ -86,6 +88,52 @@ Deno.test("a copy matches its log through flushes, disk failures, restarts and s
     }
     await copy.checkpoint(0);
   }
+});
+
+Deno.test("a snapshot of many pages has the state as of its end", async () => {
+  for (let seed = 1; seed <= 3; seed++) {
+    const random = new Random(seed);
+    await using database = openInMemory();
+    const source = await open(database, 0, 4e6);
+    const target = await open(database, 1, 4e6);
+    const keys = Array.from({ length: 300 }, (_, at) => `${at}`);
+    const write = (key: string) => {
+      const value = new Uint8Array(60_000);
+      value.set(encode(source.applied));
+      put(source, key, random.chance(0.1) ? undefined : value);
+    };
+    keys.forEach(write);
+    await source.checkpoint(0);
+    let expected;
+    const advance = () => expected = keys.map((it) => source.peek(it)?.slice(0, 4));
+    for await (const chunk of source.snapshot(advance)) {
+      await target.load(chunk);
+      for (let left = random.below(20); left > 0; left--) write(random.pick(keys));
+    }
+    assert.deepEqual(keys.map((it) => target.peek(it)?.slice(0, 4)), expected);
+    await source.checkpoint(0);
+  }
+});
+
+Deno.test("a background read never hides a later write", async () => {
+  await using database = openInMemory();
+  const copy = await open(database);
+  put(copy, "a", encode("first"));
+  await copy.checkpoint(0);
+  const slowRead = Promise.withResolvers<void>();
+  database.file.read = async (sql, values) => {
+    const rows = database.all(sql, ...values);
+    await slowRead.promise;
+    return rows;
+  };
+  const reading = copy.prefetch("a");
+  assert.equal(copy.prefetch("a"), reading);
+  await setImmediate();
+  put(copy, "a", encode("second"));
+  await copy.checkpoint(0);
+  slowRead.resolve();
+  await reading;
+  assert.deepEqual(copy.get("a"), encode("second"));
 });
 
 Deno.test("idle sessions leave memory, and an unwritable copy does not grow for ever", async () => {
@@ -180,7 +228,7 @@ Deno.test("the worker's writes survive a restart, and a failed one changes nothi
       encode("second"),
       encode(0),
     ]);
-    database.file.database.exec("PRAGMA user_version = 2");
+    database.file.database.exec("PRAGMA user_version = 3");
   }
   assert.throws(() => openOnDisk(started.value), { code: "format_too_new" });
   assert.throws(() => Deno.statSync(join(folder.path, "sessions.db-wal")));
@@ -202,36 +250,39 @@ Deno.test("values are encrypted, and encrypted again when the state key changes"
   for (const sealer of [sealerOf(1, [1]), sealerOf(2, [1, 2]), sealerOf(2, [2])]) {
     const reopened = await open(new SessionDatabase(plain.file, sealer));
     assert.deepEqual(reopened.get("a"), encode("secret"));
-    const { value } = plain.statement("SELECT value FROM rows").get()!;
+    const [{ value }] = await storedRows(plain.file.database);
     assert.deepEqual(value, sealer.seal("", encode("secret")));
   }
-  await assert.rejects(open(plain), { code: "state_key_missing" });
+  await assert.rejects(open(new SessionDatabase(plain.file)), { code: "state_key_missing" });
 });
 
-Deno.test("a state key leaves no plaintext in the file, of any type or in free pages", async () => {
-  await using folder = await tempFolder();
-  const path = join(folder.path, "sessions.db");
-  const openWith = (sealer?: Sealer) => {
-    const database = new DatabaseSync(path);
-    database.exec("PRAGMA journal_mode=WAL; PRAGMA secure_delete=OFF");
-    const opened = { database, path, [Symbol.dispose]: () => database.close() };
-    return openOnDisk({ open: () => opened, sealer } as never);
-  };
-  {
-    await using database = openWith();
-    const copy = await open(database, 0, Infinity);
-    for (const deletes of [false, true]) {
-      for (let key = deletes ? 1 : 0; key < 500; key++) {
-        put(copy, `${key}`, deletes ? undefined : encode("secret".repeat(50)));
+for (const layout of ["table", "tree"]) {
+  Deno.test(`a state key leaves no plaintext in a ${layout} or in free pages`, async () => {
+    await using folder = await tempFolder();
+    const path = join(folder.path, "sessions.db");
+    const openWith = (sealer?: Sealer) => {
+      const database = new DatabaseSync(path);
+      database.exec("PRAGMA journal_mode=WAL; PRAGMA secure_delete=OFF");
+      const opened = { database, path, [Symbol.dispose]: () => database.close() };
+      return openOnDisk({ open: () => opened, sealer } as never);
+    };
+    {
+      await using database = openWith();
+      if (layout === "tree") await database.addTrees();
+      const copy = await open(database, 0, Infinity);
+      for (const deletes of [false, true]) {
+        for (let key = deletes ? 1 : 0; key < (deletes ? 50 : 500); key++) {
+          put(copy, `${key}`, deletes ? undefined : encode("secret".repeat(50)));
+        }
+        await copy.checkpoint(0);
       }
-      await copy.checkpoint(0);
     }
-  }
-  const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
-  await using database = openWith({ keyId: "1", seal: flip, open: flip } as never);
-  await encryptAll(database, { warn: assert.fail } as never);
-  for (const file of [path, `${path}-wal`]) {
-    assert.ok(!new TextDecoder().decode(await Deno.readFile(file)).includes("secret"), file);
-  }
-  assert.deepEqual((await open(database)).get("0"), encode("secret".repeat(50)));
-});
+    const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
+    await using database = openWith({ keyId: "1", seal: flip, open: flip } as never);
+    await encryptAll(database, { warn: assert.fail } as never);
+    for (const file of [path, `${path}-wal`]) {
+      assert.ok(!new TextDecoder().decode(await Deno.readFile(file)).includes("secret"), file);
+    }
+    assert.deepEqual((await open(database)).get("0"), encode("secret".repeat(50)));
+  });
+}

@@ -1,9 +1,12 @@
-/** The SQL of one shard's rows. Whatever it reads is checked against the checksums. */
+/**
+ * The SQL of one shard's checkpoint, and of its rows in the plain table that release 4 reads.
+ * Whatever it reads is checked against the checksums.
+ */
 import { textOf } from "@mycnet/protocols/text";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
-import { checksumOf, isIntact, type StoredRow } from "./checksums.ts";
-import { isDamage, type SessionDatabase } from "./database.ts";
-import type { RowRange } from "./row_order.ts";
+import { checksumOf, isIntact, type StoredRow, type StoredWrite } from "./checksums.ts";
+import { isDamage, type SessionDatabase, unlessDamaged } from "./database.ts";
+import { groupRows, type RowRange } from "./row_order.ts";
 
 const ofShard = "type = ?1 AND shard = ?2";
 /** Small, because each row may hold a megabyte. */
@@ -14,6 +17,10 @@ const inlineBytes = 2048;
 const maxScanRows = 1024;
 /** The number of rows that one statement counts. */
 const countedRows = 8192;
+/** The rows that one step of a scrub reads, in bytes. */
+const checkedBytes = 128 * 1024;
+/** The rows that one step of a conversion deletes. */
+const convertedRows = 2048;
 const insertedRows = 32;
 const deletedRows = 32;
 const range = `WHERE ${ofShard} AND key > ?3 AND key < ?4 ORDER BY key LIMIT ?5`;
@@ -51,6 +58,10 @@ const sql = {
   count: `SELECT count(*) AS total, max(key) AS last FROM (SELECT key FROM checksums ${range})`,
   size: `SELECT sum(bytes) AS total, max(key) AS last
     FROM (SELECT key, octet_length(key) + length(value) AS bytes FROM rows ${range})`,
+  any: `SELECT 1 FROM checksums WHERE ${ofShard} AND key > ''
+    UNION ALL SELECT 1 FROM rows WHERE ${ofShard} LIMIT 1`,
+  deleteSome: `DELETE FROM rows WHERE ${ofShard}
+    AND key IN (SELECT key FROM rows WHERE ${ofShard} LIMIT ${convertedRows})`,
   keys: `SELECT key FROM checksums ${page}`,
   unlisted: `SELECT 1 FROM rows r ${sumOf("r.key")}
     WHERE r.type = ?1 AND r.shard = ?2 AND c.key IS NULL LIMIT 1`,
@@ -62,16 +73,32 @@ const sql = {
 /** A stored row that has been checked. `sum` is null if it has no checksum yet. */
 export type CheckedRow = StoredRow & SqlRow;
 
-/** One shard's part of the tables. Reads throw the error of {@linkcode SessionDatabase.damaged}. */
-export class ShardTable {
+/** A shard of a type's generation. */
+export interface ShardName {
   readonly type: string;
   readonly shard: number;
+  /** Names it in messages. */
+  readonly label: string;
+}
+
+/** The count or size of some rows, and the key after which the next ones start. */
+export interface RowTotal {
+  readonly total: number;
+  readonly last: string;
+}
+
+/** One shard's part of the tables. Reads throw the error of {@linkcode SessionDatabase.damaged}. */
+export class ShardTable implements ShardName {
+  readonly type: string;
+  readonly shard: number;
+  readonly label: string;
   readonly #database: SessionDatabase;
 
   constructor(database: SessionDatabase, type: string, shard: number) {
     this.#database = database;
     this.type = type;
     this.shard = shard;
+    this.label = `shard ${shard} of "${type}"`;
   }
 
   /** Returns a row, if it exists. */
@@ -84,9 +111,9 @@ export class ShardTable {
     return this.#checked(this.#all(sql.checkpoint)[0]);
   }
 
-  /** Reads all rows, page by page. Writes may happen in between. */
-  *rows(): Generator<CheckedRow> {
-    for (let after = "", count = pageRows; count === pageRows;) {
+  /** Reads the rows after a key, page by page. Writes may happen in between. */
+  *rows(from: string): Generator<CheckedRow> {
+    for (let after = from, count = pageRows; count === pageRows;) {
       const found = this.#all(sql.page, after);
       // A scan returns what lies between its ends, without looking at it.
       if (found.some((it) => it.type !== this.type || it.shard !== this.shard)) {
@@ -104,6 +131,21 @@ export class ShardTable {
         yield row;
       }
     }
+  }
+
+  /** Checks some rows after a key, and adds their missing checksums. Returns the last key. */
+  async check(after: string): Promise<string | undefined> {
+    const [rows = []] = groupRows(this.rows(after), checkedBytes);
+    const unchecked = rows.filter((it) => it.sum === null);
+    if (unchecked.length > 0) {
+      await this.#database.write([this.addChecksums(unchecked)]);
+    }
+    return rows.at(-1)?.key;
+  }
+
+  /** True if the table has a row of the shard, or should have. */
+  hasRows(): boolean {
+    return this.#all(sql.any).length > 0;
   }
 
   /** Reads a range in order. @param expected how many rows the caller is likely to take. */
@@ -126,14 +168,10 @@ export class ShardTable {
     }
   }
 
-  /** Counts the rows of a range, or their bytes, in parts. Writes may happen in between. */
-  *totals(of: "count" | "size", [after, before]: RowRange): Generator<number> {
-    for (;;) {
-      const [{ total, last }] = this.#all(sql[of], after, before, countedRows);
-      if (last === null || last === after) return;
-      after = `${last}`;
-      yield Number(total);
-    }
+  /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
+  total(of: "count" | "size", [after, before]: RowRange): RowTotal | undefined {
+    const [{ total, last }] = this.#all(sql[of], after, before, countedRows);
+    return last === null || last === after ? undefined : { total: Number(total), last: `${last}` };
   }
 
   /** Returns the next keys that have a checksum, without looking at their rows. */
@@ -153,8 +191,14 @@ export class ShardTable {
     return found as { key: string; due: number }[];
   }
 
-  /** Returns the statements that store rows. */
-  put(rows: readonly StoredRow[]): SqlBatch[] {
+  /** Returns the statements that store and delete rows. */
+  write(writes: readonly StoredWrite[]): SqlBatch[] {
+    const rows = writes.filter((it): it is StoredRow => it.value !== undefined);
+    const deleted = writes.filter((it) => it.value === undefined).map((it) => it.key);
+    return [...this.#put(rows), this.#delete(deleted)];
+  }
+
+  #put(rows: readonly StoredRow[]): SqlBatch[] {
     const { type, shard } = this;
     const [values, sums]: SqlValue[][] = [[], []];
     for (const it of rows) {
@@ -178,8 +222,7 @@ export class ShardTable {
     return { sql: sql.setSum, width: 4, values };
   }
 
-  /** Returns the statement that deletes rows. */
-  delete(keys: readonly string[]): SqlBatch {
+  #delete(keys: readonly string[]): SqlBatch {
     const values: SqlValue[] = [];
     for (let from = 0; from < keys.length; from += deletedRows) {
       values.push(this.type, this.shard);
@@ -192,6 +235,20 @@ export class ShardTable {
   /** Returns the statement that deletes all rows. */
   deleteAll(): SqlBatch {
     return { sql: `DELETE FROM rows WHERE ${ofShard}`, width: 2, values: [this.type, this.shard] };
+  }
+
+  /** Returns the statement that deletes the first rows. */
+  deleteSome(): SqlBatch {
+    return { sql: sql.deleteSome, width: 2, values: [this.type, this.shard] };
+  }
+
+  /** Returns the statements that delete the rows and the checkpoint. */
+  erase(): SqlBatch[] {
+    return ["rows", "shards", "checksums"].map((name) => ({
+      sql: `DELETE FROM ${name} WHERE ${ofShard}`,
+      width: 2,
+      values: [this.type, this.shard],
+    }));
   }
 
   #checked(found: SqlRow): CheckedRow | undefined {
@@ -210,7 +267,7 @@ export class ShardTable {
   }
 
   #damaged(why: string): Error {
-    return this.#database.damaged(`${why} (shard ${this.shard} of "${this.type}")`);
+    return this.#database.damaged(`${why} (${this.label})`);
   }
 }
 
@@ -237,30 +294,22 @@ function numbersOf(list: SqlValue): number[] {
   }
 }
 
-/** Returns the shards that either table knows. A table that cannot be read is reported as damage. */
+/** Returns the shards that any table knows. A table that cannot be read is reported as damage. */
 export function tablesOf(database: SessionDatabase): ShardTable[] {
   const tables = new Map<string, ShardTable>();
-  const add = ({ type, shard }: SqlRow): void => {
-    tables.set(`${type}/${shard}`, new ShardTable(database, `${type}`, Number(shard)));
-  };
-  const next = "SELECT type, shard FROM checksums WHERE (type, shard) > (?, ?) LIMIT 1";
-  const readers = [
-    () => database.statement("SELECT type, shard FROM shards").all().forEach(add),
-    () => {
-      const seen = new Set<string>();
-      for (let it = database.statement(next).get("", 0); it !== undefined;) {
-        if (seen.size === seen.add(`${it.type}/${it.shard}`).size) break;
-        add(it);
-        it = database.statement(next).get(it.type, it.shard);
-      }
-    },
-  ];
-  for (const read of readers) {
-    try {
-      read();
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-      database.damaged(textOf(error));
+  const names = ["shards", "checksums", ...database.hasTrees ? ["trees", "sstables"] : []];
+  for (const name of names) {
+    const next = `SELECT type, shard FROM ${name} WHERE (type, shard) > (?, ?)
+      ORDER BY type, shard LIMIT 1`;
+    const after = (type: SqlValue, shard: SqlValue): SqlRow | undefined =>
+      unlessDamaged(() => database.all(next, type, shard)[0]);
+    // Damaged keys can lead in a circle.
+    const seen = new Set<string>();
+    for (let it = after("", 0); it !== undefined; it = after(it.type, it.shard)) {
+      const key = `${it.type}/${it.shard}`;
+      if (seen.has(key)) break;
+      seen.add(key);
+      tables.set(key, new ShardTable(database, `${it.type}`, Number(it.shard)));
     }
   }
   return [...tables.values()];

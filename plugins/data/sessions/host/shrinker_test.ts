@@ -41,7 +41,7 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
         const shrinking = file.shrink(false);
         for (const row of kept.slice(0, 5)) {
           await shard.write([row], checkpoint, false);
-          assert.deepEqual([...shard.rows()], kept);
+          assert.deepEqual([...shard.scan(["", "~"], 10)], kept);
         }
         await shrinking;
         assert(file.bytes < full / 10, `${file.bytes} of ${full} bytes`);
@@ -49,7 +49,7 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
     }
     assert.deepEqual([...Deno.readDirSync(folder.path)].map((it) => it.name), ["sessions.db"]);
     await using database = open(path, autoVacuum);
-    assert.deepEqual([...new StoredShard(database, "type", 0).rows()], kept);
+    assert.deepEqual([...new StoredShard(database, "type", 0).scan(["", "~"], 10)], kept);
     const pragmas = ["integrity_check", "auto_vacuum", "user_version", "application_id"];
     assert.deepEqual(pragmas.map((it) => database.statement(`PRAGMA ${it}`).get()[it]), [
       "ok",

@@ -1,14 +1,12 @@
 /** One shard's part of the session database: its checkpoint, and the encryption of values. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import type { SqlBatch } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { StoredRow } from "./checksums.ts";
+import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
 import type { LiveRow, RowRange } from "./row_order.ts";
-import { ShardTable } from "./shard_table.ts";
-
-const resealBytes = 1024 * 1024;
+import { ShardRows } from "./shard_rows.ts";
+import type { ShardTable } from "./shard_table.ts";
 
 /** The data that a checkpoint stores besides the rows. */
 export interface Checkpoint {
@@ -21,11 +19,13 @@ export interface Checkpoint {
 /** The stored rows and checkpoint of one shard. */
 export class StoredShard {
   readonly #database: SessionDatabase;
+  readonly #rows: ShardRows;
   readonly #table: ShardTable;
 
   constructor(database: SessionDatabase, type: string, shard: number) {
     this.#database = database;
-    this.#table = new ShardTable(database, type, shard);
+    this.#rows = ShardRows.of(database, type, shard);
+    this.#table = this.#rows.table;
   }
 
   /**
@@ -33,14 +33,16 @@ export class StoredShard {
    * @throws `state_key_missing`, `corrupted`, `unavailable`.
    */
   async open(): Promise<Checkpoint | undefined> {
+    await this.#rows.open();
     const found = this.#table.checkpoint();
     if (found === undefined) return undefined;
     const receipts = decode(this.#unseal(found)) as Uint8Array[];
     const checkpoint = { sequence: found.due, receipts };
     if (found.key_id !== (this.#database.sealer?.keyId ?? "")) {
-      for (const rows of groupRows(this.rows(), resealBytes)) {
-        await this.#database.write(this.#writesOf(rows));
+      for (let page = await this.page(""); page !== undefined; page = await this.page(page.last)) {
+        await this.#rows.write(page.rows.map((it) => this.#writeOf(it)));
       }
+      await this.#rows.purge();
       await this.write([], checkpoint, false);
     }
     return checkpoint;
@@ -48,59 +50,66 @@ export class StoredShard {
 
   /** Returns the value of a row. */
   get(key: string): Uint8Array | undefined {
-    const found = this.#table.row(key);
+    const found = this.#rows.row(key);
     return found && this.#unseal(found);
+  }
+
+  /**
+   * Reads a row in the background. Returns no promise if `get` needs no read, or if it is the only
+   * way. The promise gives undefined if only `get` can tell.
+   */
+  fetch(key: string): Promise<Row | undefined> | undefined {
+    return this.#rows.tree?.version.fetch(key)?.then((found) =>
+      found === "unknown" ? undefined : { key, value: found && this.#unseal(found), due: 0 }
+    );
   }
 
   /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
   diverged(why: string): Error {
-    const { type, shard } = this.#table;
+    const { type, shard, label } = this.#table;
     this.#database.diverged.add(`${type}/${shard}`);
-    return this.#database.damaged(`${why} (shard ${shard} of "${type}")`);
+    return this.#database.damaged(`${why} (${label})`);
   }
 
-  /** Reads all rows, page by page. Writes may happen in between. */
-  *rows(): Generator<Row> {
-    for (const it of this.#table.rows()) {
-      yield { key: it.key, value: this.#unseal(it), due: it.due };
-    }
+  /** As {@linkcode ShardRows.page}. */
+  async page(after: string): Promise<{ rows: LiveRow[]; last: string } | undefined> {
+    const page = await this.#rows.page(after);
+    return page && { rows: page.rows.map(this.#liveRowOf), last: page.last };
   }
 
-  /** As {@linkcode ShardTable.scan}. */
-  *scan(range: RowRange, expected: number): Generator<LiveRow> {
-    for (const it of this.#table.scan(range, expected)) {
-      yield it.sealed ? { key: it.key, value: this.#unseal(it), due: it.due } : it;
-    }
+  /** As {@linkcode ShardRows.scan}. */
+  scan(range: RowRange, expected: number): Iterable<LiveRow> {
+    return this.#rows.scan(range, expected).map(this.#liveRowOf);
   }
 
-  /** As {@linkcode ShardTable.totals}. */
-  totals(of: "count" | "size", range: RowRange): Iterable<number> {
-    return this.#table.totals(of, range);
+  /** As {@linkcode ShardRows.totals}. */
+  totals(of: "count" | "size", range: RowRange): AsyncIterable<number> {
+    return this.#rows.totals(of, range);
   }
 
   /** Returns the rows with the earliest due times, in that order. */
   earliest(limit: number): readonly Pick<Row, "key" | "due">[] {
-    return this.#table.earliest(limit);
+    return this.#rows.earliest(limit);
   }
 
   /** Stores rows and a checkpoint atomically. With `replace`, it first deletes all other rows. */
   write(rows: Iterable<Row>, { sequence, receipts }: Checkpoint, replace: boolean): Promise<void> {
     const checkpoint = this.#seal("", sequence, encode(receipts));
-    return this.#database.write([
-      ...replace ? [this.#table.deleteAll()] : [],
-      ...this.#writesOf(rows),
-      ...this.#table.putCheckpoint(checkpoint, this.#database.sealer?.keyId ?? ""),
-    ]);
+    return this.#rows.write(
+      Array.from(rows, (it) => this.#writeOf(it)),
+      this.#table.putCheckpoint(checkpoint, this.#database.sealer?.keyId ?? ""),
+      replace,
+    );
   }
 
-  #writesOf(rows: Iterable<Row>): SqlBatch[] {
-    const puts: StoredRow[] = [];
-    const deletes: string[] = [];
-    for (const { key, value, due } of rows) {
-      if (value === undefined) deletes.push(key);
-      else puts.push(this.#seal(key, due, value));
-    }
-    return [...this.#table.put(puts), this.#table.delete(deletes)];
+  readonly #liveRowOf = (row: StoredRow): LiveRow => ({
+    key: row.key,
+    value: this.#unseal(row),
+    due: row.due,
+  });
+
+  #writeOf({ key, value, due }: Row): StoredWrite {
+    return value === undefined ? { key, due: 0, sealed: 0, value } : this.#seal(key, due, value);
   }
 
   #seal(key: string, due: number, plain: Uint8Array): StoredRow {
@@ -122,23 +131,4 @@ export class StoredShard {
   #labelOf(key: string): string {
     return `session ${this.#table.type}/${this.#table.shard} ${key || "receipts"}`;
   }
-}
-
-/** Estimates the memory that a row takes, in bytes. */
-export function sizeOfRow({ key, value }: Row): number {
-  return 256 + key.length + (value?.length ?? 0);
-}
-
-/** Splits rows into groups that exceed `bytes` by at most one row. */
-export function* groupRows<T extends Row>(rows: Iterable<T>, bytes: number): Generator<T[]> {
-  let group: T[] = [];
-  let size = 0;
-  for (const row of rows) {
-    group.push(row);
-    if ((size += sizeOfRow(row)) < bytes) continue;
-    yield group;
-    group = [];
-    size = 0;
-  }
-  if (group.length > 0) yield group;
 }

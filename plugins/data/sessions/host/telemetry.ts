@@ -38,6 +38,16 @@ export function diskMetric(diskBytes: () => number): MetricFamily {
   };
 }
 
+/** Returns the gauge that shows the progress of the database's conversion. */
+export function conversionMetric(shardsLeft: () => number): MetricFamily {
+  return {
+    name: "mycnet_sessions_shards_to_convert",
+    help: "The shards that the running conversion of sessions.db has not finished.",
+    type: "gauge",
+    read: () => [{ labels: {}, value: shardsLeft() }],
+  };
+}
+
 /** Returns the route `GET /api/v1/sessions`. */
 export function sessionRoutes(
   read: () => readonly TypeStatistics[],

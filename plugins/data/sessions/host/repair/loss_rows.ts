@@ -9,6 +9,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
+import type { StoredRow } from "../checksums.ts";
 import type { RowRange } from "../row_order.ts";
 
 const stateRow = "loss";
@@ -47,6 +48,14 @@ export function reportRow(text: string): Row {
 /** Returns the line of a report's row. */
 export function textOfReportRow(key: string): string {
   return JSON.parse(key.slice(reportPrefix.length));
+}
+
+/** Returns the row that notes an unreadable one. */
+export function unreadableNote(key: string): StoredRow {
+  // No row's key has these characters, so this one is damaged itself.
+  const isDamaged = [...key].some((it) => it < " ");
+  const name = isDamaged ? unnamedRows : key;
+  return { key: unreadablePrefix + name, due: 0, sealed: 0, value: encode(true) };
 }
 
 /** Returns the write that deletes a row. */

@@ -1,0 +1,101 @@
+/** Converts the shards of a database to LSM trees while they serve, once the upgrade is finalized. */
+import { textOf } from "@mycnet/protocols/text";
+import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import type { SessionDatabase } from "./database.ts";
+import { encryptAll } from "./encryption.ts";
+import { ShardRows } from "./shard_rows.ts";
+
+/** The cluster's format from which `sessions.db` has trees. */
+const treesFormat = 5;
+/** How often an idle host looks whether the upgrade has been finalized, in ms. */
+const checkEveryMs = 5000;
+/** The pause after each step, in ms. */
+const pauseMs = 10;
+const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
+
+/** The conversion of one database. */
+export class Conversion implements AsyncDisposable {
+  /** Why the latest attempt has failed. */
+  problem: string | undefined;
+  /** The shards that the running conversion has not finished. */
+  shardsLeft = 0;
+  readonly #database: SessionDatabase;
+  readonly #host: Host;
+  readonly #format: () => number;
+  readonly #stopped = new AbortController();
+  #timer: Disposable | undefined;
+  #running: Promise<void> | undefined;
+
+  /** @param format returns the cluster's format. */
+  constructor(database: SessionDatabase, host: Host, format: () => number) {
+    this.#database = database;
+    this.#host = host;
+    this.#format = format;
+    this.startIfDue();
+  }
+
+  /** Starts the conversion if the format allows it. It is cheap enough to call for each change. */
+  startIfDue(): void {
+    if (this.#running !== undefined || this.#stopped.signal.aborted) return;
+    if (this.#database.hasTrees || this.#format() >= treesFormat) {
+      this.#timer?.[Symbol.dispose]();
+      this.#running = withoutCallContext(() => this.#run());
+      return;
+    }
+    const check = (): void => {
+      this.#timer = undefined;
+      this.startIfDue();
+    };
+    this.#timer ??= withoutCallContext(() =>
+      this.#host.after(checkEveryMs, check, backgroundSlackMs)
+    );
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort();
+    this.#timer?.[Symbol.dispose]();
+    await this.#running;
+  }
+
+  async #run(): Promise<void> {
+    const signal = AbortSignal.any([this.#stopped.signal, this.#database.damage]);
+    for (let failures = 1; !signal.aborted; failures++) {
+      try {
+        await this.#convertAll(signal);
+        this.problem = undefined;
+        return;
+      } catch (error) {
+        if (signal.aborted) return;
+        this.problem = `${this.#database.file.path} is not converted yet: ${textOf(error)}`;
+        const fields = { shardsLeft: this.shardsLeft, ...errorFields(error) };
+        this.#host.log.warn("Could not convert the session database; retrying.", fields);
+        await backOff(this.#host, retries, failures, signal);
+      }
+    }
+  }
+
+  async #convertAll(signal: AbortSignal): Promise<void> {
+    const host = this.#host;
+    const database = this.#database;
+    await encryptAll(database, host.log); // It needs the file to itself.
+    await database.addTrees();
+    const shards = ShardRows.allOf(database);
+    await Promise.all(shards.map((it) => it.idle));
+    const left = shards.filter((it) => it.needsConversion);
+    const progress = new RateLimitedLogger(host);
+    this.shardsLeft = left.length;
+    for (const shard of left) {
+      const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
+      progress.say("info", "Converting the session database.", fields);
+      while (await shard.convertSome()) await host.sleep(pauseMs, signal);
+      this.shardsLeft--;
+      this.problem = undefined;
+    }
+    if (left.length > 0) {
+      host.log.info("Converted the session database.", { shards: left.length });
+    }
+  }
+}

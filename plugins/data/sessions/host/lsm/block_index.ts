@@ -1,0 +1,86 @@
+/**
+ * The index of an SSTable: the checksum and last key of each block, and a Bloom filter of its keys.
+ * It is searched as bytes, so it takes no more memory than disk space.
+ *
+ *     index = count:u32 (checksum:u32 keyEnd:u32)* key* filter
+ */
+import { crc32 } from "node:zlib";
+import { compareBytes, uint32At } from "./block.ts";
+
+const entryBytes = 8;
+/** With these, a filter passes 0.3% of the absent keys. */
+const filterBitsPerKey = 12;
+const filterProbes = 8;
+
+/** A block with the key of its last row. */
+export interface IndexedBlock {
+  readonly bytes: Uint8Array;
+  readonly lastKey: Uint8Array;
+}
+
+/** Encodes the index of blocks whose keys have these hashes. */
+export function encodeIndex(
+  blocks: readonly IndexedBlock[],
+  hashes: readonly number[],
+): Uint8Array {
+  let keyEnd = 4 + blocks.length * entryBytes;
+  const filterStart = blocks.reduce((sum, it) => sum + it.lastKey.length, keyEnd);
+  const filterBytes = Math.ceil(hashes.length * filterBitsPerKey / 8) + 8;
+  const index = new Uint8Array(filterStart + filterBytes);
+  const view = new DataView(index.buffer);
+  view.setUint32(0, blocks.length, true);
+  blocks.forEach(({ bytes, lastKey }, at) => {
+    index.set(lastKey, keyEnd);
+    keyEnd += lastKey.length;
+    view.setUint32(4 + at * entryBytes, crc32(bytes), true);
+    view.setUint32(8 + at * entryBytes, keyEnd, true);
+  });
+  for (const hash of hashes) {
+    for (let probe = 0; probe < filterProbes; probe++) {
+      const bit = bitOf(hash, probe, filterBytes * 8);
+      index[filterStart + (bit >>> 3)] |= 1 << (bit & 7);
+    }
+  }
+  return index;
+}
+
+/** Returns the checksum of a block. */
+export function checksumAt(index: Uint8Array, block: number): number {
+  return uint32At(index, 4 + block * entryBytes);
+}
+
+/** False if the SSTable has no key with this hash. */
+export function mayContain(index: Uint8Array, hash: number): boolean {
+  const filterStart = keyStartOf(index, uint32At(index, 0));
+  const bits = (index.length - filterStart) * 8;
+  for (let probe = 0; probe < filterProbes; probe++) {
+    const bit = bitOf(hash, probe, bits);
+    if ((index[filterStart + (bit >>> 3)] & 1 << (bit & 7)) === 0) return false;
+  }
+  return true;
+}
+
+/** Returns the first of `count` blocks that does not end before a key, or else `count`. */
+export function blockFor(index: Uint8Array, count: number, key: Uint8Array): number {
+  let low = 0;
+  let high = count;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    const start = keyStartOf(index, middle);
+    const end = keyStartOf(index, middle + 1);
+    if (compareBytes(index, start, end, key, 0, key.length) < 0) {
+      low = middle + 1;
+    } else high = middle;
+  }
+  return low;
+}
+
+function keyStartOf(index: Uint8Array, block: number): number {
+  return block === 0 ? 4 + uint32At(index, 0) * entryBytes : uint32At(index, block * entryBytes);
+}
+
+/** Double hashing (Kirsch and Mitzenmacher, 2006), with the rotated hash as the second one. */
+function bitOf(hash: number, probe: number, bits: number): number {
+  const step = hash >>> 17 | hash << 15;
+  return ((hash + Math.imul(probe, step)) & 0x3fffffff) % bits;
+}

@@ -1,0 +1,98 @@
+/** The table of blocks that all shards of a database share, with its caches. It checks nothing. */
+import type { SqlBatch, SqlValue } from "../../../../../core/contracts/store.ts";
+import type { SessionDatabase } from "../database.ts";
+import { Semaphore } from "../semaphore.ts";
+import { BlockCache } from "./block_cache.ts";
+
+/** The most blocks that one background read fetches for lookups. */
+const batchBlocks = 64;
+/** A merge holds its input and its output in memory. */
+const maxMerges = 2;
+
+const sql = {
+  one: "SELECT data FROM blocks WHERE id = ?",
+  // One result row, since each costs more than reading a block.
+  many: `SELECT group_concat(id) AS ids, group_concat(length(data)) AS lengths,
+      CAST(group_concat(data, '') AS BLOB) AS data
+    FROM blocks WHERE id IN (SELECT value FROM json_each(?)) AND typeof(data) = 'blob'`,
+  lastId: `SELECT max(
+    ifnull((SELECT max(id) FROM blocks), 0), ifnull((SELECT max(id) FROM sstables), 0)
+  ) AS id`,
+} as const;
+
+/** Lookups that share one background read. */
+interface Batch {
+  readonly ids: Set<number>;
+  readonly blocks: Promise<Map<number, Uint8Array>>;
+}
+
+/** Reads blocks by their ids. */
+export class BlockStore {
+  readonly database: SessionDatabase;
+  /** The indexes take about 1% of the rows' size. With these in memory, a lookup reads one block. */
+  readonly indexes: BlockCache;
+  /** The blocks that were last read on the event loop, such as the heads of queues. */
+  readonly blocks: BlockCache;
+  readonly merges: Semaphore = new Semaphore(maxMerges);
+  #lastId: number | undefined;
+  #gathering: Batch | undefined;
+  #lastBatch: Promise<unknown> = Promise.resolve();
+
+  constructor(database: SessionDatabase) {
+    this.database = database;
+    this.indexes = new BlockCache(3 * database.cacheBytes);
+    this.blocks = new BlockCache(database.cacheBytes / 4);
+  }
+
+  /** Reserves consecutive ids that are above all earlier ones, and returns the last of them. */
+  allocate(count: number): number {
+    this.#lastId ??= Number(this.database.all(sql.lastId)[0].id);
+    this.#lastId += count;
+    return this.#lastId;
+  }
+
+  /** Reads a block on the event loop. */
+  read(id: number): Uint8Array | undefined {
+    const data = this.database.all(sql.one, id)[0]?.data;
+    return data instanceof Uint8Array ? data : undefined;
+  }
+
+  /** Reads a block in the background, together with those that are asked for meanwhile. */
+  async fetch(id: number): Promise<Uint8Array | undefined> {
+    if (this.#gathering === undefined || this.#gathering.ids.size >= batchBlocks) {
+      const ids = new Set<number>();
+      const blocks = this.#lastBatch.then(() => {
+        if (this.#gathering?.ids === ids) this.#gathering = undefined;
+        return this.fetchAll([...ids]);
+      });
+      this.#lastBatch = blocks.catch(() => {});
+      this.#gathering = { ids, blocks };
+    }
+    this.#gathering.ids.add(id);
+    return (await this.#gathering.blocks).get(id);
+  }
+
+  /** Reads blocks in the background. They are views of one buffer. */
+  async fetchAll(ids: readonly number[]): Promise<Map<number, Uint8Array>> {
+    const [found] = await this.database.read(sql.many, [JSON.stringify(ids)]);
+    const blocks = new Map<number, Uint8Array>();
+    if (!(found.data instanceof Uint8Array)) return blocks;
+    const lengths = `${found.lengths}`.split(",").map(Number);
+    let start = 0;
+    for (const [at, id] of `${found.ids}`.split(",").entries()) {
+      blocks.set(Number(id), found.data.subarray(start, start + lengths[at]));
+      start += lengths[at];
+    }
+    return blocks;
+  }
+}
+
+/** Returns the statement that stores blocks, each given as its id, type, shard and bytes. */
+export function insertBlocks(values: readonly SqlValue[]): SqlBatch {
+  return { sql: "INSERT INTO blocks VALUES (?, ?, ?, ?)", width: 4, values };
+}
+
+/** Returns the statement that deletes ranges of blocks, each given as its first and last id. */
+export function deleteBlocks(values: readonly number[]): SqlBatch {
+  return { sql: "DELETE FROM blocks WHERE id BETWEEN ? AND ?", width: 2, values };
+}

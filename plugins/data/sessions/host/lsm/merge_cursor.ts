@@ -1,0 +1,62 @@
+/** Reads several SSTables as one. */
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
+import type { RowCursor } from "./block.ts";
+import type { Sstable } from "./sstable.ts";
+
+interface Source {
+  readonly cursor: RowCursor;
+  readonly id: number;
+}
+
+/** Walks over the newest row or tombstone of each key, in the order of the keys. */
+export class MergeCursor {
+  /** Ordered by their current keys, and the newest first among equal ones. */
+  readonly #sources: Source[] = [];
+  #hasStarted = false;
+
+  /** Starts after a key. */
+  constructor(sstables: readonly Sstable[], after: string) {
+    const key = encodeUtf8(after);
+    for (const sstable of sstables) {
+      const cursor = sstable.seek(key);
+      if (cursor !== undefined) this.#sources.push({ cursor, id: sstable.id });
+    }
+    this.#sources.sort(compare);
+  }
+
+  /** Returns a cursor at the next row, which is valid until the next call. */
+  next(): RowCursor | undefined {
+    const sources = this.#sources;
+    if (this.#hasStarted && sources.length > 0) {
+      const { cursor } = sources[0];
+      while (sources.length > 1 && sources[1].cursor.compare(cursor) === 0) {
+        this.#advance(1);
+      }
+      this.#advance(0);
+    }
+    this.#hasStarted = true;
+    return sources.length > 0 ? sources[0].cursor : undefined;
+  }
+
+  /** Like `next`, but skips tombstones. */
+  nextLive(): RowCursor | undefined {
+    let row = this.next();
+    while (row?.isDeleted) row = this.next();
+    return row;
+  }
+
+  #advance(from: number): void {
+    const sources = this.#sources;
+    const source = sources[from];
+    if (!source.cursor.next()) return void sources.splice(from, 1);
+    let at = from;
+    for (; at + 1 < sources.length && compare(sources[at + 1], source) < 0; at++) {
+      sources[at] = sources[at + 1];
+    }
+    sources[at] = source;
+  }
+}
+
+function compare(a: Source, b: Source): number {
+  return a.cursor.compare(b.cursor) || b.id - a.id;
+}

@@ -1,0 +1,75 @@
+/**
+ * A range of a shard's keys with its stack of SSTables, and the rules for merging them.
+ *
+ * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and
+ * keys that do not change are not written again. Within a partition, the policy is size-tiered.
+ */
+import { sortable } from "../row_order.ts";
+import type { Sstable } from "./sstable.ts";
+
+/** A partition with more live rows than this is split when it is merged, in bytes. */
+export const partitionBytes: number = 2 * 1024 * 1024;
+/** The fewest SSTables of similar size that are merged. More would slow reads, and fewer writes. */
+const tierWidth = 6;
+/** Fewer outdated bytes are not worth a merge. */
+const minGarbageBytes = 64 * 1024;
+/** Bounds the tombstones that a scan has to skip in one partition. */
+const maxDeletions = 2048;
+/** With this many SSTables, all are merged whatever their sizes. */
+const maxSstables = 16;
+
+/** An immutable stack of SSTables. It reaches from `low` to the next partition. */
+export class Partition {
+  readonly low: string;
+  /** `low` as it is compared. */
+  readonly order: string;
+  /** The newest first. */
+  readonly sstables: readonly Sstable[];
+  readonly bytes: number = 0;
+  /** Its last key as it is compared, or "". */
+  readonly lastOrder: string = "";
+  /** How many of the newest SSTables should be merged now. */
+  readonly dueMerge: number;
+
+  constructor(low: string, sstables: readonly Sstable[]) {
+    this.low = low;
+    this.order = sortable(low);
+    this.sstables = sstables;
+    // An SSTable that starts after all older ones replaces none of their rows.
+    const base = { bytes: 0, rows: 0 };
+    const overlapping = { bytes: 0, rows: 0 };
+    let deletions = 0;
+    for (const { summary } of sstables.toReversed()) {
+      const total = sortable(summary.first) > this.lastOrder ? base : overlapping;
+      total.bytes += summary.bytes;
+      total.rows += summary.rows;
+      deletions += summary.deletions;
+      if (sortable(summary.last) > this.lastOrder) {
+        this.lastOrder = sortable(summary.last);
+      }
+    }
+    this.bytes = base.bytes + overlapping.bytes;
+    const mayBeHalfGarbage = this.bytes >= 2 * minGarbageBytes &&
+      (overlapping.bytes >= base.bytes || overlapping.rows >= base.rows);
+    const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
+    const mergesAll = mayBeHalfGarbage || hasManyDeletions || sstables.length >= maxSstables;
+    this.dueMerge = mergesAll ? sstables.length : newestTier(sstables);
+  }
+
+  /** True if merges have fallen so far behind that writes must wait for them. */
+  get isOverfull(): boolean {
+    return this.sstables.length >= maxSstables + tierWidth;
+  }
+}
+
+/** Counts the newest SSTables up to the first much larger one, if they are enough for a merge. */
+function newestTier(sstables: readonly Sstable[]): number {
+  let count = 0;
+  let bytes = 0;
+  for (const { summary } of sstables) {
+    if (count > 0 && summary.bytes > 3 * bytes / count) break;
+    count++;
+    bytes += summary.bytes;
+  }
+  return count >= tierWidth ? count : 0;
+}

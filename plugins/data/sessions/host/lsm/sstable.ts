@@ -1,0 +1,157 @@
+/**
+ * An SSTable: sorted rows that never change, in blocks with consecutive ids. The rows come first,
+ * then the keys of those with a due time in that order, and last the index.
+ *
+ * The summary has the index's checksum, and the index has those of the blocks. So a block that is
+ * damaged, missing or outdated is noticed.
+ */
+import { crc32 } from "node:zlib";
+import { findInBlock, RowCursor, type SearchKey } from "./block.ts";
+import { blockFor, checksumAt, mayContain } from "./block_index.ts";
+import type { BlockStore } from "./block_store.ts";
+
+/** What is known of an SSTable without reading its blocks. */
+export interface SstableSummary {
+  /** The start of its partition. */
+  readonly low: string;
+  /** Its first and last key. */
+  readonly first: string;
+  readonly last: string;
+  /** The number of its blocks besides the index, and of those among them with rows. */
+  readonly blocks: number;
+  readonly rowBlocks: number;
+  /** The number of its rows, and of the tombstones among them. */
+  readonly rows: number;
+  readonly deletions: number;
+  readonly bytes: number;
+  /** The earliest due time of a row, or 0. */
+  readonly earliestDue: number;
+  readonly indexChecksum: number;
+}
+
+/** A place among an SSTable's due rows. */
+export interface DuePosition {
+  readonly due: number;
+  readonly block: number;
+  readonly offset: number;
+}
+
+/** A stored SSTable. Reads throw the error of `SessionDatabase.damaged`. */
+export class Sstable {
+  /** The id of its index. A newer SSTable has a higher one. */
+  readonly id: number;
+  readonly summary: SstableSummary;
+  /** The due rows before this are known to be replaced by newer SSTables. */
+  firstDue: DuePosition | undefined;
+  readonly #store: BlockStore;
+  readonly #owner: string;
+  #pinned: ReadonlyMap<number, Uint8Array> | undefined;
+
+  /** @param owner names its shard in errors. */
+  constructor(store: BlockStore, owner: string, id: number, summary: SstableSummary) {
+    this.#store = store;
+    this.#owner = owner;
+    this.id = id;
+    this.summary = summary;
+    const { earliestDue: due, rowBlocks: block } = summary;
+    this.firstDue = due > 0 ? { due, block, offset: 0 } : undefined;
+  }
+
+  /** The id of its first block. */
+  get firstId(): number {
+    return this.id - this.summary.blocks;
+  }
+
+  /** False if it has no key with this hash, as far as can be told without a read. */
+  mayHave(hash: number): boolean {
+    const index = this.#store.indexes.get(this.id);
+    return index === undefined || mayContain(index, hash);
+  }
+
+  /** Returns a cursor at a key's row or tombstone, if it has one. */
+  find(key: SearchKey): RowCursor | undefined {
+    const number = this.#blockOf(this.index(), key);
+    return number === undefined ? undefined : findInBlock(this.#block(number), key);
+  }
+
+  /**
+   * Like `find`, but reads in the background and caches no rows.
+   * @returns "unknown" if a block is damaged, or has been merged away meanwhile.
+   */
+  async fetch(key: SearchKey): Promise<RowCursor | "unknown" | undefined> {
+    const store = this.#store;
+    let index = store.indexes.get(this.id);
+    if (index === undefined) {
+      index = (await store.fetch(this.id))?.slice();
+      if (!hasChecksum(index, this.summary.indexChecksum)) return "unknown";
+      store.indexes.set(this.id, index);
+    }
+    const number = this.#blockOf(index, key);
+    if (number === undefined) return undefined;
+    const id = this.firstId + number;
+    const block = store.blocks.get(id) ?? await store.fetch(id);
+    return hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key) : "unknown";
+  }
+
+  /** Returns a cursor at the first row after a key, if there is one. */
+  seek(after: Uint8Array): RowCursor | undefined {
+    const { rowBlocks } = this.summary;
+    const cursor = new RowCursor(this.#block, blockFor(this.index(), rowBlocks, after), rowBlocks);
+    while (cursor.next()) if (cursor.compareKey(after) > 0) return cursor;
+    return undefined;
+  }
+
+  /** Returns a cursor at one of the due rows. */
+  seekDue({ block, offset }: DuePosition): RowCursor {
+    const cursor = new RowCursor(this.#block, block, this.summary.blocks);
+    cursor.next();
+    while (cursor.start < offset) cursor.next();
+    return cursor;
+  }
+
+  /** Reads and checks all blocks in the background, and serves reads from memory until disposed. */
+  async pin(): Promise<Disposable> {
+    const ids = Array.from({ length: this.summary.blocks + 1 }, (_, at) => this.firstId + at);
+    const blocks = await this.#store.fetchAll(ids);
+    const index = this.#checked(blocks.get(this.id), this.summary.indexChecksum);
+    ids.slice(0, -1).forEach((id, at) => this.#checked(blocks.get(id), checksumAt(index, at)));
+    this.#pinned = blocks;
+    return { [Symbol.dispose]: () => void (this.#pinned = undefined) };
+  }
+
+  /** Returns its index. */
+  index(): Uint8Array {
+    const { indexes } = this.#store;
+    const known = this.#pinned?.get(this.id) ?? indexes.get(this.id);
+    if (known !== undefined) return known;
+    const index = this.#checked(this.#store.read(this.id), this.summary.indexChecksum);
+    indexes.set(this.id, index);
+    return index;
+  }
+
+  #blockOf(index: Uint8Array, key: SearchKey): number | undefined {
+    if (!mayContain(index, key.hash)) return undefined;
+    const number = blockFor(index, this.summary.rowBlocks, key.bytes);
+    return number < this.summary.rowBlocks ? number : undefined;
+  }
+
+  readonly #block = (number: number): Uint8Array => {
+    const { blocks } = this.#store;
+    const id = this.firstId + number;
+    const known = this.#pinned?.get(id) ?? blocks.get(id);
+    if (known !== undefined) return known;
+    const block = this.#checked(this.#store.read(id), checksumAt(this.index(), number));
+    blocks.set(id, block);
+    return block;
+  };
+
+  #checked(block: Uint8Array | undefined, checksum: number): Uint8Array {
+    if (hasChecksum(block, checksum)) return block;
+    const why = block === undefined ? "a block is missing" : "a checksum is wrong";
+    throw this.#store.database.damaged(`${why} (${this.#owner})`);
+  }
+}
+
+function hasChecksum(block: Uint8Array | undefined, checksum: number): block is Uint8Array {
+  return block !== undefined && crc32(block) === checksum;
+}

@@ -1,0 +1,189 @@
+/** A shard's tree in the database. Its user runs one asynchronous method at a time. */
+import type { SqlBatch, SqlValue } from "../../../../../core/contracts/store.ts";
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
+import type { StoredRow, StoredWrite } from "../checksums.ts";
+import { type RowRange, sortable } from "../row_order.ts";
+import type { RowTotal, ShardName } from "../shard_table.ts";
+import type { RowCursor } from "./block.ts";
+import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
+import { digestOf, Manifest } from "./manifest.ts";
+import { MergeCursor } from "./merge_cursor.ts";
+import { flushed, merged } from "./new_sstables.ts";
+import type { Partition } from "./partition.ts";
+import { Sstable } from "./sstable.ts";
+import type { NewSstable } from "./sstable_builder.ts";
+import { LsmTree } from "./tree.ts";
+
+/** How a write treats the tree. */
+export interface TreeWrite {
+  /** Statements for the same transaction. */
+  readonly also?: readonly SqlBatch[];
+  /** Deletes all other rows. Nothing may read them meanwhile. */
+  readonly replace?: boolean;
+  /** Whether the tree has all of the shard's rows afterwards. By default, as before. */
+  readonly isComplete?: boolean;
+}
+
+/** The latest version of a tree, and the transactions that change it. */
+export class StoredTree {
+  version: LsmTree = new LsmTree();
+  /** False if the shard's rows are in the table of release 4. */
+  isComplete = false;
+  readonly #store: BlockStore;
+  readonly #name: ShardName;
+  readonly #manifest: Manifest;
+  #digest = 0;
+
+  /** Reads the list of SSTables. @throws if it is damaged. */
+  constructor(store: BlockStore, name: ShardName) {
+    this.#store = store;
+    this.#name = name;
+    this.#manifest = new Manifest(store.database, name);
+    const stored = this.#manifest.read();
+    if (stored === undefined) return;
+    const sstables = stored.entries.map((it) => new Sstable(store, name.label, it.id, it.summary));
+    this.version = this.version.with([], sstables);
+    this.isComplete = stored.isComplete;
+    this.#digest = stored.digest;
+  }
+
+  /** The partition that most needs a merge, if any does. */
+  get mostDue(): Partition | undefined {
+    let found: Partition | undefined;
+    for (const it of this.version.partitions) {
+      if (it.dueMerge > 0 && it.sstables.length > (found?.sstables.length ?? 0)) found = it;
+    }
+    return found;
+  }
+
+  /** Reads a range in order. Writes may happen in between. */
+  *scan([from, before]: RowRange): Generator<StoredRow> {
+    let after = from;
+    for (let hasChanged = true; hasChanged;) {
+      const { version } = this;
+      hasChanged = false;
+      for (const cursor of liveRows(version, after, before)) {
+        const row = cursor.row()!;
+        after = row.key;
+        yield row;
+        // A merge may have deleted the blocks of the old version.
+        hasChanged = version !== this.version;
+        if (hasChanged) break;
+      }
+    }
+  }
+
+  /**
+   * Reads and checks the first partition that has rows after a key, in the background.
+   * @returns its last key, or undefined if there are no such rows.
+   */
+  async visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
+    const { version } = this;
+    for (const { sstables, lastOrder } of version.partitions.slice(version.partitionAt(after))) {
+      if (lastOrder <= sortable(after)) continue;
+      using _pins = await pinAll(sstables);
+      if (visitor !== undefined) {
+        const rows = new MergeCursor(sstables, after);
+        for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
+      }
+      return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
+    }
+    return undefined;
+  }
+
+  /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
+  async total(of: "count" | "size", [after, before]: RowRange): Promise<RowTotal | undefined> {
+    const end = encodeUtf8(before);
+    let total = 0;
+    const last = await this.visit(after, (row) => {
+      if (row.compareKey(end) < 0) {
+        total += of === "count" ? 1 : row.end - row.keyStart;
+      }
+    });
+    return last === undefined ? undefined : { total, last };
+  }
+
+  /** Reads the list of SSTables again. @throws unless it is intact and the one in memory. */
+  checkManifest(): void {
+    const stored = this.#manifest.read();
+    const isSame = (stored?.digest ?? 0) === this.#digest &&
+      (stored?.isComplete ?? false) === this.isComplete;
+    if (!isSame) {
+      throw this.#store.database.damaged(`a write was lost (${this.#name.label})`);
+    }
+  }
+
+  /** Stores writes with distinct keys in one transaction. */
+  async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
+    const { replace = false } = options;
+    while (!replace && this.mostDue?.isOverfull) await this.merge(this.mostDue);
+    const added = flushed(replace ? new LsmTree() : this.version, writes);
+    await this.#commit(replace ? this.version.sstables : [], added, options);
+  }
+
+  /** Merges the newest SSTables of a partition. */
+  async merge(partition: Partition, count: number = partition.dueMerge): Promise<void> {
+    const sstables = partition.sstables.slice(0, count);
+    // The writer thread deletes their blocks before this one learns of it.
+    using _pins = await pinAll(sstables);
+    await this.#commit(sstables, merged(partition, count), {});
+  }
+
+  /** Deletes the tree. */
+  erase(also: readonly SqlBatch[] = []): Promise<void> {
+    const statements = [this.#manifest.delete(), ...also];
+    return this.write([], { replace: true, isComplete: false, also: statements });
+  }
+
+  async #commit(
+    removed: readonly Sstable[],
+    built: readonly NewSstable[],
+    { also = [], isComplete = this.isComplete }: TreeWrite,
+  ): Promise<void> {
+    const store = this.#store;
+    const { type, shard, label } = this.#name;
+    const values: SqlValue[] = [];
+    const added = built.map(({ summary, blocks }) => {
+      const sstable = new Sstable(store, label, store.allocate(blocks.length), summary);
+      for (const [at, block] of blocks.entries()) {
+        // By their type and shard, a salvage finds the rows of a lost summary.
+        values.push(sstable.firstId + at, at < summary.rowBlocks ? type : null, shard, block);
+      }
+      return sstable;
+    });
+    const digest = digestOf(this.#digest, [...removed, ...added]);
+    await store.database.write([
+      deleteBlocks(removed.flatMap((it) => [it.firstId, it.id])),
+      insertBlocks(values),
+      ...this.#manifest.update(removed, added, digest, isComplete),
+      ...also,
+    ]);
+    for (const { id } of removed) store.indexes.delete(id);
+    added.forEach(({ id }, at) => store.indexes.set(id, built[at].blocks.at(-1)!));
+    this.version = this.version.with(removed, added);
+    this.isComplete = isComplete;
+    this.#digest = digest;
+  }
+}
+
+/** Yields the live rows between two keys. */
+function* liveRows(tree: LsmTree, after: string, before: string): Generator<RowCursor> {
+  const end = encodeUtf8(before);
+  const last = tree.partitionAt(before);
+  for (let at = tree.partitionAt(after); at <= last; at++) {
+    const sstables = tree.partitions[at].sstables.filter(({ summary }) =>
+      sortable(summary.last) > sortable(after) && sortable(summary.first) < sortable(before)
+    );
+    const rows = new MergeCursor(sstables, after);
+    for (let row = rows.next(); row !== undefined; row = rows.next()) {
+      if (row.compareKey(end) >= 0) return;
+      if (!row.isDeleted) yield row;
+    }
+  }
+}
+
+async function pinAll(sstables: readonly Sstable[]): Promise<Disposable> {
+  using pins = new DisposableStack();
+  for (const sstable of sstables) pins.use(await sstable.pin());
+  return pins.move();
+}

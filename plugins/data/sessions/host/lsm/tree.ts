@@ -1,0 +1,107 @@
+/**
+ * One version of a shard's log-structured merge tree (O'Neil et al., 1996): its partitions, and the
+ * reads on them. A flush or a merge makes a new version.
+ */
+import type { StoredRow } from "../checksums.ts";
+import { byOrder, recordRows, sortable } from "../row_order.ts";
+import { searchKey } from "./block.ts";
+import { type DueRow, dueRows } from "./due_rows.ts";
+import { Partition } from "./partition.ts";
+import type { Sstable } from "./sstable.ts";
+
+/**
+ * The partitions that exist even when they are empty. Sessions' records have their own, so that
+ * loading them in order appends, whatever other rows the shard has.
+ */
+const fixedLows: readonly string[] = ["", recordRows[1]];
+
+/** An immutable set of SSTables. */
+export class LsmTree {
+  /** In the order of their keys. */
+  readonly partitions: readonly Partition[];
+  readonly #earliest: DueRow[] = [];
+  #dueRows: Iterator<DueRow> | undefined;
+
+  constructor(partitions: readonly Partition[] = fixedLows.map((it) => new Partition(it, []))) {
+    this.partitions = partitions;
+  }
+
+  get sstables(): Sstable[] {
+    return this.partitions.flatMap((it) => it.sstables);
+  }
+
+  /** Returns the version without some SSTables, and with others that are newer than all. */
+  with(removed: readonly Sstable[], added: readonly Sstable[]): LsmTree {
+    const partitions = new Map(this.partitions.map((it) => [it.low, it]));
+    const gone = new Set(removed);
+    for (const [low, changed] of Map.groupBy([...removed, ...added], (it) => it.summary.low)) {
+      const sstables = [...partitions.get(low)?.sstables ?? [], ...changed].filter((it) =>
+        !gone.has(it)
+      ).sort((a, b) => b.id - a.id);
+      if (sstables.length === 0 && !fixedLows.includes(low)) {
+        partitions.delete(low);
+      } else partitions.set(low, new Partition(low, sstables));
+    }
+    return new LsmTree([...partitions.values()].sort(byOrder));
+  }
+
+  /** Returns the position of a key's partition. */
+  partitionAt(key: string): number {
+    const order = sortable(key);
+    let low = 0;
+    let high = this.partitions.length - 1;
+    while (low < high) {
+      const middle = (low + high + 1) >>> 1;
+      if (this.partitions[middle].order <= order) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+
+  /** Returns a row, if it exists. */
+  row(key: string): StoredRow | undefined {
+    const wanted = searchKey(key);
+    for (const sstable of this.partitions[this.partitionAt(key)].sstables) {
+      const found = sstable.find(wanted);
+      if (found !== undefined) return found.row(key);
+    }
+    return undefined;
+  }
+
+  /**
+   * Like `row`, but reads in the background. Returns no promise if there is nothing to read.
+   * The promise gives "unknown" if only `row` can tell.
+   */
+  fetch(key: string): Promise<StoredRow | "unknown" | undefined> | undefined {
+    const wanted = searchKey(key);
+    const { sstables } = this.partitions[this.partitionAt(key)];
+    const candidates = sstables.filter((it) => it.mayHave(wanted.hash));
+    if (candidates.length === 0) return undefined;
+    return (async () => {
+      for (const sstable of candidates) {
+        const found = await sstable.fetch(wanted);
+        if (found !== undefined) {
+          return found === "unknown" ? found : found.row(key);
+        }
+      }
+    })();
+  }
+
+  /** Returns the rows with the earliest due times, in that order. */
+  earliest(limit: number): DueRow[] {
+    this.#dueRows ??= dueRows(this.partitions);
+    try {
+      while (this.#earliest.length < limit) {
+        const { done, value } = this.#dueRows.next();
+        if (done) break;
+        this.#earliest.push(value);
+      }
+    } catch (error) {
+      // A generator that has thrown would look complete.
+      this.#dueRows = undefined;
+      this.#earliest.length = 0;
+      throw error;
+    }
+    return this.#earliest.slice(0, limit);
+  }
+}

@@ -1,0 +1,256 @@
+/**
+ * One shard's stored rows, in either layout of `sessions.db`.
+ *
+ * A shard starts in the plain table that release 4 reads, and is converted to an LSM tree once the
+ * upgrade is finalized. The table stays the truth until the tree has all rows, so an interrupted
+ * conversion only starts again. The checkpoint is in the same place for both.
+ */
+import type { SqlBatch } from "../../../../core/contracts/store.ts";
+import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import type { StoredRow, StoredWrite } from "./checksums.ts";
+import type { SessionDatabase } from "./database.ts";
+import { BlockStore } from "./lsm/block_store.ts";
+import { StoredTree } from "./lsm/stored_tree.ts";
+import { groupRows, type RowRange, sortable } from "./row_order.ts";
+import { ShardTable, tablesOf } from "./shard_table.ts";
+
+/** The rows that are read from the plain table at once, which blocks the event loop, in bytes. */
+const pageBytes = 512 * 1024;
+const pageRows = 1024;
+/** No row's key starts with the last code point. */
+const lastKey = "\u{10ffff}";
+
+/** There is one object for each shard of a database, because a tree's list is kept in memory. */
+const opened = new WeakMap<SessionDatabase, Map<string, ShardRows>>();
+const stores = new WeakMap<SessionDatabase, BlockStore>();
+
+/** Returns the blocks of a database that has trees. */
+export function blockStoreOf(database: SessionDatabase): BlockStore {
+  return stores.getOrInsertComputed(database, () => new BlockStore(database));
+}
+
+/** Some consecutive rows, and the key after which the next page starts. */
+export interface RowPage {
+  readonly rows: readonly StoredRow[];
+  readonly last: string;
+}
+
+/** A shard's rows. Reads throw the error of {@linkcode SessionDatabase.damaged}. */
+export class ShardRows {
+  readonly table: ShardTable;
+  readonly #database: SessionDatabase;
+  /** Writes, merges and long reads take turns. */
+  readonly #turns = new SerialQueue(256, "operations are waiting for the rows of a shard");
+  #openedTree: StoredTree | undefined;
+  /** During a conversion, the tree has the rows up to this key. */
+  #convertedTo: string | undefined;
+  #merging: Promise<void> | undefined;
+
+  private constructor(database: SessionDatabase, table: ShardTable) {
+    this.#database = database;
+    this.table = table;
+  }
+
+  /** Returns the rows of a shard. */
+  static of(database: SessionDatabase, type: string, shard: number): ShardRows {
+    return opened.getOrInsertComputed(database, () => new Map()).getOrInsertComputed(
+      `${type}/${shard}`,
+      () => new ShardRows(database, new ShardTable(database, type, shard)),
+    );
+  }
+
+  /** Returns all shards that are stored or have been opened. */
+  static allOf(database: SessionDatabase): ShardRows[] {
+    for (const { type, shard } of tablesOf(database)) {
+      ShardRows.of(database, type, shard);
+    }
+    return ShardRows.openedOf(database);
+  }
+
+  /** Returns the shards that have been opened, without a read. */
+  static openedOf(database: SessionDatabase): ShardRows[] {
+    return [...opened.get(database)?.values() ?? []];
+  }
+
+  /** The shard's tree, if that has its rows. */
+  get tree(): StoredTree | undefined {
+    return this.#anyTree?.isComplete ? this.#anyTree : undefined;
+  }
+
+  /** Resolves when the operations that have been started have ended. */
+  get idle(): Promise<unknown> {
+    return this.#turns.idle;
+  }
+
+  /** Waits for earlier writes, and checks the list of SSTables. */
+  async open(): Promise<void> {
+    await this.#turns.take(() => Promise.resolve(this.#anyTree));
+  }
+
+  /** Returns a row, if it exists. */
+  row(key: string): StoredRow | undefined {
+    return (this.tree?.version ?? this.table).row(key);
+  }
+
+  /** Reads a range in order. @param expected how many rows the caller is likely to take. */
+  *scan([from, before]: RowRange, expected: number): Generator<StoredRow> {
+    let after = from;
+    if (this.tree === undefined) {
+      for (const row of this.table.scan([after, before], expected)) {
+        after = row.key;
+        yield row;
+        if (this.tree !== undefined) break;
+      }
+    }
+    yield* this.tree?.scan([after, before]) ?? [];
+  }
+
+  /** Returns the rows with the earliest due times, in that order. */
+  earliest(limit: number): readonly Pick<StoredRow, "key" | "due">[] {
+    return (this.tree?.version ?? this.table).earliest(limit);
+  }
+
+  /** Returns the next rows after a key, or undefined at the end. */
+  page(after: string): Promise<RowPage | undefined> {
+    return this.#turns.take(async () => {
+      if (this.tree === undefined) return this.#plainPage(after);
+      const rows: StoredRow[] = [];
+      const last = await this.tree.visit(after, (it) => rows.push(it.row()!));
+      return last === undefined ? undefined : { rows, last };
+    });
+  }
+
+  /** Counts the rows of a range, or their bytes, in parts. Writes may happen in between. */
+  async *totals(of: "count" | "size", [from, before]: RowRange): AsyncGenerator<number> {
+    for (let after = from; sortable(after) < sortable(before);) {
+      const range: RowRange = [after, before];
+      const part = await this.#turns.take(async () =>
+        await (this.tree ?? this.table).total(of, range)
+      );
+      if (part === undefined) return;
+      after = part.last;
+      yield part.total;
+    }
+  }
+
+  /** Checks all that is stored after a key, as far as one step goes. Returns where it has ended. */
+  check(after: string): Promise<string | undefined> {
+    return this.#turns.take(async () => {
+      if (after === "") this.#anyTree?.checkManifest();
+      return await (this.tree?.visit(after) ?? this.table.check(after));
+    });
+  }
+
+  /**
+   * Stores writes with distinct keys, and runs other statements in the same transaction.
+   * @param replace deletes all other rows. Nothing may read them meanwhile.
+   */
+  write(
+    writes: readonly StoredWrite[],
+    also: readonly SqlBatch[] = [],
+    replace = false,
+  ): Promise<void> {
+    return this.#turns.take(async () => {
+      const tree = this.#anyTree;
+      const plain = replace ? [this.table.deleteAll()] : [];
+      if (tree !== undefined && (tree.isComplete || replace)) {
+        await tree.write(writes, { also: [...plain, ...also], replace, isComplete: true });
+      } else if (tree !== undefined && this.#convertedTo !== undefined) {
+        const end = sortable(this.#convertedTo);
+        const converted = writes.filter((it) => sortable(it.key) <= end);
+        await tree.write(converted, { also: [...this.table.write(writes), ...also] });
+      } else await this.#database.write([...plain, ...this.table.write(writes), ...also]);
+      // A failure is reported by the write that finds too many SSTables, and by the shrinker.
+      this.merge().catch(() => {});
+    });
+  }
+
+  /** Runs the merges that are due. */
+  merge(): Promise<void> {
+    return this.#merging ??= this.#mergeWhileDue().finally(() => this.#merging = undefined);
+  }
+
+  /** Removes all that is stored besides the latest version of each row. */
+  purge(): Promise<void> {
+    return this.#turns.take(async () => {
+      const { tree } = this;
+      if (tree === undefined) return await this.#dropUnfinishedTree();
+      if (this.table.hasRows()) {
+        await this.#database.write([this.table.deleteAll()]);
+      }
+      for (const it of tree.version.partitions) {
+        if (it.sstables.length > 1) await tree.merge(it, it.sstables.length);
+      }
+    });
+  }
+
+  /** Deletes the rows and the checkpoint for good. */
+  erase(): Promise<void> {
+    return this.#turns.take(async () => {
+      const statements = this.table.erase();
+      await (this.#anyTree?.erase(statements) ?? this.#database.write(statements));
+      this.#convertedTo = undefined;
+      opened.get(this.#database)!.delete(`${this.table.type}/${this.table.shard}`);
+    });
+  }
+
+  /** True if the plain table has rows of this shard, or would get them. */
+  get needsConversion(): boolean {
+    return this.table.hasRows() ||
+      (this.tree === undefined && this.table.checkpoint() !== undefined);
+  }
+
+  /** Takes one step of the conversion. Returns false if none was left. */
+  convertSome(): Promise<boolean> {
+    return this.#turns.take(async () => {
+      this.#database.damage.throwIfAborted();
+      if (!this.needsConversion) return false;
+      if (this.tree !== undefined) {
+        await this.#database.write([this.table.deleteSome()]);
+      } else {
+        await this.#copyPage(this.#anyTree!).catch(async (error) => {
+          // The disk may be full, and the shard's own writes need the room.
+          await this.#dropUnfinishedTree().catch(() => {});
+          throw error;
+        });
+      }
+      return true;
+    });
+  }
+
+  async #copyPage(tree: StoredTree): Promise<void> {
+    const page = this.#plainPage(this.#convertedTo ?? "");
+    const replace = this.#convertedTo === undefined;
+    await tree.write(page?.rows ?? [], { replace, isComplete: page === undefined });
+    this.#convertedTo = page?.last;
+  }
+
+  async #dropUnfinishedTree(): Promise<void> {
+    this.#convertedTo = undefined;
+    if (this.#anyTree?.version.sstables.length) await this.#anyTree.erase();
+  }
+
+  /** The tree, also one that is empty or unfinished, if the database has trees. */
+  get #anyTree(): StoredTree | undefined {
+    if (!this.#database.hasTrees) return undefined;
+    return this.#openedTree ??= new StoredTree(blockStoreOf(this.#database), this.table);
+  }
+
+  #plainPage(after: string): RowPage | undefined {
+    const [rows] = groupRows(this.table.scan([after, lastKey], pageRows).take(pageRows), pageBytes);
+    return rows && { rows, last: rows.at(-1)!.key };
+  }
+
+  async #mergeWhileDue(): Promise<void> {
+    const { damage } = this.#database;
+    while (!damage.aborted && this.tree?.mostDue !== undefined) {
+      using _permit = await blockStoreOf(this.#database).merges.acquire();
+      await this.#turns.take(async () => {
+        const partition = this.tree?.mostDue;
+        if (partition !== undefined && !damage.aborted) {
+          await this.tree!.merge(partition);
+        }
+      });
+    }
+  }
+}

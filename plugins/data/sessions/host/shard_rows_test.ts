@@ -1,0 +1,234 @@
+import assert from "node:assert/strict";
+import { DatabaseSync } from "node:sqlite";
+import { Random } from "../../../../simulator/random.ts";
+import { rotRows, sessionsIn } from "../../../../tests/harness/session_rows.ts";
+import { isDamage, openInMemory } from "./database.ts";
+import { inKeyOrder, sortable } from "./row_order.ts";
+import { salvage } from "./salvage.ts";
+import { scrub } from "./scrub.ts";
+import { ShardRows } from "./shard_rows.ts";
+
+const host = { sleep: () => Promise.resolve() } as never;
+const { signal } = new AbortController();
+const checkpoint = { key: "", due: 9, sealed: 0, value: Uint8Array.of(0x90) };
+const all = ["", "~"] as const;
+
+/** A shard, the map that it must match, and counts of what its database does. */
+class World implements Disposable {
+  readonly file = new DatabaseSync(":memory:");
+  readonly model = new Map();
+  readonly counts = { writtenBytes: 0, blockingReads: 0 };
+  /** Decides whether a transaction fails. */
+  isFull = () => false;
+  database;
+  rows: ShardRows;
+
+  constructor(hasTrees = true) {
+    this.restart();
+    if (hasTrees) this.database.addTreesNow();
+  }
+
+  restart(): void {
+    const database = this.database = sessionsIn(this.file);
+    const { write } = database.file;
+    database.file.write = (batches) => {
+      if (this.isFull()) {
+        return Promise.reject(new Error("database or disk is full"));
+      }
+      for (const it of batches.flatMap((it) => it.values)) {
+        this.counts.writtenBytes += it?.byteLength ?? 0;
+      }
+      return write(batches);
+    };
+    database.file.read = (sql, values) => Promise.resolve(this.file.prepare(sql).all(...values));
+    const { all } = database;
+    database.all = (...query) => (this.counts.blockingReads++, all.apply(database, query));
+    this.rows = ShardRows.of(database, "t", 0);
+  }
+
+  async write(writes, replace = false): Promise<void> {
+    const distinct = [...new Map(writes.map((it) => [it.key, it])).values()];
+    await this.rows.write(distinct, this.rows.table.putCheckpoint(checkpoint, ""), replace);
+    if (replace) this.model.clear();
+    for (const it of distinct) {
+      if (it.value === undefined) this.model.delete(it.key);
+      else this.model.set(it.key, it);
+    }
+  }
+
+  async assertMatches(random: Random): Promise<void> {
+    const { rows, model } = this;
+    const expected = inKeyOrder([...model.values()]);
+    for (let probe = 0; probe < 10; probe++) {
+      const key = randomKey(random);
+      assert.deepEqual(plain(rows.row(key)), model.get(key));
+      if (rows.tree) {
+        assert.deepEqual(await rows.tree.version.fetch(key), model.get(key));
+      }
+    }
+    const range = [randomKey(random), randomKey(random)].sort();
+    const [after, before] = range.map(sortable);
+    const between = expected.filter(({ key }) => sortable(key) > after && sortable(key) < before);
+    assert.deepEqual([...rows.scan(range, 8).take(20).map(plain)], between.slice(0, 20));
+    const parts = await Array.fromAsync(rows.totals("count", range));
+    assert.equal(parts.reduce((a, b) => a + b, 0), between.length);
+    const dues = expected.filter((it) => it.due > 0).sort((a, b) => a.due - b.due).slice(0, 10);
+    assert.deepEqual(rows.earliest(10).map((it) => it.key), dues.map((it) => it.key));
+  }
+
+  [Symbol.dispose](): void {
+    this.file.close();
+  }
+}
+
+function plain(row) {
+  return row && { key: row.key, due: row.due, sealed: row.sealed, value: row.value };
+}
+
+function randomKey(random: Random): string {
+  return random.pick(['"', '"é', '"\uffff', '"😀', "e", "i"]) + random.below(150);
+}
+
+function randomWrites(random: Random) {
+  const deleted = random.pick([0, 0.1, 0.9]);
+  return Array.from({ length: random.pick([1, 10, 150]) }, () => {
+    const key = randomKey(random);
+    if (random.chance(deleted)) return deletion(key);
+    const value = new Uint8Array(random.pick([1, 60, 300, 9000, 40_000])).fill(random.below(256));
+    return {
+      key,
+      due: random.chance(0.3) ? 1 + random.float() : 0,
+      sealed: random.below(2),
+      value,
+    };
+  });
+}
+
+const row = (key, bytes = 200) => ({ key, due: 0, sealed: 0, value: new Uint8Array(bytes) });
+const deletion = (key) => ({ key, due: 0, sealed: 0, value: undefined });
+const numbered = (count) => Array.from({ length: count }, (_, at) => `"${100_000 + at}"`);
+
+Deno.test("rows match a map through merges, a conversion, full disks and restarts", async () => {
+  let mostPartitions = 0;
+  for (let seed = 1; seed <= 4; seed++) {
+    const random = new Random(seed);
+    using world = new World(false);
+    const unlessFull = (error) => assert.match(error.message, /disk is full/);
+    for (let step = 0; step < 120; step++) {
+      world.isFull = () => random.chance(0.05);
+      if (step === 15) await world.database.addTrees();
+      await world.write(randomWrites(random), step === 100).catch(unlessFull);
+      for (let left = step < 15 ? 0 : random.below(4); left > 0; left--) {
+        await world.rows.convertSome().catch(unlessFull);
+      }
+      if (random.chance(0.05)) {
+        await world.rows.merge().catch(unlessFull);
+        world.restart();
+      }
+      await world.assertMatches(random);
+      mostPartitions = Math.max(mostPartitions, world.rows.tree?.version.partitions.length ?? 0);
+    }
+    world.isFull = () => false;
+    while (await world.rows.convertSome());
+    await world.rows.merge();
+    world.restart();
+    assert.deepEqual([...world.rows.scan(all, 8)], inKeyOrder([...world.model.values()]));
+    await scrub(world.database, host, signal);
+    await world.rows.erase();
+    for (const table of ["rows", "checksums", "shards", "trees", "sstables", "blocks"]) {
+      assert.deepEqual(world.file.prepare(`SELECT 1 FROM ${table}`).all(), [], table);
+    }
+  }
+  assert.ok(mostPartitions > 3);
+});
+
+Deno.test("a scan goes on through a conversion and through merges", async () => {
+  using world = new World(false);
+  const keys = numbered(3000);
+  await world.write(keys.map((it) => row(it)));
+  await world.database.addTrees();
+  const seen = [];
+  for (const { key } of world.rows.scan(all, 8)) {
+    if (seen.push(key) % 200 !== 0) continue;
+    if (await world.rows.convertSome()) continue;
+    await world.write(keys.map((it) => row(it)));
+    await world.rows.merge();
+  }
+  assert.deepEqual(seen, keys);
+});
+
+Deno.test("sorted rows are written once, and random updates a few times", async () => {
+  using world = new World();
+  const keys = numbered(30_000);
+  const random = new Random(1);
+  const bytesPerRow = async (flushes: string[][]) => {
+    world.counts.writtenBytes = 0;
+    for (const flush of flushes) {
+      await world.write([...flush.map((it) => row(it)), row("m", 1)], world.model.size === 0);
+      await world.rows.merge();
+    }
+    return world.counts.writtenBytes / flushes.flat().length;
+  };
+  const flushes = Array.from({ length: 30 }, (_, at) => keys.slice(at * 1000, (at + 1) * 1000));
+  assert.ok(await bytesPerRow(flushes) < 240);
+  const updates = [...flushes, ...flushes].map((it) => it.map(() => random.pick(keys)));
+  assert.ok(await bytesPerRow(updates) < 800);
+  const { bytes } = world.file.prepare("SELECT sum(length(data)) AS bytes FROM blocks").get();
+  assert.ok(bytes < 2.1 * 225 * keys.length);
+});
+
+Deno.test("a cold row is read in the background, and an absent one not at all", async () => {
+  using world = new World();
+  await world.write(numbered(1000).map((it) => row(it)), true);
+  world.restart();
+  const tree = world.rows.tree.version;
+  world.counts.blockingReads = 0;
+  for (const key of numbered(1000)) {
+    assert.equal((await tree.fetch(key)).key, key);
+  }
+  const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`) ?? []);
+  assert.ok((await Promise.all(reads)).length < 20);
+  assert.equal(world.counts.blockingReads, 0);
+});
+
+Deno.test("a drained queue leaves few tombstones, and no blocks", async () => {
+  using world = new World();
+  const keys = numbered(20_000);
+  await world.write(keys.map((it) => row(it, 1)), true);
+  for (let at = 0; at < keys.length; at += 500) {
+    await world.write(keys.slice(at, at + 500).map(deletion));
+    await world.rows.merge();
+    const { sstables } = world.rows.tree.version;
+    assert.ok(sstables.reduce((sum, it) => sum + it.summary.deletions, 0) < 2048);
+  }
+  assert.deepEqual(world.file.prepare("SELECT 1 FROM blocks").all(), []);
+});
+
+const newest = "(SELECT max(id) FROM blocks WHERE type = 't')";
+/** Each damage, and whether it loses the two newest writes. */
+const damages = {
+  "a damaged row": [(file) => rotRows(file, (it) => /10000[12]/.test(it.key)), true],
+  "a damaged key": [(file) => rotRows(file, (it) => /10000[12]/.test(it.key), "key"), true],
+  "a vanished block": [(file) => file.exec(`DELETE FROM blocks WHERE id = ${newest}`), true],
+  "a vanished index": [(file) => file.exec("DELETE FROM blocks WHERE type IS NULL"), false],
+  "a vanished summary": [(file) => file.exec(`DELETE FROM sstables WHERE id > ${newest}`), false],
+  "a vanished digest": [(file) => file.exec("DELETE FROM trees"), false],
+};
+
+for (const [name, [damage, isLoss]] of Object.entries(damages)) {
+  Deno.test(`${name} is noticed, and its salvage brings back no older row`, async () => {
+    using world = new World();
+    await world.write(numbered(100).map((it) => row(it)), true);
+    await world.write([row('"100001"', 7), deletion('"100002"')]);
+    damage(world.file);
+    world.restart();
+    await assert.rejects(scrub(world.database, host, signal), isDamage);
+    await using rebuilt = openInMemory();
+    assert.deepEqual(await salvage(world.database, rebuilt, signal), ["t/0"]);
+    const salvaged = ShardRows.of(rebuilt, "t", 0);
+    if (isLoss) world.model.delete('"100001"');
+    assert.deepEqual([...salvaged.scan(["", "l"], 8)], [...world.model.values()]);
+    const notes = [...salvaged.scan(["l", "m"], 8)].map((it) => it.key);
+    if (isLoss) assert.ok(notes.includes('loss:"100001"'), `${notes}`);
+  });
+}

@@ -1,0 +1,122 @@
+/**
+ * Sends a shard's rows to a new copy while they keep changing.
+ *
+ * The stored rows go first, page by page. Rows that change behind that position are sent again, and
+ * those ahead of it are read from disk when their page comes. So the chunks add up to the state at
+ * the end of the transfer, and the log keeps no entries for it, however long it takes.
+ */
+import { joinBytes } from "@mycnet/protocols/bytes";
+import { encodeChange, type Row } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { groupRows, sizeOfRow, sortable } from "./row_order.ts";
+import type { StoredShard } from "./stored_shard.ts";
+
+const chunkBytes = 512 * 1024;
+/** Fewer changed rows wait for the end, since a hot row would be sent again after every page. */
+const resendBytes = 8 * 1024 * 1024;
+/** With more changed rows than this, the new copy cannot keep up. */
+const maxChangedBytes = 128 * 1024 * 1024;
+
+/** The first byte of a snapshot chunk. */
+export const chunkKinds = { rows: 1, receipts: 2 } as const;
+
+/** The copy that a {@linkcode Snapshot} reads. */
+export interface SnapshotSource {
+  /** Undefined if all rows are in memory. */
+  readonly stored: StoredShard | undefined;
+  /** True if the stored version of a row is not the latest. */
+  isUnwritten(key: string): boolean;
+  /** Returns the saved results of calls, after applying all deferred entries. */
+  receipts(): readonly Uint8Array[];
+}
+
+/** One transfer. */
+export class Snapshot {
+  readonly #source: SnapshotSource;
+  /** The latest version of rows that the new copy may lack, and that no later page may have. */
+  readonly #changed = new Map<string, Row>();
+  #changedBytes = 0;
+  #failure: MycnetError | undefined;
+
+  constructor(source: SnapshotSource) {
+    this.#source = source;
+  }
+
+  /** Notes a row that is unwritten at the start, or changes later. */
+  add(row: Row): void {
+    if (this.#failure !== undefined) return;
+    this.#forget(row.key);
+    this.#changed.set(row.key, row);
+    this.#changedBytes += sizeOfRow(row);
+    if (this.#changedBytes <= maxChangedBytes) return;
+    this.fail(new MycnetError("overloaded", "the shard changes faster than it can be copied"));
+  }
+
+  /** Has the transfer end with an error. */
+  fail(error: MycnetError): void {
+    this.#failure = error;
+    this.#changed.clear();
+  }
+
+  /** Returns the chunks. @param advance as for `ShardState.snapshot`. */
+  async *chunks(advance: () => void): AsyncGenerator<Uint8Array> {
+    const { stored } = this.#source;
+    for (let after = ""; stored !== undefined;) {
+      this.#forgetStored(sortable(after));
+      const page = await stored.page(after);
+      if (page === undefined) break;
+      after = page.last;
+      yield* this.#rowChunks(page.rows, advance);
+      if (this.#changedBytes < resendBytes) continue;
+      yield* this.#rowChunks(this.#takeUpTo(sortable(after)), advance);
+    }
+    // All in one turn, so that these are the state as of one entry.
+    const receipts = this.#source.receipts();
+    const rows = [...this.#changed.values()];
+    if (this.#failure !== undefined) throw this.#failure;
+    advance();
+    this.fail(new MycnetError("closed", "the snapshot has ended"));
+    yield* groupRows(rows, chunkBytes).map(rowsChunk);
+    for (const chunk of receipts) {
+      yield joinBytes([Uint8Array.of(chunkKinds.receipts), chunk]);
+    }
+  }
+
+  *#rowChunks(
+    rows: readonly Row[],
+    advance: () => void,
+  ): Generator<Uint8Array> {
+    for (const group of groupRows(rows, chunkBytes)) {
+      if (this.#failure !== undefined) throw this.#failure;
+      advance();
+      yield rowsChunk(group);
+    }
+  }
+
+  /** Forgets the rows after a position that later pages will have. */
+  #forgetStored(position: string): void {
+    for (const key of this.#changed.keys()) {
+      if (sortable(key) > position && !this.#source.isUnwritten(key)) {
+        this.#forget(key);
+      }
+    }
+  }
+
+  /** A row that is sent before its page would be replaced by the page's older version. */
+  #takeUpTo(position: string): Row[] {
+    const rows = [...this.#changed.values().filter((it) => sortable(it.key) <= position)];
+    for (const { key } of rows) this.#forget(key);
+    return rows;
+  }
+
+  #forget(key: string): void {
+    const row = this.#changed.get(key);
+    if (row === undefined) return;
+    this.#changed.delete(key);
+    this.#changedBytes -= sizeOfRow(row);
+  }
+}
+
+function rowsChunk(rows: readonly Row[]): Uint8Array {
+  return joinBytes([Uint8Array.of(chunkKinds.rows), encodeChange({ time: 0, rows })]);
+}

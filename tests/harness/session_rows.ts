@@ -1,0 +1,65 @@
+// Reads and damages the rows of a `sessions.db` behind its node's back.
+import type { DatabaseSync } from "node:sqlite";
+import { openOnDisk } from "../../plugins/data/sessions/host/database.ts";
+import { RowCursor } from "../../plugins/data/sessions/host/lsm/block.ts";
+import { ShardRows } from "../../plugins/data/sessions/host/shard_rows.ts";
+
+export interface RowName {
+  readonly type: string;
+  readonly shard: number;
+  readonly key: string;
+}
+
+/** Opens a connection as a session database, which never closes it. */
+export function sessionsIn(database: DatabaseSync, sealer?) {
+  const opened = { database, path: "sessions.db", [Symbol.dispose]() {} };
+  return openOnDisk({ open: () => opened, sealer } as never);
+}
+
+/** Returns the rows of all shards, in either layout. */
+export async function storedRows(database: DatabaseSync) {
+  const found = [];
+  for (const rows of ShardRows.allOf(sessionsIn(database))) {
+    const { type, shard } = rows.table;
+    for (let page = await rows.page(""); page !== undefined; page = await rows.page(page.last)) {
+      found.push(...page.rows.map((it) => ({ type, shard, ...it })));
+    }
+  }
+  return found;
+}
+
+/** Stores rows. With `replace`, their shards have no others afterwards. */
+export async function storeRows(database: DatabaseSync, rows, replace = false): Promise<void> {
+  const sessions = sessionsIn(database);
+  for (const group of Map.groupBy(rows, (it) => `${it.type}/${it.shard}`).values()) {
+    const target = ShardRows.of(sessions, group[0].type, group[0].shard);
+    await target.write([...new Map(group.map((it) => [it.key, it])).values()], [], replace);
+    await target.merge();
+  }
+}
+
+/** Flips a bit in the value or the key of every version of the chosen rows. */
+export function rotRows(
+  database: DatabaseSync,
+  isChosen: (row: RowName) => boolean = () => true,
+  part: "value" | "key" = "value",
+): void {
+  const rot = database.prepare(
+    "UPDATE rows SET value = x'00' WHERE type = ? AND shard = ? AND key = ?",
+  );
+  for (const it of database.prepare("SELECT type, shard, key FROM rows").all()) {
+    if (isChosen(it)) rot.run(it.type, it.shard, it.key);
+  }
+  if (database.prepare("PRAGMA user_version").get().user_version === 1) return;
+  const blocks = database.prepare("SELECT * FROM blocks WHERE type IS NOT NULL").all();
+  for (const { id, type, shard, data } of blocks) {
+    const cursor = RowCursor.over(data);
+    while (cursor.next()) {
+      if (!isChosen({ type, shard, key: cursor.key })) continue;
+      const hasValue = cursor.end > cursor.keyEnd;
+      if (part === "key") data[cursor.keyEnd - 1] ^= 1;
+      else data[hasValue ? cursor.end - 1 : cursor.start] ^= 1;
+    }
+    database.prepare("UPDATE blocks SET data = ? WHERE id = ?").run(data, id);
+  }
+}
