@@ -41,6 +41,7 @@ import { benchReplication } from "./replication.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
 import { runBenches } from "./lib/run.ts";
 import { benchScaling } from "./scaling.ts";
+import { benchSessionKeys } from "./session_keys.ts";
 import { benchSessionMemory } from "./session_memory.ts";
 import { benchSessions } from "./sessions.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
@@ -61,6 +62,7 @@ if (import.meta.main) {
     benchCoordination,
     benchSessions,
     benchSessionMemory,
+    benchSessionKeys,
     benchBackups,
     benchQueues,
     benchQueueBulk,

@@ -64,10 +64,33 @@ async function transfer() {
   }
 }
 
+let wideRows = 0;
+
+/** Adds to the balance of a random row of 200 bytes. */
+function update() {
+  const text = "UPDATE wide SET balance = balance + 1 WHERE key = $1 RETURNING balance";
+  const values = [`key-${Math.floor(Math.random() * wideRows)}`];
+  return pool.query({ name: "update", text, values });
+}
+
 await serve(
-  { postgres: (done) => void transfer().then(done, fail) },
+  {
+    postgres: (done) => void transfer().then(done, fail),
+    update: (done) => void update().then(done, fail),
+  },
   () => servers.forEach((it) => it.kill("SIGQUIT")),
   {
+    async grow(rows) {
+      await pool.query(`
+        CREATE TABLE IF NOT EXISTS wide (key text PRIMARY KEY, balance bigint, notes text)
+          WITH (fillfactor = 90);
+        INSERT INTO wide SELECT 'key-' || n, 0, repeat(md5(n::text), 6)
+          FROM generate_series(${wideRows}, ${rows - 1}) n`);
+      wideRows = rows;
+      for (const it of ["VACUUM ANALYZE wide", "CHECKPOINT"]) {
+        await pool.query(it);
+      }
+    },
     async fill(path) {
       await pool.query(
         "DROP TABLE accounts; CREATE TABLE sessions (key text PRIMARY KEY, state text)",

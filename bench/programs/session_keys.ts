@@ -1,0 +1,75 @@
+/** A node as a process: a host of many sessions, or the client that fills and updates them. */
+import { z } from "zod";
+import { replicationLog } from "../../core/contracts/replication_log.ts";
+import { forEachConcurrently } from "../../core/kit/concurrency.ts";
+import { defineSession, type Node } from "../../mod.ts";
+import { cpuUs } from "../lib/cpu.ts";
+import { load, type LoadOptions, type Start } from "../lib/load.ts";
+import { peakMemory } from "../lib/memory.ts";
+import { type Commands, serveCommands } from "../lib/program.ts";
+import { settled, startNode } from "./sessions.ts";
+
+/** The session type of a run. */
+export interface Layout {
+  readonly shards: number;
+  readonly stateBytes: number;
+}
+
+const callers = 256;
+const cachedKeys = 100;
+const patient = { timeout: "100s" } as const;
+
+function typeOf({ shards }: Layout) {
+  return defineSession("account", {
+    version: 1,
+    shards,
+    state: z.object({ balance: z.int(), notes: z.string() }),
+    methods: { add: { input: z.int(), output: z.int() } },
+  });
+}
+
+function hostCommands(node: Node): Commands {
+  return {
+    host(argument) {
+      const layout = argument as Layout;
+      const randomBytes = Math.round((layout.stateBytes - 20) * 3 / 4);
+      const notes = () => crypto.getRandomValues(new Uint8Array(randomBytes)).toBase64();
+      node.host(typeOf(layout), {
+        create: () => ({ balance: 0, notes: notes() }),
+        add: (amount, { state }) => state.balance += amount,
+      });
+    },
+    cpu: cpuUs,
+    peak: peakMemory,
+  };
+}
+
+function clientCommands(node: Node): Commands {
+  let type: ReturnType<typeof typeOf>;
+  let filled = 0;
+  const add = (key: number) => node.session(type, `key-${key}`).add(1, patient);
+  const starts: Record<string, Start> = {
+    any: (done) => void add(Math.floor(Math.random() * filled)).then(done),
+    cached: (done) => void add(Math.floor(Math.random() * cachedKeys)).then(done),
+  };
+  return {
+    use: (layout) => void (type = typeOf(layout as Layout)),
+    settled: () => type && settled(node, 1),
+    async copies() {
+      const [{ shards }] = await node.get(replicationLog).status();
+      return Math.min(...shards.map((it) => it.copies.length));
+    },
+    fill: (count) =>
+      forEachConcurrently(Array(callers), callers, async () => {
+        while (filled < Number(count)) await add(filled++);
+      }),
+    /** Runs several loads side by side. */
+    loads: (all) => Promise.all((all as LoadOptions[]).map((it) => load(starts, it))),
+  };
+}
+
+if (import.meta.main) {
+  await using node = await startNode();
+  const isHost = node.self.type === "sclerotia";
+  await serveCommands("", isHost ? hostCommands(node) : clientCommands(node));
+}
