@@ -38,7 +38,7 @@ for (const release of releases.filter(hasSessions)) {
 }
 
 // A node replays its journals before it learns the cluster's format.
-Deno.test("the previous release refuses the shard journals of a finalized cluster", async () => {
+Deno.test("the previous release refuses the files of a finalized cluster", async () => {
   await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
   const options = optionsFor("plain");
@@ -48,7 +48,7 @@ Deno.test("the previous release refuses the shard journals of a finalized cluste
   await waitFor(
     "the refusal",
     () => old.stderr.join("\n"),
-    (log) => /journal has format version/.test(log),
+    (log) => /(journal|sessions.db) has format version/.test(log),
   );
   await old.kill();
   assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
