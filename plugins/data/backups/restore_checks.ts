@@ -50,7 +50,8 @@ export async function checkRestore(
   if (scope.resumes === undefined) {
     await checks.run("the present data", () => checkPresentData(run, scope, options));
   }
-  await checkDisks(checks, plan, scope.targets);
+  const { entries: [format] } = await run.engine.read(formatRecord.table, { signal: run.signal });
+  await checkDisks(checks, plan, scope.targets, decodeFormat(format?.value));
   if (!scope.isWhole) return;
   // Only Raft has a history, and a quota.
   if ((await run.engine.status()).history !== undefined) {

@@ -13,16 +13,17 @@ import type {
 import type { FileBlock } from "../../shared/backup/file.ts";
 import type { Period, RestoreComparison } from "../../shared/backup/partial_restores.ts";
 import { summarize } from "../../shared/backup/summary.ts";
-import { rowDiskBytes } from "./row_size.ts";
+import { plainRowBytes, treeRowBytes } from "./row_size.ts";
 
 /** The most bytes of one session's idempotency results that go back with it. */
 const maxResultBytes = 1024 * 1024;
 
 /** What a file has of one type. */
 export interface TypeContents {
-  /** The bytes of its keys and values, and the space that they take on disk. */
+  /** The bytes of its keys and values, and the space that they take in each layout on disk. */
   bytes: number;
-  diskBytes: number;
+  plainBytes: number;
+  treeBytes: number;
   /** The highest one of its sessions. */
   stateVersion: number;
   /** See `SessionsBlock.lastEvent`. */
@@ -144,7 +145,8 @@ class FileContents {
     const { types, key: onlyKey } = this.#options;
     if (types?.includes(type) === false) return;
     const own = this.contents.getOrInsert(type, {
-      diskBytes: 0,
+      plainBytes: 0,
+      treeBytes: 0,
       bytes: 0,
       stateVersion: 0,
       lastEvent: 0,
@@ -171,7 +173,8 @@ class FileContents {
 
 function addRow(contents: TypeContents, key: string, valueBytes: number): void {
   contents.bytes += key.length + valueBytes;
-  contents.diskBytes += rowDiskBytes(key.length, valueBytes);
+  contents.plainBytes += plainRowBytes(key.length, valueBytes);
+  contents.treeBytes += treeRowBytes(key.length, valueBytes);
 }
 
 function lacks(what: string): MycnetError {

@@ -1,6 +1,7 @@
 /** Checks that a restore fits the disks of the hosts, and the Raft group's memory. */
 import { coordinationLimits, entrySize } from "@mycnet/protocols/coordination";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import { treesFormat } from "../../shared/storage/formats.ts";
 import type { Checklist } from "./checklist.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import { countOpenShards, lostShards, type Target } from "./restore_targets.ts";
@@ -13,6 +14,7 @@ export async function checkDisks(
   checks: Checklist,
   plan: RestorePlan,
   targets: readonly Target[],
+  format: number,
 ): Promise<void> {
   const hosts = targets.flatMap((target) => target.hosts.map((host) => ({ target, ...host })));
   for (const [node, own] of Map.groupBy(hosts, (it) => it.node)) {
@@ -22,7 +24,7 @@ export async function checkDisks(
       checks.unknown(subject, own[0].problem ?? "it has no folder, or lacks --allow-sys=statfs");
       continue;
     }
-    const loads = own.map(({ target }) => loadOf(plan, target, node));
+    const loads = own.map(({ target }) => loadOf(plan, target, node, format));
     let neededBytes = loads.reduce((sum, it) => sum + it.diskBytes + it.passingBytes, 0);
     // The new rows take the place of the present ones. Adding those up reads them all.
     for (const { target, diskBytes } of neededBytes > freeBytes ? loads : []) {
@@ -66,11 +68,13 @@ function loadOf(
   plan: RestorePlan,
   target: Target,
   node: string,
+  format: number,
 ): { target: Target; diskBytes: number; passingBytes: number } {
   const { shards } = target.status;
   const own = shards.filter((it) => it.copies.some((copy) => copy.node === node));
-  const diskBytes = (plan.contents.get(target.shards.type)?.diskBytes ?? 0) * own.length /
-    shards.length;
+  const contents = plan.contents.get(target.shards.type);
+  const allBytes = format >= treesFormat ? contents?.treeBytes : contents?.plainBytes;
+  const diskBytes = (allBytes ?? 0) * own.length / shards.length;
   return { target, diskBytes, passingBytes: Math.min(2 * diskBytes, transientBytes) };
 }
 

@@ -98,6 +98,7 @@ export const shardBackup: ShardHandlers<Names> = {
         await stored();
       }
     }
+    await primary.term.copy.prefetchRange(input.after, blockSessions);
     await stored();
     checkServing(primary);
     return readBlock(primary, cutOf(primary, input), input.after);

@@ -50,6 +50,7 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
 
   async list(primary, query) {
     const { type, term } = primary;
+    await term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
     // Later pages need no confirmation: a later term has all that the first page's term had.
     if (query.isFirst) await untilCurrent(primary);
     checkServing(primary);

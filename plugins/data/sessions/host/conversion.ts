@@ -4,12 +4,11 @@ import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kern
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../../core/kit/time.ts";
+import { treesFormat } from "../../../shared/storage/formats.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { ShardRows } from "./shard_rows.ts";
 
-/** The cluster's format from which `sessions.db` has trees. */
-const treesFormat = 5;
 /** How often an idle host looks whether the upgrade has been finalized, in ms. */
 const checkEveryMs = 5000;
 /** The pause after each step, in ms. */

@@ -167,6 +167,11 @@ export class ShardCopy implements Disposable {
     return started;
   }
 
+  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
+  async prefetchRange(after: string, rows: number): Promise<void> {
+    if (!this.#storedIsStale) await this.#stored.prefetch(after, rows).catch(() => {});
+  }
+
   /** Like `get`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
     const known = this.#inMemory(key);

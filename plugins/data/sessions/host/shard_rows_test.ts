@@ -177,7 +177,7 @@ Deno.test("sorted rows are written once, and random updates a few times", async 
   assert.ok(bytes < 2.1 * 225 * keys.length);
 });
 
-Deno.test("a cold row is read in the background, and an absent one not at all", async () => {
+Deno.test("cold rows are read in the background, and absent ones not at all", async () => {
   using world = new World();
   await world.write(numbered(1000).map((it) => row(it)), true);
   world.restart();
@@ -188,6 +188,8 @@ Deno.test("a cold row is read in the background, and an absent one not at all", 
   }
   const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`) ?? []);
   assert.ok((await Promise.all(reads)).length < 20);
+  await tree.prefetch('"100300"', 200);
+  assert.equal([...world.rows.scan(['"100300"', "~"], 200).take(200)].length, 200);
   assert.equal(world.counts.blockingReads, 0);
 });
 

@@ -64,6 +64,11 @@ export class StoredShard {
     );
   }
 
+  /** As `LsmTree.prefetch`. */
+  async prefetch(after: string, rows: number): Promise<void> {
+    await this.#rows.tree?.version.prefetch(after, rows);
+  }
+
   /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
   diverged(why: string): Error {
     const { type, shard, label } = this.#table;

@@ -80,17 +80,29 @@ export class Sstable {
    */
   async fetch(key: SearchKey): Promise<RowCursor | "unknown" | undefined> {
     const store = this.#store;
-    let index = store.indexes.get(this.id);
-    if (index === undefined) {
-      index = (await store.fetch(this.id))?.slice();
-      if (!hasChecksum(index, this.summary.indexChecksum)) return "unknown";
-      store.indexes.set(this.id, index);
-    }
+    const index = store.indexes.get(this.id) ?? await this.#fetchIndex();
+    if (index === undefined) return "unknown";
     const number = this.#blockOf(index, key);
     if (number === undefined) return undefined;
     const id = this.firstId + number;
     const block = store.blocks.get(id) ?? await store.fetch(id);
     return hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key) : "unknown";
+  }
+
+  /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */
+  async prefetch(after: Uint8Array, share: number): Promise<boolean> {
+    const store = this.#store;
+    const index = store.indexes.get(this.id) ?? await this.#fetchIndex();
+    if (index === undefined) return false;
+    const { rowBlocks } = this.summary;
+    const first = blockFor(index, rowBlocks, after);
+    const length = Math.min(rowBlocks - first, Math.ceil(rowBlocks * share) + 1);
+    const ids = Array.from({ length }, (_, at) => this.firstId + first + at)
+      .filter((it) => store.blocks.get(it) === undefined);
+    for (const [id, block] of ids.length > 0 ? await store.fetchAll(ids) : []) {
+      if (hasChecksum(block, checksumAt(index, id - this.firstId))) store.blocks.set(id, block);
+    }
+    return first + length < rowBlocks;
   }
 
   /** Returns a cursor at the first row after a key, if there is one. */
@@ -126,6 +138,14 @@ export class Sstable {
     if (known !== undefined) return known;
     const index = this.#checked(this.#store.read(this.id), this.summary.indexChecksum);
     indexes.set(this.id, index);
+    return index;
+  }
+
+  async #fetchIndex(): Promise<Uint8Array | undefined> {
+    // A copy, since a view would keep the other blocks of its read in memory.
+    const index = (await this.#store.fetch(this.id))?.slice();
+    if (!hasChecksum(index, this.summary.indexChecksum)) return undefined;
+    this.#store.indexes.set(this.id, index);
     return index;
   }
 

@@ -2,6 +2,7 @@
  * One version of a shard's log-structured merge tree (O'Neil et al., 1996): its partitions, and the
  * reads on them. A flush or a merge makes a new version.
  */
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow } from "../checksums.ts";
 import { byOrder, recordRows, sortable } from "../row_order.ts";
 import { searchKey } from "./block.ts";
@@ -14,6 +15,9 @@ import type { Sstable } from "./sstable.ts";
  * loading them in order appends, whatever other rows the shard has.
  */
 const fixedLows: readonly string[] = ["", recordRows[1]];
+
+/** The most that is read ahead of a scan in one partition, in bytes. */
+const maxPrefetchBytes = 512 * 1024;
 
 /** An immutable set of SSTables. */
 export class LsmTree {
@@ -85,6 +89,19 @@ export class LsmTree {
         }
       }
     })();
+  }
+
+  /** Brings about so many rows after a key into the cache, in the background. */
+  async prefetch(after: string, rows: number): Promise<void> {
+    const key = encodeUtf8(after);
+    const first = this.partitionAt(after);
+    // The rows may reach into the next partition.
+    for (const { sstables, bytes } of this.partitions.slice(first, first + 2)) {
+      const mostRows = Math.max(...sstables.map((it) => it.summary.rows));
+      const share = Math.min(rows / mostRows, maxPrefetchBytes / bytes);
+      const haveMore = await Promise.all(sstables.map((it) => it.prefetch(key, share)));
+      if (haveMore.includes(true)) return;
+    }
   }
 
   /** Returns the rows with the earliest due times, in that order. */
