@@ -15,6 +15,15 @@ const checkEveryMs = 5000;
 const pauseMs = 10;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
+/** The dependencies of {@linkcode Conversion}. */
+export interface ConversionDependencies {
+  readonly host: Host;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+  /** Called after each shard, whose old rows have left free space. */
+  readonly converted: () => void;
+}
+
 /** The conversion of one database. */
 export class Conversion implements AsyncDisposable {
   /** Why the latest attempt has failed. */
@@ -24,15 +33,16 @@ export class Conversion implements AsyncDisposable {
   readonly #database: SessionDatabase;
   readonly #host: Host;
   readonly #format: () => number;
+  readonly #converted: () => void;
   readonly #stopped = new AbortController();
   #timer: Disposable | undefined;
   #running: Promise<void> | undefined;
 
-  /** @param format returns the cluster's format. */
-  constructor(database: SessionDatabase, host: Host, format: () => number) {
+  constructor(database: SessionDatabase, { host, format, converted }: ConversionDependencies) {
     this.#database = database;
     this.#host = host;
     this.#format = format;
+    this.#converted = converted;
     this.startIfDue();
   }
 
@@ -91,6 +101,7 @@ export class Conversion implements AsyncDisposable {
       progress.say("info", "Converting the session database.", fields);
       while (await shard.convertSome()) await host.sleep(pauseMs, signal);
       this.shardsLeft--;
+      this.#converted();
       this.problem = undefined;
     }
     if (left.length > 0) {

@@ -13,6 +13,7 @@ import type {
   SqlValue,
 } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import { notOwner } from "../../../../core/kit/session_call.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { Shrinkable } from "../../../shared/storage/shrinkable.ts";
@@ -88,6 +89,8 @@ export class SessionDatabase implements AsyncDisposable {
   /** Aborts with the first damage that is found. */
   readonly damage: AbortSignal = this.#damage.signal;
 
+  /** Shrinking may rebuild the file, which would undo a change of the schema made meanwhile. */
+  readonly #wholeFile = new SerialQueue(8, "operations are waiting for the session database");
   #hasTrees: boolean;
   #lastWrite: Promise<unknown> = Promise.resolve();
   /** Set while writes wait for a change of the schema. */
@@ -112,10 +115,18 @@ export class SessionDatabase implements AsyncDisposable {
   }
 
   /** Raises the file to version 2, between two writes. */
-  addTrees(): Promise<void> {
-    return this.#schemaChange ??= this.#lastWrite.then(() => this.addTreesNow()).finally(() =>
-      this.#schemaChange = undefined
-    );
+  async addTrees(): Promise<void> {
+    if (this.#hasTrees) return;
+    await this.#wholeFile.take(async () => {
+      this.#schemaChange = this.#lastWrite.then(() => this.addTreesNow())
+        .finally(() => this.#schemaChange = undefined);
+      await this.#schemaChange;
+    });
+  }
+
+  /** As `Shrinkable.shrink`. */
+  shrink(isIdle: boolean): Promise<void> {
+    return this.#wholeFile.take(async () => await this.file.shrink?.(isIdle));
   }
 
   /** Like `addTrees`, for a database that nothing writes yet. */

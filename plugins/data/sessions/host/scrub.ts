@@ -3,8 +3,9 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import type { SessionDatabase } from "./database.ts";
 import { ShardRows } from "./shard_rows.ts";
 
-/** The pause after each step, in ms. */
-const pauseMs = 10;
+/** It pauses after each step for as long as this rate takes, in bytes a millisecond. */
+const bytesPerMs = 12 * 1024;
+const minPauseMs = 10;
 
 /** Checks every row once, and adds the missing checksums. @throws as a read or a write. */
 export async function scrub(
@@ -19,8 +20,8 @@ export async function scrub(
     if (checkpoint?.sum === null) {
       await database.write([table.addChecksums([checkpoint])]);
     }
-    for (let after = await shard.check(""); after !== undefined; after = await shard.check(after)) {
-      await host.sleep(pauseMs, signal);
+    for (let step = await shard.check(""); step; step = await shard.check(step.last)) {
+      await host.sleep(Math.max(minPauseMs, step.total / bytesPerMs), signal);
     }
   }
 }

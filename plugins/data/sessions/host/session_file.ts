@@ -2,11 +2,11 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { Databases } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { errorFields } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { damagedPrefix } from "../../../shared/storage/damaged_files.ts";
-import { Conversion } from "./conversion.ts";
+import { Conversion, type ConversionDependencies } from "./conversion.ts";
 import { fileName, isDamage, openOnDisk, type SessionDatabase } from "./database.ts";
 import { salvage } from "./salvage.ts";
 import { scrub } from "./scrub.ts";
@@ -17,13 +17,10 @@ const scrubEveryMs = 24 * 60 * 60_000;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
 /** The dependencies of {@linkcode SessionFile}. */
-export interface SessionFileDependencies {
-  readonly host: Host;
+export interface SessionFileDependencies extends ConversionDependencies {
   readonly databases: Databases;
   /** The size from which those of the caches are derived, in bytes. */
   readonly cacheBytes: number;
-  /** Returns the cluster's format. */
-  format(): number;
   /** Resolves once no shard uses the present database any more. */
   release(): Promise<unknown>;
 }
@@ -105,9 +102,9 @@ export class SessionFile implements AsyncDisposable {
   }
 
   async #scrubUntilDamaged(database: SessionDatabase): Promise<void> {
-    const { host, format } = this.#dependencies;
+    const { host } = this.#dependencies;
     const signal = AbortSignal.any([this.#stopped.signal, database.damage]);
-    this.conversion = new Conversion(database, host, format);
+    this.conversion = new Conversion(database, this.#dependencies);
     await using _conversion = this.conversion;
     while (!signal.aborted) {
       await scrub(database, host, signal).catch((error) => {

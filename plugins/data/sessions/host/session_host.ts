@@ -176,6 +176,7 @@ export class SessionHost implements AsyncDisposable {
       databases,
       cacheBytes: this.#budget.bytes,
       format: () => this.#format,
+      converted: this.#shrinker.changed,
       release: () => this.#reopen(),
     });
     this.#shrinker.changed(); // An earlier process may have left free space.
@@ -210,6 +211,6 @@ export class SessionHost implements AsyncDisposable {
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
     for (const rows of ShardRows.openedOf(database)) await rows.merge();
-    await database.file.shrink?.(isIdle);
+    await database.shrink(isIdle);
   }
 }

@@ -12,7 +12,7 @@ import type { SessionDatabase } from "./database.ts";
 import { BlockStore } from "./lsm/block_store.ts";
 import { StoredTree } from "./lsm/stored_tree.ts";
 import { groupRows, type RowRange, sortable } from "./row_order.ts";
-import { ShardTable, tablesOf } from "./shard_table.ts";
+import { type RowTotal, ShardTable, tablesOf } from "./shard_table.ts";
 
 /** The rows that are read from the plain table at once, which blocks the event loop, in bytes. */
 const pageBytes = 512 * 1024;
@@ -61,9 +61,7 @@ export class ShardRows {
 
   /** Returns all shards that are stored or have been opened. */
   static allOf(database: SessionDatabase): ShardRows[] {
-    for (const { type, shard } of tablesOf(database)) {
-      ShardRows.of(database, type, shard);
-    }
+    for (const { type, shard } of tablesOf(database)) ShardRows.of(database, type, shard);
     return ShardRows.openedOf(database);
   }
 
@@ -133,11 +131,11 @@ export class ShardRows {
     }
   }
 
-  /** Checks all that is stored after a key, as far as one step goes. Returns where it has ended. */
-  check(after: string): Promise<string | undefined> {
+  /** Checks the next rows after a key, and returns their size. Returns undefined at the end. */
+  check(after: string): Promise<RowTotal | undefined> {
     return this.#turns.take(async () => {
       if (after === "") this.#anyTree?.checkManifest();
-      return await (this.tree?.visit(after) ?? this.table.check(after));
+      return await (this.tree ?? this.table).check(after);
     });
   }
 

@@ -6,7 +6,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
 import { checksumOf, isIntact, type StoredRow, type StoredWrite } from "./checksums.ts";
 import { isDamage, type SessionDatabase, unlessDamaged } from "./database.ts";
-import { groupRows, type RowRange } from "./row_order.ts";
+import { groupRows, type RowRange, sizeOfRow } from "./row_order.ts";
 
 const ofShard = "type = ?1 AND shard = ?2";
 /** Small, because each row may hold a megabyte. */
@@ -133,14 +133,15 @@ export class ShardTable implements ShardName {
     }
   }
 
-  /** Checks some rows after a key, and adds their missing checksums. Returns the last key. */
-  async check(after: string): Promise<string | undefined> {
-    const [rows = []] = groupRows(this.rows(after), checkedBytes);
+  /** Checks some rows after a key, and adds their missing checksums. Returns their size. */
+  async check(after: string): Promise<RowTotal | undefined> {
+    const [rows] = groupRows(this.rows(after), checkedBytes);
+    if (rows === undefined) return undefined;
     const unchecked = rows.filter((it) => it.sum === null);
     if (unchecked.length > 0) {
       await this.#database.write([this.addChecksums(unchecked)]);
     }
-    return rows.at(-1)?.key;
+    return { total: rows.reduce((sum, it) => sum + sizeOfRow(it), 0), last: rows.at(-1)!.key };
   }
 
   /** True if the table has a row of the shard, or should have. */

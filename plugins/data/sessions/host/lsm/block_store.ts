@@ -11,10 +11,14 @@ const maxMerges = 2;
 
 const sql = {
   one: "SELECT data FROM blocks WHERE id = ?",
-  // One result row, since each costs more than reading a block.
+  // One result row, since each costs more than reading a block. The subquery looks each block up from
+  // the root as `one` does, so a scrub finds the same damage. OFFSET keeps it from running twice.
   many: `SELECT group_concat(id) AS ids, group_concat(length(data)) AS lengths,
       CAST(group_concat(data, '') AS BLOB) AS data
-    FROM blocks WHERE id IN (SELECT value FROM json_each(?)) AND typeof(data) = 'blob'`,
+    FROM (
+      SELECT value AS id, (SELECT data FROM blocks WHERE blocks.id = value) AS data
+      FROM json_each(?) LIMIT -1 OFFSET 0
+    ) WHERE typeof(data) = 'blob'`,
   lastId: `SELECT max(
     ifnull((SELECT max(id) FROM blocks), 0), ifnull((SELECT max(id) FROM sstables), 0)
   ) AS id`,

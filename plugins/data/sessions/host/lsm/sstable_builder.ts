@@ -6,8 +6,12 @@ import { encodeRows, RowCursor } from "./block.ts";
 import { encodeIndex, type IndexedBlock } from "./block_index.ts";
 import type { SstableSummary } from "./sstable.ts";
 
-/** Such a block fills two of SQLite's pages. A larger row is a block of its own. */
-const blockBytes = 8100;
+/** Such a block fills one of SQLite's pages, so a lookup is one read. A larger row is alone. */
+const blockBytes = 3980;
+/** A smaller block takes a further row even if that needs a second page, rather than waste this one. */
+const minBlockBytes = 3000;
+/** The largest buffer that blocks share. */
+const maxSlabBytes = 128 * 1024;
 const noBytes = new Uint8Array();
 
 /** An SSTable that has no ids yet. Its last block is its index. */
@@ -24,8 +28,10 @@ export class SstableBuilder {
   readonly #blocks: IndexedBlock[] = [];
   readonly #hashes: number[] = [];
   readonly #dueRows: StoredRow[] = [];
-  #block = noBytes;
-  #used = 0;
+  /** The current block is the part of this buffer from `#start` to `#end`. */
+  #slab = noBytes;
+  #start = 0;
+  #end = 0;
   #lastKeyStart = 0;
   #lastKeyEnd = 0;
   #deletions = 0;
@@ -74,23 +80,30 @@ export class SstableBuilder {
   }
 
   #append({ block, start, end, keyStart, keyEnd }: RowCursor): void {
-    if (this.#used + end - start > this.#block.length) {
-      this.#endBlock();
-      this.#block = new Uint8Array(Math.max(blockBytes, end - start));
-    }
-    this.#block.set(block.subarray(start, end), this.#used);
-    this.#lastKeyStart = this.#used + keyStart - start;
-    this.#lastKeyEnd = this.#used + keyEnd - start;
-    this.#used += end - start;
+    const rowBytes = end - start;
+    const usedBytes = this.#end - this.#start;
+    const mayOverflow = usedBytes < minBlockBytes && rowBytes <= blockBytes;
+    if (usedBytes + rowBytes > blockBytes && !mayOverflow) this.#endBlock();
+    if (this.#end === this.#start) this.#reserve(Math.max(rowBytes, minBlockBytes + blockBytes));
+    this.#slab.set(block.subarray(start, end), this.#end);
+    this.#lastKeyStart = this.#end + keyStart - start;
+    this.#lastKeyEnd = this.#end + keyEnd - start;
+    this.#end += rowBytes;
+  }
+
+  /** Makes room for a new block. */
+  #reserve(bytes: number): void {
+    if (this.#start + bytes <= this.#slab.length) return;
+    this.#slab = new Uint8Array(Math.max(bytes, Math.min(maxSlabBytes, 2 * this.bytes)));
+    this.#start = this.#end = 0;
   }
 
   #endBlock(): void {
-    if (this.#used === 0) return;
+    if (this.#end === this.#start) return;
     this.#blocks.push({
-      bytes: this.#block.subarray(0, this.#used),
-      lastKey: this.#block.subarray(this.#lastKeyStart, this.#lastKeyEnd),
+      bytes: this.#slab.subarray(this.#start, this.#end),
+      lastKey: this.#slab.subarray(this.#lastKeyStart, this.#lastKeyEnd),
     });
-    this.#block = noBytes;
-    this.#used = 0;
+    this.#start = this.#end;
   }
 }

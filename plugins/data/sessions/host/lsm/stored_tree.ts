@@ -103,6 +103,13 @@ export class StoredTree {
     return last === undefined ? undefined : { total, last };
   }
 
+  /** Checks the first partition that has rows after a key, and returns its size. */
+  async check(after: string): Promise<RowTotal | undefined> {
+    const last = await this.visit(after);
+    if (last === undefined) return undefined;
+    return { total: this.version.partitions[this.version.partitionAt(last)].bytes, last };
+  }
+
   /** Reads the list of SSTables again. @throws unless it is intact and the one in memory. */
   checkManifest(): void {
     const stored = this.#manifest.read();
