@@ -31,7 +31,8 @@ const comparisons = [
   ["transfers/s, to durable updates", "transfer", "durable", "0.28"],
   ["transfers/s, to PostgreSQL with a synchronous standby", "transfer", "postgres", "1.5"],
   ["durable updates/s of one hot key, to random keys", "hot", "durable", "1"],
-  ["the same with an async handler", "hotAsync", "durable", ""],
+  ["the same with an async handler", "hotAsync", "durable", "0.7"],
+  ["the same with an async handler that has outside effects", "hotEffects", "durable", ""],
   ["the same if one call in ten changes nothing", "hotMixed", "durable", ""],
   ["read-only calls/s, to plain typed calls", "read", "call", "0.4"],
 ] as const;
@@ -44,6 +45,7 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
   for (const [what, subject, baseline, target] of comparisons) {
     rows.push({ what, ...await compare(ours.client, subject, baseline, options), target });
   }
+  rows.push(...await hotKeysWithMiddleware(ours, options));
   for (const what of ["durable", "read", "transfer"]) {
     const load = { what, inFlight: 1, ms: options.seconds * 1000 };
     const { p50Us } = await ours.client.ask<Round>("load", load);
@@ -89,6 +91,21 @@ async function compare(
   const { ours, theirs } = await alternate(roundsOf(options), sides);
   const beside = other && { baseline: median(theirs), times: medianRatio(ours, theirs) };
   return { ours: median(ours), ...beside };
+}
+
+/** Both sides of each comparison pass through the hosts' middleware. */
+async function hotKeysWithMiddleware(
+  { client, voters }: Cluster,
+  options: BenchOptions,
+): Promise<Row[]> {
+  await Promise.all(voters.map((it) => it.ask("addMiddleware")));
+  const rows: Row[] = [];
+  for (const [subject, handler] of [["hot", "synchronous"], ["hotAsync", "async"]]) {
+    const what = `with middleware: one hot key, ${handler} handler, to random keys`;
+    rows.push({ what, ...await compare(client, subject, "durable", options), target: "0.7" });
+  }
+  await Promise.all(voters.map((it) => it.ask("removeMiddleware")));
+  return rows;
 }
 
 /** Starts a peer, or says why it is missing. */

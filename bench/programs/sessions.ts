@@ -22,7 +22,8 @@ const parts = {
   state: z.object({ balance: z.int() }),
   methods: {
     ...methods,
-    addAsync: methods.add,
+    addAsync: { ...methods.add, outsideEffects: false },
+    addWithEffects: methods.add,
     read: { input: z.void(), output: z.int(), readOnly: true },
   },
 } as const;
@@ -41,6 +42,7 @@ function host(node: Node): void {
       create: () => ({ balance: 0 }),
       add: (amount, { state }) => state.balance += amount,
       addAsync: (amount, { state }) => Promise.resolve(state.balance += amount),
+      addWithEffects: (amount, { state }) => Promise.resolve(state.balance += amount),
       read: (_, { state }) => state.balance,
     });
   }
@@ -71,6 +73,7 @@ function clientCommands(node: Node): Commands {
     memory: (done) => void node.session(volatile, key()).add(1).then(done),
     hot: (done) => void node.session(durable, "hot").add(1).then(done),
     hotAsync: (done) => void node.session(durable, "hot").addAsync(1).then(done),
+    hotEffects: (done) => void node.session(durable, "hot").addWithEffects(1).then(done),
     hotMixed: (done) =>
       void node.session(durable, "hot").add(Math.random() < 0.1 ? 0 : 1).then(done),
     read: (done) => void node.session(durable, key()).read().then(done),
@@ -137,7 +140,10 @@ if (import.meta.main) {
   await using node = await startNode();
   const isHost = node.self.type === "sclerotia";
   if (isHost) host(node);
+  let middleware: AsyncDisposable | undefined;
   const hostCommands = {
+    addMiddleware: () => void (middleware = node.use(async (_, next) => await next())),
+    removeMiddleware: () => middleware?.[Symbol.asyncDispose](),
     resident: () => Deno.memoryUsage().rss,
     peak: peakMemory,
     hostLarge: () => hostLarge(node),

@@ -50,6 +50,12 @@ export type SessionMethods = Readonly<
     Pick<UnaryMethod, "input" | "output" | "timeout"> & {
       /** The method reads the last committed state, and does not wait for the key's other calls. */
       readonly readOnly?: boolean;
+      /**
+       * Whether the handler changes anything outside its session, such as by sending an email.
+       * With `false`, it does not wait until the key's earlier changes are committed, so calls to
+       * one key are pipelined. Default: true for an `async` handler, false for a synchronous one.
+       */
+      readonly outsideEffects?: boolean;
     }
   >
 >;

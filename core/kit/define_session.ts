@@ -59,7 +59,7 @@ export function defineSession<
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
   const { version, methods: given, errors, httpStatuses, ...session } = parts;
   const methods = withoutSubscribe(given);
-  const plain = mapMethods(methods, ({ readOnly: _, ...method }) => method);
+  const plain = mapMethods(methods, ({ readOnly: _, outsideEffects: __, ...method }) => method);
   const service = defineService<M, E>(name, { version, methods: plain, errors, httpStatuses });
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
@@ -71,6 +71,8 @@ export function defineSession<
       ? "cannot stream; declare `events` on the session and call `subscribe` instead"
       : typeof (declared.readOnly ?? false) !== "boolean"
       ? `has readOnly: ${declared.readOnly}; it must be true or false`
+      : typeof (declared.outsideEffects ?? false) !== "boolean"
+      ? `has outsideEffects: ${declared.outsideEffects}; it must be true or false`
       : undefined;
     if (problem) throw new MycnetError("invalid_argument", `${name}/${method} ${problem}`);
   }

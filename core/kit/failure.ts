@@ -149,6 +149,8 @@ export interface Failure {
   readonly data?: unknown;
   /** The suggested fix, if it differs from the code's default. */
   readonly remedy?: string;
+  /** True if a session call that was sent ahead failed in its turn, and not for being early. */
+  readonly hadTurn?: boolean;
 }
 
 /** A failure to send. `mayHaveRun` defaults to true. */
@@ -194,7 +196,7 @@ export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer>
 /** Decodes a failure. Never throws. */
 export function decodeFailure(body: Uint8Array): Failure {
   try {
-    const { code, message, mayHaveRun, details, errorName, data, remedy } = decode(
+    const { code, message, mayHaveRun, details, errorName, data, remedy, hadTurn } = decode(
       body,
     ) as Record<string, unknown>;
     return {
@@ -205,6 +207,7 @@ export function decodeFailure(body: Uint8Array): Failure {
       errorName: typeof errorName === "string" ? errorName : undefined,
       data,
       ...(typeof remedy === "string" ? { remedy: remedy.slice(0, maxMessageLength) } : {}),
+      ...(hadTurn === true && { hadTurn }),
     };
   } catch {
     return {

@@ -66,7 +66,20 @@ export interface SessionCallContext extends CallContext {
   readonly sentInput?: Uint8Array | undefined;
   /** The served call, whose deadline and metadata nested calls inherit. */
   readonly ambient: ParentCall;
+  /** Lets the caller's next call to the key start, because this one's outcome is in the log. */
+  endTurn(): void;
 }
+
+/** What a session type's host decides about calls that are sent ahead of their turn. */
+export interface Pipelining {
+  /** True if the caller's next call should wait on this node for this one, and not be refused. */
+  isPipelined(method: string, call: SessionCall): boolean;
+  /** True if a call with `after` may start now. It is then not refused for being ahead. */
+  mayRunAhead(method: string, call: SessionCall): boolean;
+}
+
+/** The key of the {@linkcode Pipelining} among the handlers that `services.serve` gets. */
+export const pipeliningKey: unique symbol = Symbol.for("mycnet.pipelining");
 
 /** Returns why a value is not a session key, or undefined if it is one. */
 export function keyProblem(key: unknown): string | undefined {

@@ -16,6 +16,7 @@ interface ContextSource extends ParentCall, Omit<CallContext, "service" | "metho
   readonly upload: ParsedUpload;
   readonly sessionCall: SessionCall | undefined;
   readonly sentInput: Uint8Array | undefined;
+  endTurn(): void;
 }
 
 /** Returns the context that a call's handler receives. */
@@ -84,13 +85,17 @@ class UploadingContext extends Context {
 class SessionContext extends Context implements SessionCallContext {
   readonly sessionCall: SessionCall;
   readonly sentInput: Uint8Array | undefined;
-  readonly ambient: ParentCall;
+  readonly ambient: ContextSource;
 
   constructor(call: ContextSource) {
     super(call);
     this.sessionCall = call.sessionCall!;
     this.sentInput = call.sentInput;
     this.ambient = call;
+  }
+
+  endTurn(): void {
+    this.ambient.endTurn();
   }
 }
 

@@ -36,10 +36,16 @@ import {
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { CachedClock, Deadline, Deadlines } from "../../../core/kit/time.ts";
-import { type NestedCall, type ParentCall, serveWithin } from "../../../core/kit/call_context.ts";
+import {
+  type NestedCall,
+  type ParentCall,
+  serveOnStack,
+  serveWithin,
+} from "../../../core/kit/call_context.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import { isNotOwner, outOfTurn, type SessionCall } from "../../../core/kit/session_call.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
+import type { CallTurn, CallTurns } from "./sessions/call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./sessions/session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
 import { type Source, sourceOf } from "../../../core/kit/item_source.ts";
@@ -83,8 +89,11 @@ export interface ServedCallOwner {
   readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
+  readonly callTurns: CallTurns;
   /** The load reported in responses; undefined while the process is idle. */
   readonly loadHint: number | undefined;
+  /** True if a caller's session call may wait on this node for the one before it. */
+  mayWaitForTurn(caller: Principal): boolean;
   /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: ServedCall, code: string | undefined): void;
 }
@@ -141,6 +150,11 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #left = false;
   /** The number of items sent and received. */
   #items = 0;
+  /** The turn of a session call, while the caller's next call may wait for it. */
+  #turn: CallTurn | undefined;
+  #hasTurnEnded = false;
+  /** True once a session call that was sent ahead of its turn has been let through. */
+  #hasRunAhead = false;
 
   constructor(
     owner: ServedCallOwner,
@@ -205,19 +219,41 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
           "node.session(definition, key), and upgrade gateways that do not support sessions";
       return this.#answerFailure({ code: "invalid_argument", message, mayHaveRun: false });
     }
-    this.sessionCall = decoded.call;
-    // Middleware must not run for an attempt that the session's host may then refuse.
-    if (decoded.call.after !== undefined && this.#owner.chain.wraps(this.method.service.name)) {
-      return this.#threw(outOfTurn());
+    const { call, input } = decoded;
+    this.sessionCall = call;
+    const predecessor = this.#owner.callTurns.predecessorOf(call);
+    if (predecessor === undefined) this.#takeTurn(call, input);
+    else if (!this.#owner.mayWaitForTurn(this.caller)) this.#threw(outOfTurn());
+    else predecessor.then(() => serveOnStack(this, (it) => it.#takeTurn(call, input)));
+    if (!this.#hasTurnEnded && this.method.pipelining?.isPipelined(this.method.name, call)) {
+      this.#turn = this.#owner.callTurns.begin(call);
     }
-    if (decoded.call.idempotencyKey !== undefined) {
+  }
+
+  #takeTurn(call: SessionCall, input: unknown): void {
+    if (this.over) return this.#release();
+    const { pipelining, name } = this.method;
+    if (call.after !== undefined) {
+      const mayRun = this.deadline() > 0 && pipelining?.mayRunAhead(name, call);
+      if (!mayRun) return this.#threw(outOfTurn());
+      this.#hasRunAhead = true;
+    }
+    if (call.idempotencyKey !== undefined) {
       try {
-        this.sentInput = inputBytes(decoded.input);
+        this.sentInput = inputBytes(input);
       } catch {
         // An input that cannot be encoded again is compared only in its parsed form.
       }
     }
-    this.#dispatch(decoded.input);
+    this.#dispatch(input);
+  }
+
+  /** See `SessionCallContext.endTurn`. The turn also ends with the exchange or the handler. */
+  endTurn(): void {
+    this.#hasTurnEnded = true;
+    if (this.#turn === undefined) return;
+    this.#owner.callTurns.end(this.#turn);
+    this.#turn = undefined;
   }
 
   #dispatch(input: unknown): void {
@@ -551,7 +587,10 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     if (!this.over) {
       this.over = true;
       this.#failure = failure;
-      this.#exchange.fail(encodeFailure(failure), { retryBudget: this.retriesLeft });
+      // Otherwise the caller would send a call again that middleware has already refused.
+      const hadTurn = this.#hasRunAhead && !this.wasRedirected;
+      const body = encodeFailure(hadTurn ? { ...failure, hadTurn } : failure);
+      this.#exchange.fail(body, { retryBudget: this.retriesLeft });
     }
     this.#release();
   }
@@ -560,6 +599,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #abandon(reason: CallError): void {
     this.over = true;
     this.#failure = reason;
+    this.endTurn();
     this.#abort(reason);
   }
 
@@ -589,6 +629,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #leave(): void {
     if (this.#left) return;
     this.#left = true;
+    this.endTurn();
     this.#deadline?.cancel();
     this.span?.end(this.wasRedirected ? undefined : this.#failure);
     this.#exchange.released?.();

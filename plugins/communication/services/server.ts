@@ -35,6 +35,8 @@ import { mayBeLate } from "../../shared/calls/late_request.ts";
 import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../../core/kit/define_service.ts";
+import { type Pipelining, pipeliningKey } from "../../../core/kit/session_call.ts";
+import { CallTurns } from "./sessions/call_turns.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { ServedCall, type ServedCallOwner, type ServerExchange } from "./served_call.ts";
@@ -136,6 +138,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   readonly clock: CachedClock;
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
+  readonly callTurns: CallTurns;
   readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
   readonly #limits: () => ServerLimits;
   readonly #keyed: KeyedRequests;
@@ -163,6 +166,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.clock = clock;
     this.deadlines = deadlines;
     this.chain = chain;
+    this.callTurns = new CallTurns(host);
     this.#limits = limits;
     this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
     this.#keyed = keys;
@@ -200,6 +204,11 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   /** The load reported in responses; undefined while the process is idle. */
   get loadHint(): number | undefined {
     return this.#load.read(this.clock.now());
+  }
+
+  /** True while a caller uses at most half of its slots, so that the rest stay for calls that run. */
+  mayWaitForTurn(caller: Principal): boolean {
+    return this.#places.of(caller.id) <= this.#limits().maxConcurrentCalls / 2;
   }
 
   /** Returns the statistics of each method. */
@@ -253,6 +262,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         uploads: declared.upload !== undefined,
         kind: kindOf(declared),
         isSession: isSessionType(definition),
+        pipelining: Reflect.get(handlers, pipeliningKey) as Pipelining | undefined,
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
           isAsyncFunction(handler),
         handler: handler.bind(handlers),

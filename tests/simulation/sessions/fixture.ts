@@ -34,6 +34,8 @@ export class SessionWorld {
   definition = list;
   migrate: Handlers["migrate"];
   script: (context: ListContext, node: Node) => number | void | Promise<number | void> = () => {};
+  /** Chooses the code that a node runs. */
+  runtimeOf: (name: string) => typeof simulatedNode = () => simulatedNode;
 
   constructor(readonly sim: Simulation) {}
 
@@ -41,12 +43,17 @@ export class SessionWorld {
   static async start(sim: Simulation, names: string, definition = list): Promise<SessionWorld> {
     const world = new SessionWorld(sim);
     world.definition = definition;
-    for (const name of names) await world.add(name);
-    const plugins = { static: { seeds: world.#seeds }, raft: true };
-    world.caller = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
-    await sim.run(names.length > 1 ? 15_000 : 2000);
-    await world.session("ready").read(undefined, patient);
+    await world.start(names);
     return world;
+  }
+
+  async start(names: string): Promise<void> {
+    for (const name of names) await this.add(name);
+    const plugins = { static: { seeds: this.#seeds }, raft: true };
+    const start = this.runtimeOf("user")({ node: { type: "rhizomorph" }, plugins });
+    this.caller = await this.sim.node("user", start);
+    await this.sim.run(names.length > 1 ? 15_000 : 2000);
+    await this.session("ready").read(undefined, patient);
   }
 
   get #seeds(): string[] {
@@ -54,7 +61,7 @@ export class SessionWorld {
   }
 
   async add(name: string): Promise<void> {
-    const start = simulatedNode({ plugins: { static: { seeds: this.#seeds }, raft: true } });
+    const start = this.runtimeOf(name)({ plugins: { static: { seeds: this.#seeds }, raft: true } });
     this.hosts.push(
       await this.sim.node(name, async (host, context) => {
         const node = await start(host, context);

@@ -436,8 +436,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   failure(_fields: MessageFields, body: Uint8Array): void {
     if (this.over) return;
     const failure = decodeFailure(body);
-    const { code, mayHaveRun, details } = failure;
-    if (this.#isAhead && !mayHaveRun) return this.#awaitTurn();
+    const { code, mayHaveRun, details, hadTurn } = failure;
+    if (this.#isAhead && !mayHaveRun && !hadTurn) return this.#awaitTurn();
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));

@@ -16,7 +16,14 @@ import {
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
 import type { Outbox } from "./outbox.ts";
-import type { Eventual, Invocation, Outcome, SessionMethod, SessionType } from "./session_type.ts";
+import {
+  type Eventual,
+  hasOutsideEffects,
+  type Invocation,
+  type Outcome,
+  type SessionMethod,
+  type SessionType,
+} from "./session_type.ts";
 import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
@@ -80,23 +87,25 @@ export class Calls {
     const { key } = context.sessionCall;
     const turn = term.locks.acquire(key);
     // A handler that may call others must not tell them about changes that could still be lost.
-    const mustWait = !method.isSynchronous && (term.isChanging(key) || term.handlers.isMoving);
+    const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
+      (!method.isSynchronous && term.handlers.isMoving);
     if (turn !== undefined || mustWait) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
   }
 
+  /** True if a call that is sent ahead of its turn may start now. */
+  mayRunAhead(call: SessionCall): boolean {
+    return this.#term.pendingBytes < maxAheadBytes && this.isInOrder(call);
+  }
+
   /**
-   * True if a call that is sent ahead of its turn may run now.
+   * True unless a call is sent ahead of a predecessor that has no stored outcome.
    *
-   * Its predecessor must have a stored result. That is earlier in the log, so no owner can run the
-   * predecessor again behind this call. One without a stored outcome must reach its caller
-   * first. The call does not queue for the key either, so that one node's
-   * calls cannot crowd out those of others.
+   * A stored outcome is earlier in the log, so no owner can run the predecessor again behind this
+   * call. Any other outcome must reach the caller first.
    */
-  mayRunAhead({ key, client, after }: SessionCall): boolean {
-    const term = this.#term;
-    return term.pendingBytes < maxAheadBytes && !term.locks.isHeld(key) &&
-      term.resultOf(client, after!) !== undefined;
+  isInOrder({ client, after }: SessionCall): boolean {
+    return after === undefined || this.#term.resultOf(client, after) !== undefined;
   }
 
   /**
@@ -180,7 +189,7 @@ export class Calls {
       const isNested = context.sessionCall.chain.length > 0;
       const held = isNested ? undefined : term.handlers.hold(method, context.deadline());
       if (held !== undefined) await held;
-      if (term.isOpen && !method.isSynchronous && term.isChanging(key)) await term.answer(null);
+      if (term.isOpen && hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
       if (!term.isOpen) throw term.notOwner(false);
       if (context.deadline() <= 0) {
         const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
@@ -211,20 +220,24 @@ export class Calls {
     context: SessionCallContext,
   ): Promise<unknown> {
     const term = this.#term;
-    const { key } = context.sessionCall;
     let result: unknown;
     try {
       result = this.#runOnce(method, input, context);
     } catch (error) {
-      term.locks.release(key);
+      this.#release(context);
       return term.fail(error);
     }
     if (result instanceof Promise) {
-      return result.finally(() => term.locks.release(key))
+      return result.finally(() => this.#release(context))
         .then((it) => term.answer(it), (error) => term.fail(error));
     }
-    term.locks.release(key);
+    this.#release(context);
     return term.answer(result);
+  }
+
+  #release(context: SessionCallContext): void {
+    this.#term.locks.release(context.sessionCall.key);
+    context.endTurn();
   }
 
   #runOnce(method: SessionMethod, input: unknown, context: SessionCallContext): unknown {
@@ -246,9 +259,29 @@ export class Calls {
       if (keepsOutcome) this.#keep(encodeError(this.#type.name, error), context);
       throw error;
     }
-    if (outcome instanceof Promise) {
-      return outcome.then((it) => (this.store(invocation, it, context), it.result));
+    if (!(outcome instanceof Promise)) {
+      return this.#complete(invocation, outcome, context, keepsOutcome);
     }
+    const keepsLateOutcome = keepsOutcome && method.outsideEffects === false;
+    return outcome.then(
+      (it) => this.#complete(invocation, it, context, keepsLateOutcome),
+      (error) => {
+        // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
+        if (keepsLateOutcome && !context.signal.aborted) {
+          this.#keep(encodeError(this.#type.name, error), context);
+        }
+        throw error;
+      },
+    );
+  }
+
+  /** Stores the outcome of a call, and returns its result. */
+  #complete(
+    invocation: Invocation,
+    outcome: Outcome,
+    context: SessionCallContext,
+    keepsOutcome: boolean | undefined,
+  ): unknown {
     this.store(invocation, outcome, context);
     if (keepsOutcome && outcome.state === undefined) {
       this.#keep(encodeResult(outcome.result), context);

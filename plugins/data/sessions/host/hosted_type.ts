@@ -13,6 +13,8 @@ import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import {
   notOwner,
   outOfTurn,
+  type Pipelining,
+  pipeliningKey,
   type SessionCall,
   type SessionCallContext,
 } from "../../../../core/kit/session_call.ts";
@@ -228,7 +230,11 @@ export class HostedType implements AsyncDisposable {
   }
 
   #handlers(): Record<string, unknown> {
-    const handlers: Record<string, unknown> = {};
+    const pipelining: Pipelining = {
+      isPipelined: (method, call) => this.#isPipelined(method, call),
+      mayRunAhead: (method, call) => this.#mayRunAhead(method, call),
+    };
+    const handlers: Record<string, unknown> = { [pipeliningKey]: pipelining };
     for (const method of this.#type.methods.values()) {
       handlers[method.name] = (input: unknown, context: SessionCallContext) =>
         this.#call(method, input, context);
@@ -247,6 +253,25 @@ export class HostedType implements AsyncDisposable {
       return isNeeded && (term.primary.requestNewerHost?.() ?? false);
     };
     return handlers;
+  }
+
+  /** Returns the method of a call that runs in its caller's order, unlike reads and transactions. */
+  #orderedMethod(name: string, { transaction }: SessionCall): SessionMethod | undefined {
+    const method = this.#type.methods.get(name);
+    return method?.readOnly || transaction !== undefined ? undefined : method;
+  }
+
+  /** Behind a handler that waits for a commit, calls had better wait at their caller. */
+  #isPipelined(name: string, call: SessionCall): boolean {
+    const method = this.#orderedMethod(name, call);
+    if (method === undefined || this.#dependencies.engine !== undefined) return false;
+    // Until a handler has run, it may turn out to be synchronous.
+    return !(method.outsideEffects ?? method.isSynchronous === false);
+  }
+
+  #mayRunAhead(name: string, call: SessionCall): boolean {
+    if (this.#orderedMethod(name, call) === undefined) return false;
+    return this.#findPrimary(call.key)?.calls.mayRunAhead(call) ?? false;
   }
 
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
@@ -277,12 +302,11 @@ export class HostedType implements AsyncDisposable {
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
-    const { key, transaction, after } = context.sessionCall;
+    const { key, transaction } = context.sessionCall;
     const isRead = method.readOnly && transaction === undefined;
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
-    if (after !== undefined && !(runner === calls && calls.mayRunAhead(context.sessionCall))) {
-      throw outOfTurn();
-    }
+    // The term in which the call was admitted may have ended while middleware ran.
+    if (!calls.isInOrder(context.sessionCall)) throw outOfTurn();
     this.#hotKeys.count(key, this.#clock.now());
     if (engine !== undefined && runner !== participant) return engine.call(method, input, context);
     return runner.call(method, input, context);
@@ -303,9 +327,14 @@ export class HostedType implements AsyncDisposable {
   }
 
   #primaryOf(key: string): Primary {
+    const primary = this.#findPrimary(key);
+    if (primary !== undefined) return primary;
+    throw notOwner(`this node is not the primary of ${this.#type.name}/${key}`, false);
+  }
+
+  #findPrimary(key: string): Primary | undefined {
     const shard = this.#routes.shardOf(placementKey(this.#placement, key));
     const primary = shard === undefined ? undefined : this.#shards[shard]?.primary;
-    if (primary?.term.isOpen) return primary;
-    throw notOwner(`this node is not the primary of ${this.#type.name}/${key}`, false);
+    return primary?.term.isOpen ? primary : undefined;
   }
 }

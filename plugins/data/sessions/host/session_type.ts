@@ -42,6 +42,8 @@ export interface SessionMethod {
   readonly output: AnySchema;
   readonly timeout: number | string | undefined;
   readonly readOnly: boolean;
+  /** As declared. See {@linkcode hasOutsideEffects}. */
+  readonly outsideEffects: boolean | undefined;
   readonly handler: (input: unknown, draft: Draft) => unknown;
   /** Undefined until the handler first returns. False once it has returned a promise. */
   isSynchronous: boolean | undefined;
@@ -80,6 +82,11 @@ const retention: Retention = {
 };
 /** A read records its time only once in this fraction of `expireAfter`, to save writes. */
 const touchFraction = 0.1;
+
+/** True if a handler may tell others about the state, which must then not be rolled back. */
+export function hasOutsideEffects(method: SessionMethod): boolean {
+  return method.outsideEffects ?? !method.isSynchronous;
+}
 
 /** Calls `next` with a value, at once unless the value is a promise. */
 export function andThen<T, U>(value: Eventual<T>, next: (value: T) => Eventual<U>): Eventual<U> {
@@ -122,9 +129,10 @@ export class SessionType {
       if (typeof handlers?.[name] === "function") continue;
       throw new MycnetError("invalid_argument", `${this.name}: the handler "${name}" is missing`);
     }
-    this.methods = new Map(declared.map(([name, { input, output, timeout, readOnly = false }]) => {
+    this.methods = new Map(declared.map(([name, declaration]) => {
+      const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
       const handler = handlers[name]!.bind(handlers);
-      const method = { name, input, output, timeout, readOnly, handler };
+      const method = { name, input, output, timeout, readOnly, outsideEffects, handler };
       return [name, { ...method, isSynchronous: undefined, recentMs: 0 }];
     }));
   }

@@ -25,7 +25,13 @@ import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
 import { type Calls, receiptOf } from "../host/calls.ts";
 import { checkLimit, Effects } from "../host/draft.ts";
-import type { Invocation, Outcome, SessionMethod, SessionType } from "../host/session_type.ts";
+import {
+  hasOutsideEffects,
+  type Invocation,
+  type Outcome,
+  type SessionMethod,
+  type SessionType,
+} from "../host/session_type.ts";
 import type { Subscriptions } from "../host/subscriptions.ts";
 import type { Term } from "../host/term.ts";
 import { PendingOutcomes } from "./pending_outcomes.ts";
@@ -278,7 +284,7 @@ export class ShardParticipant {
     const turn = this.#locks.acquire(branch.id, key);
     if (turn !== undefined) await turn;
     // A handler that may call others must not tell them about changes that could still be lost.
-    if (!method.isSynchronous && term.isChanging(key)) await term.answer(null);
+    if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     this.#checkLive(branch);
     const stored = this.#read(branch, recordRow(key));
     const record = stored && decodeRecord(stored);

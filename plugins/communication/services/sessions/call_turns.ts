@@ -1,0 +1,77 @@
+/**
+ * Keeps session calls that were sent ahead of their turn waiting on the owner, in order.
+ *
+ * A call has its turn from its start until its outcome is in the log, or until it ends without one.
+ * The caller's next call to the key waits here for that, before middleware and validation. So
+ * middleware never runs for an attempt that is then refused, and cannot reorder handlers. A caller
+ * also has at most one call in the queue of a key's lock, and cannot crowd out other callers.
+ */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import type { Host } from "../../../../core/kernel/host.ts";
+import type { SessionCall } from "../../../../core/kit/session_call.ts";
+import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+
+/** Calls that start each other yield to the event loop after this long, in ms. */
+const sliceMs = 4;
+
+/** The turn of a call that is in progress. */
+export interface CallTurn {
+  readonly id: string;
+  /** Resolves when the turn ends. It exists once a call waits for that. */
+  ended: PromiseWithResolvers<void> | undefined;
+}
+
+/** The time for which waiting calls have been started without a pause. */
+interface TimeSlice {
+  readonly sinceMs: number;
+  readonly ended: Promise<void>;
+}
+
+/** The turns of a server's session calls. The server's limit on calls bounds their number. */
+export class CallTurns {
+  readonly #host: Pick<Host, "now" | "barrier">;
+  readonly #turns = new ChurnMap<string, CallTurn>();
+  #slice: TimeSlice | undefined;
+
+  constructor(host: Pick<Host, "now" | "barrier">) {
+    this.#host = host;
+  }
+
+  /** Lets the caller's next call wait for this one, until `end`. */
+  begin({ client, sequence }: SessionCall): CallTurn {
+    const turn: CallTurn = { id: turnId(client, sequence), ended: undefined };
+    this.#turns.set(turn.id, turn);
+    return turn;
+  }
+
+  /** Ends a turn, and starts the call that waits for it. */
+  end(turn: CallTurn): void {
+    // A retry of the call may have taken its place.
+    if (this.#turns.get(turn.id) === turn) this.#turns.delete(turn.id);
+    if (turn.ended === undefined) return;
+    const nowMs = this.#host.now();
+    this.#slice ??= this.#startSlice(nowMs);
+    const isSliceUsed = nowMs - this.#slice.sinceMs >= sliceMs;
+    turn.ended.resolve(isSliceUsed ? this.#slice.ended : undefined);
+  }
+
+  /** Returns a promise if the turn of a call's predecessor has not ended yet. */
+  predecessorOf({ client, after }: SessionCall): Promise<void> | undefined {
+    if (after === undefined || this.#turns.size === 0) return undefined;
+    const turn = this.#turns.get(turnId(client, after));
+    if (turn === undefined) return undefined;
+    turn.ended ??= Promise.withResolvers();
+    return turn.ended.promise;
+  }
+
+  #startSlice(sinceMs: number): TimeSlice {
+    const ended = yieldToEventLoop(this.#host).then(() => {
+      this.#slice = undefined;
+    });
+    return { sinceMs, ended };
+  }
+}
+
+function turnId(client: string, sequence: number): string {
+  return `${sequence}/${client}`;
+}
