@@ -22,6 +22,7 @@ import {
   type Timer,
   type Topic,
 } from "../core/kernel/host.ts";
+import { StarvationMeter } from "../core/kernel/starvation.ts";
 import type { MachineClock } from "./network.ts";
 import { runOnLoop } from "./process.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";
@@ -69,6 +70,7 @@ export class SimHost implements Host {
 
   readonly #dependencies: SimHostParts;
   readonly #hub: EventHub;
+  readonly #starvation = new StarvationMeter(() => this.processorTime());
   #timers = 0;
   /** The logger, which writes to the trace. */
   readonly log: Logger;
@@ -92,6 +94,11 @@ export class SimHost implements Host {
 
   processorTime(): number {
     return 0;
+  }
+
+  /** Rises while the node is paused again and again. */
+  slowdown(): number {
+    return this.#starvation.slowdown(this.now());
   }
 
   random(): number {
@@ -154,6 +161,7 @@ export class SimHost implements Host {
       if (ended) return;
       trace.add(`${scheduler.now.toFixed(3)} ${loop.label} timer ${number}`);
       if (periodMs === undefined) ended = true;
+      this.#starvation.timerFired(clock.monotonic - due, clock.monotonic);
       try {
         run();
       } catch (error) {

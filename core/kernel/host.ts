@@ -61,6 +61,11 @@ export interface Host {
   resources?(
     folder?: string,
   ): { cpus?: number; memoryBytes?: number; diskBytes?: number } | undefined;
+  /**
+   * Returns the factor by which to stretch timeouts and retries, because this process has lately
+   * had to wait for the CPU: 1 for a healthy process, and at most 8.
+   */
+  slowdown?(): number;
   /** Returns a random number in [0, 1). Not for secrets. */
   random(): number;
   /** Returns cryptographically secure random bytes (seeded in the simulator). */

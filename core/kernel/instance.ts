@@ -19,6 +19,7 @@ import { errorFields, type Host, raceTimeout } from "./host.ts";
 import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
+import { slowdownOf } from "./starvation.ts";
 
 /** The parts of the kernel that all instances share. */
 export interface InstanceContext {
@@ -429,6 +430,7 @@ function hostFor(id: string, host: Host): Host {
     wallTime: () => host.wallTime(),
     processorTime: () => host.processorTime(),
     resources: (folder) => host.resources?.(folder),
+    slowdown: () => slowdownOf(host),
     random: () => host.random(),
     randomBytes: (length) => host.randomBytes(length),
     id: () => host.id(),

@@ -19,6 +19,7 @@ import {
   type Timer,
   type Topic,
 } from "./host.ts";
+import { StarvationMeter } from "./starvation.ts";
 
 /** The longest delay that the platform's timers take, in ms. */
 const maxDelayMs = 2 ** 31 - 1;
@@ -58,11 +59,14 @@ class RealHost implements Host {
   readonly log: Logger;
   readonly processorTime: () => number;
   readonly #events: EventHub;
-  readonly #timers = new RealTimers();
+  readonly #starvation: StarvationMeter;
+  readonly #timers: RealTimers;
 
   constructor(log: Logger, processorTime: () => number) {
     this.log = log;
     this.processorTime = processorTime;
+    this.#starvation = new StarvationMeter(processorTime);
+    this.#timers = new RealTimers(this.#starvation);
     this.#events = new EventHub((topic, error) => {
       log.error("A subscriber threw", { topic, ...errorFields(error) });
     });
@@ -74,6 +78,10 @@ class RealHost implements Host {
 
   wallTime(): number {
     return Date.now();
+  }
+
+  slowdown(): number {
+    return this.#starvation.slowdown(performance.now());
   }
 
   random(): number {
@@ -155,6 +163,11 @@ class RealTimers {
   /** The exact timer after which due flexible ones run. It fires before any of them is overdue. */
   #carrier: PendingTimer | undefined;
   #isPlanning = false;
+  readonly #starvation: StarvationMeter;
+
+  constructor(starvation: StarvationMeter) {
+    this.#starvation = starvation;
+  }
 
   add(delayMs: number, run: () => void, slackMs: number): Timer {
     const dueMs = performance.now() + delayMs;
@@ -189,6 +202,7 @@ class RealTimers {
   #fire(timer: PendingTimer): void {
     const nowMs = performance.now();
     if (nowMs < timer.dueMs) return this.#arm(timer, timer.dueMs - nowMs);
+    this.#starvation.timerFired(nowMs - timer.dueMs, nowMs);
     const isCarrier = timer === this.#carrier;
     this.#cancel(timer);
     timer.run();

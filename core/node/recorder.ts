@@ -9,6 +9,7 @@ import type { ConfigView, LogLine } from "../contracts/views.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
 import { createLogger, type Host, type LogFields, type LogLevel } from "../kernel/host.ts";
 import { type Slot, slot } from "../kernel/plugin.ts";
+import { slowdownOf } from "../kernel/starvation.ts";
 import type { NodeEvent } from "./events.ts";
 import { History } from "./history.ts";
 
@@ -77,6 +78,7 @@ export class Recorder {
       wallTime: host.wallTime.bind(host),
       processorTime: host.processorTime.bind(host),
       resources: (folder) => host.resources?.(folder),
+      slowdown: () => slowdownOf(host),
       random: host.random.bind(host),
       randomBytes: host.randomBytes.bind(host),
       id: host.id.bind(host),

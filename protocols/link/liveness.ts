@@ -13,6 +13,9 @@
  * - The health of the peer node is derived from all links to it (health.ts).
  * - A timer that fires much too late means that this process was paused, and the peer's bytes may
  *   still be unread. The wait then restarts, once per ping, before it counts as a miss.
+ * - A process that is starved of CPU checks less often and waits longer, but at most twice: calls
+ *   must still leave a dead peer before their deadline. Closing the link cannot be undone and costs
+ *   a new handshake, so that waits for the whole slowdown.
  * - A link without traffic for a while is dormant. Any received frame then replaces a ping, so one
  *   end's pings, or Raft's heartbeats, serve both ends.
  */
@@ -23,6 +26,8 @@ import type { LinkLimits } from "./types.ts";
 const maxTimeoutFactor = 10;
 const activeForMs = 1000;
 const trackedPings = 8;
+/** The most by which a slowdown stretches the interval and timeout of a check. */
+const maxCheckStretch = 2;
 /** A link is dormant after this many ping intervals without traffic. */
 const dormantAfterIntervals = 10;
 /** The end that did not send the last ping waits this much longer, so that their pings do not cross. */
@@ -49,6 +54,8 @@ export class Liveness {
   dormant = false;
   /** The smoothed round trip in ms. */
   roundTripMs: number | undefined;
+  /** See `LinkOptions.slowdown`. It applies from the next ping. */
+  slowdown = 1;
   /** Tracks whether queued frames make progress. */
   readonly progress: Progress;
   readonly #limits: LinkLimits;
@@ -60,6 +67,8 @@ export class Liveness {
   #waitSinceMs = 0;
   #heardSince = false;
   #graceUsed = false;
+  /** The factor for the timeout of the current check, and for the interval after it. */
+  #stretch = 1;
   #nextPingMs: number;
   #lastTrafficMs = -Infinity;
   /** When the link came up, or was last woken. */
@@ -186,6 +195,9 @@ export class Liveness {
    * sample of the path.
    */
   pong(id: number, nowMs: number): number | undefined {
+    // One pause of the peer must not lengthen the timeout, and so hide its next failure. On a path
+    // that has become slow, the probe after the silence is late too, and is measured.
+    const spansSilence = id < (this.#probeId ?? 0) && this.roundTripMs !== undefined;
     if (id >= (this.#probeId ?? Infinity) && id <= this.pingId) this.#probeId = undefined;
     const slot = id % trackedPings;
     const sentMs = this.#sentMs[slot]!;
@@ -198,7 +210,7 @@ export class Liveness {
     const tookMs = nowMs - sentMs;
     // The peer was busy, so the sample says nothing about the path.
     if (tookMs > this.#limits.failureThreshold * this.#timeoutMs) return undefined;
-    this.#measure(tookMs);
+    if (!spansSilence) this.#measure(tookMs);
     return tookMs;
   }
 
@@ -212,6 +224,7 @@ export class Liveness {
       if (this.#heardSince) this.#checkPassed(nowMs);
       else if (late && !this.#graceUsed) {
         this.#graceUsed = true;
+        this.#stretch = 1;
         this.#waitSinceMs = nowMs;
         return false;
       } else {
@@ -252,6 +265,7 @@ export class Liveness {
     this.#waitSinceMs = nowMs;
     this.#heardSince = false;
     this.#graceUsed = false;
+    this.#stretch = Math.min(maxCheckStretch, Math.cbrt(this.slowdown));
   }
 
   /** True if the link has had no recent traffic. */
@@ -261,16 +275,17 @@ export class Liveness {
 
   get #timeoutMs(): number {
     const { pingTimeoutMs } = this.#limits;
-    if (this.roundTripMs === undefined) return pingTimeoutMs;
+    const leastMs = this.#stretch * pingTimeoutMs;
+    if (this.roundTripMs === undefined) return leastMs;
     const measured = this.roundTripMs + 4 * this.#varianceMs;
-    return Math.min(Math.max(pingTimeoutMs, measured), maxTimeoutFactor * pingTimeoutMs);
+    return Math.min(Math.max(leastMs, measured), maxTimeoutFactor * pingTimeoutMs);
   }
 
   #checkPassed(nowMs: number): void {
     this.#waiting = false;
     const { pingIntervalMs, activePingIntervalMs } = this.#limits;
     const interval = this.idle(nowMs) ? pingIntervalMs : activePingIntervalMs;
-    this.#nextPingMs = Math.max(nowMs, this.#waitSinceMs + interval);
+    this.#nextPingMs = Math.max(nowMs, this.#waitSinceMs + this.#stretch * interval);
     if (this.dormant) this.#postpone(nowMs);
   }
 
@@ -341,8 +356,10 @@ export class Progress {
    * Returns the reason to close the link, if it has stalled. Call it on every timer.
    * @param late true if this process was paused. Input may still be unread, so the verdict is
    * postponed once.
+   * @param slowdown multiplies the time that a stall may last.
    */
-  stall(nowMs: number, late: boolean): string | undefined {
+  stall(nowMs: number, late: boolean, slowdown = 1): string | undefined {
+    const timeoutMs = slowdown * this.#stallTimeoutMs;
     if (!this.#writing || this.#writes !== this.#seenWrites) {
       this.#seenWrites = this.#writes;
       this.#seenMs = nowMs;
@@ -350,11 +367,11 @@ export class Progress {
     const graced = late && !this.#graceUsed;
     this.#graceUsed = graced;
     if (graced) return undefined;
-    if (nowMs - this.#seenMs >= this.#stallTimeoutMs) {
+    if (nowMs - this.#seenMs >= timeoutMs) {
       return "the peer is not reading: a write has been blocked for " +
         `${Math.round(nowMs - this.#seenMs)} ms`;
     }
-    if (this.framed || nowMs - this.#pingedMs < this.#stallTimeoutMs) return undefined;
+    if (this.framed || nowMs - this.#pingedMs < timeoutMs) return undefined;
     return `the peer has not completed a frame in ${Math.round(nowMs - this.#pingedMs)} ms`;
   }
 }

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
+import { Liveness } from "./liveness.ts";
 import { control, Pair } from "./testing.ts";
+import { defaultLimits } from "./types.ts";
 
 const type = messageTypes.custom;
 /** Ten times three checks of half a second. */
@@ -107,4 +109,48 @@ Deno.test("checks that are far apart, and a pause of this process, are no lack o
   paused.flush();
   paused.advance(5000);
   assert.equal(paused.dialer.state, "up");
+});
+
+/** Answers a link's pings in 1 ms for a while. Returns the time after that. */
+function answerPings(live: Liveness, sinceMs: number, forMs: number): number {
+  let nowMs = sinceMs;
+  while (nowMs < sinceMs + forMs) {
+    nowMs = Math.max(nowMs, live.nextMs);
+    if (!live.timer(nowMs, false)) continue;
+    nowMs++;
+    live.heard(nowMs);
+    live.pong(live.pingId, nowMs);
+  }
+  return nowMs;
+}
+
+/** Returns how long after its next ping a link counts as silent, if nothing arrives. */
+function timeToSilence(live: Liveness): number {
+  const sinceMs = live.nextMs;
+  let nowMs = sinceMs;
+  while (!live.silent) {
+    nowMs = live.nextMs;
+    live.timer(nowMs, false);
+  }
+  return nowMs - sinceMs;
+}
+
+Deno.test("a peer's short pause does not delay the detection of its next failure", () => {
+  const live = new Liveness(defaultLimits, 0);
+  answerPings(live, 0, 3000);
+  const firstPing = live.pingId + 1;
+  const wokeMs = live.nextMs + 1400;
+  while (live.nextMs < wokeMs) live.timer(live.nextMs, false);
+  live.heard(wokeMs);
+  for (let id = firstPing; id <= live.pingId; id++) live.pong(id, wokeMs);
+  assert.ok(live.probe(wokeMs));
+  live.pong(live.pingId, wokeMs + 1);
+  assert.equal(timeToSilence(live), 1500);
+});
+
+Deno.test("a starved process waits at most twice as long for its checks", () => {
+  const live = new Liveness(defaultLimits, 0);
+  answerPings(live, 0, 3000);
+  live.slowdown = 100;
+  assert.equal(timeToSilence(live), 3000);
 });

@@ -101,6 +101,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   /** The deadline of the handshake, or of draining after a goodbye. */
   #deadlineMs: number;
   #deadlineExtended = false;
+  readonly #slowdown: (() => number) | undefined;
   #nowMs: number;
   #reading = false;
   #queuedPongs = 0;
@@ -124,6 +125,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     );
     this.#limits = limits;
     this.#handler = handler;
+    this.#slowdown = options.slowdown;
     this.#legacy = LegacyLinkPolicy.of(handler, limits);
     this.counters = this.#counters = {
       messagesSent: 0,
@@ -570,7 +572,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       this.#verifier?.trim();
     }
     if (this.#state === "up") this.#renegotiation?.tick(nowMs);
-    const stall = live.progress.stall(nowMs, late);
+    live.slowdown = this.#slowdown?.() ?? 1;
+    const stall = live.progress.stall(nowMs, late, live.slowdown);
     if (stall !== undefined) return this.#closeUnhealthy(stall);
     const missed = live.misses;
     const shouldPing = live.timer(nowMs, late);

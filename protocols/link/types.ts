@@ -272,6 +272,11 @@ export interface LinkOptions {
    */
   enough?(): boolean;
   /**
+   * Returns the factor, from 1, by which this process is slowed by a lack of CPU. It stretches the
+   * checks, and the time after which a silent link is closed. Default: always 1.
+   */
+  slowdown?(): number;
+  /**
    * If true, a request (other than an upload) is not delivered to the handler when its cancellation
    * arrives in the same `handleBytes` call. Default false.
    */

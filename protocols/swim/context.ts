@@ -37,6 +37,11 @@ export interface SwimOptions {
   /** Returns a number in [0, 1). Need not be cryptographically secure. */
   random(): number;
   /**
+   * Returns the factor, from 1, by which this process is slowed by a lack of CPU. It stretches
+   * probes, suspicions and streams, and makes extra push/pulls rarer. Default: always 1.
+   */
+  readonly slowdown?: (() => number) | undefined;
+  /**
    * Encrypts outgoing gossip and requires encryption of incoming gossip. Absent or empty:
    * plaintext.
    */
@@ -233,6 +238,8 @@ export class Context {
   readonly handler: SwimHandler;
   readonly delegate: SwimDelegate;
   readonly random: () => number;
+  /** See {@linkcode SwimOptions.slowdown}. */
+  readonly slowdown: () => number;
   readonly store: MemberRecordPool;
   readonly table: MemberTable;
   readonly queue: TransmitQueue;
@@ -272,6 +279,7 @@ export class Context {
     this.handler = handler;
     this.delegate = delegate;
     this.random = options.random;
+    this.slowdown = options.slowdown ?? noSlowdown;
     this.versions = versions;
     this.#keyring = options.keyring;
     this.store = options.cards ?? new MemberRecordPool();
@@ -326,6 +334,10 @@ export class Context {
       this.emit({ type: "health", score: this.awareness.score });
     }
   }
+}
+
+function noSlowdown(): number {
+  return 1;
 }
 
 function check({ self, config, incarnation = 1 }: SwimOptions): void {

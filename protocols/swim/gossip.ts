@@ -201,7 +201,8 @@ export class Gossip {
       if (this.#pushPullMs !== Infinity) this.#pushPullMs = this.#c.nowMs;
     }
     if (this.#c.isViewPartial && this.#c.table.size > 1 && this.#pushPullMs !== Infinity) {
-      const retryMs = this.#lastPushPullMs + partialViewProbes * this.#c.config.probeIntervalMs;
+      const pauseMs = this.#c.slowdown() * partialViewProbes * this.#c.config.probeIntervalMs;
+      const retryMs = this.#lastPushPullMs + pauseMs;
       this.#pushPullMs = Math.min(this.#pushPullMs, Math.max(this.#c.nowMs, retryMs));
     }
     if (this.#gossipMs !== Infinity || !this.#sender.pending) return;
@@ -228,7 +229,8 @@ export class Gossip {
     const { nowMs, config } = this.#c;
     if (this.#gossipMs !== Infinity) this.#gossipMs = nowMs;
     if (this.#pushPullMs === Infinity) return;
-    if (ms >= missedAfterProbes * config.probeIntervalMs) this.#pushPullMs = nowMs;
+    const longMs = this.#c.slowdown() * missedAfterProbes * config.probeIntervalMs;
+    if (ms >= longMs) this.#pushPullMs = nowMs;
     else this.#pushPullMs += ms;
   }
 

@@ -219,7 +219,8 @@ export class Prober {
     const record = table.card(id);
     const sequence = this.newSequence();
     const { roundTrips, falseAlarms } = this.#c;
-    const extraMs = falseAlarms.extraPeriods(nowMs) * probeIntervalMs;
+    const extraPeriods = Math.max(falseAlarms.extraPeriods(nowMs), this.#c.slowdown() - 1);
+    const extraMs = extraPeriods * probeIntervalMs;
     const remote = roundTrips.remoteDatacenter(record.meta);
     const timeoutMs = roundTrips.ackTimeoutMs(remote, config.probeTimeoutMs + extraMs / 2);
     const periodMs = Math.max(probeIntervalMs + extraMs, roundTrips.probeMs(remote, timeoutMs));

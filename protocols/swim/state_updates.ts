@@ -192,7 +192,9 @@ export class StateUpdater {
     const { suspicions, heardMs, nowMs } = this.#c;
     if (this.#isIsolated(nowMs)) {
       suspicions.discount(heardMs, nowMs);
-      this.#c.missedNews = true;
+      // Under overload such silences are common, and a push/pull after each would add to it.
+      const silenceMs = nowMs - heardMs;
+      if (this.#isIsolated(heardMs + silenceMs / this.#c.slowdown())) this.#c.missedNews = true;
     }
     this.#c.heardMs = nowMs;
   }
@@ -201,11 +203,12 @@ export class StateUpdater {
   expire(): void {
     const { suspicions, table, store, selfId, nowMs, status } = this.#c;
     if (nowMs < this.nextMs) return;
-    suspicions.expire(nowMs, (id) => {
+    const expired = (id: number): void => {
       // A leaving node no longer receives refutations, so it declares no member dead.
       if (status !== "active" || table.state(id) !== stateOf.suspect) return;
       this.#applyDead(id, table.incarnation(id), stateOf.dead, store.nameBytes(selfId));
-    }, this.#overloadStretch());
+    };
+    suspicions.expire(nowMs, expired, this.#overloadStretch(), this.#c.slowdown());
   }
 
   /**

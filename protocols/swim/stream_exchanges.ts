@@ -88,12 +88,18 @@ export class StreamExchanges {
 
   /** Asks the driver to connect. */
   open(to: string, purpose: Purpose, deadlineMs?: number): void {
-    const { config, nowMs, handler, counters, table } = this.#c;
+    const { handler, counters, table } = this.#c;
     const isJoin = purpose.kind === "push_pull" && purpose.join;
     if (isJoin && counters.syncs === 0 && table.size === 1) this.#c.isViewPartial = true;
-    const factor = isJoin && to === this.#slowSeed ? slowJoinFactor : 1;
-    deadlineMs ??= nowMs + factor * config.streamTimeoutMs;
+    deadlineMs ??= this.#deadlineMs(isJoin && to === this.#slowSeed);
     handler.open(new Stream(this.#c, this, to, purpose, deadlineMs));
+  }
+
+  /** Returns the deadline of a stream that starts now. */
+  #deadlineMs(followsTimeout: boolean): number {
+    const { config, nowMs } = this.#c;
+    const factor = Math.max(followsTimeout ? slowJoinFactor : 1, this.#c.slowdown());
+    return nowMs + factor * config.streamTimeoutMs;
   }
 
   /**
@@ -112,13 +118,12 @@ export class StreamExchanges {
    * undefined once stopped.
    */
   accept(from: string): SwimStream | undefined {
-    const { config, nowMs, counters, status } = this.#c;
+    const { nowMs, counters, status } = this.#c;
     if (status === "stopped") {
       counters.limited++;
       return undefined;
     }
-    const factor = nowMs < this.#slowUntilMs ? slowJoinFactor : 1;
-    return new Stream(this.#c, this, from, undefined, nowMs + factor * config.streamTimeoutMs);
+    return new Stream(this.#c, this, from, undefined, this.#deadlineMs(nowMs < this.#slowUntilMs));
   }
 
   /**

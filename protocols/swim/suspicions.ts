@@ -137,15 +137,17 @@ export class Suspicions {
   /**
    * Removes the suspicions that have timed out, and calls `expired` for each.
    * @param stretch multiplies their minimum duration, up to the maximum.
+   * @param slowdown multiplies it too, also beyond the maximum. The longer result applies.
    */
-  expire(nowMs: number, expired: (id: number) => void, stretch = 1): void {
+  expire(nowMs: number, expired: (id: number) => void, stretch = 1, slowdown = 1): void {
     if (nowMs < this.#earliestMs) return;
     const due: number[] = [];
     this.#earliestMs = Infinity;
     for (let row = 0; row < this.#size; row++) {
       const [times, time] = [this.#times, row * timeColumns];
-      if (stretch > 1 && times[time + deadline]! <= nowMs) {
-        const lastsMs = Math.min(stretch * times[time + shortest]!, times[time + longest]!);
+      if ((stretch > 1 || slowdown > 1) && times[time + deadline]! <= nowMs) {
+        const stretchedMs = Math.min(stretch * times[time + shortest]!, times[time + longest]!);
+        const lastsMs = Math.max(stretchedMs, slowdown * times[time + shortest]!);
         times[time + deadline] = times[time + start]! + lastsMs;
       }
       const deadlineMs = times[time + deadline]!;

@@ -57,6 +57,7 @@ import { type Port, type Sockets, sockets, transport } from "../../../core/contr
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { catchUpAfterJoins } from "./swim/catch_up.ts";
 import { machineConfig, swimConfig, type SwimPluginConfig } from "./swim/config.ts";
@@ -232,6 +233,7 @@ const plugin: Plugin<Membership> = definePlugin({
           keyring,
           clocks: memory.clocks,
           random: () => host.random(),
+          slowdown: () => slowdownOf(host),
           nowMs: host.now(),
           reconnectIntervalMs: config.reconnectInterval,
           reconnectTimeoutMs: config.reconnectTimeout,

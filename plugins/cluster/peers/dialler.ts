@@ -13,6 +13,7 @@ import { dialUnanswered, linkRefused } from "../../../core/contracts/peers.ts";
 import type { Connection, Transport } from "../../../core/contracts/transport.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 import { hasIp, hostOf, parseAddress, transportsFor } from "../../../core/kit/address.ts";
 import { firstOf } from "../../shared/network/first_of.ts";
 import { SlowHandshakeError, slowHandshakeFactor } from "../../shared/network/handshake_timeout.ts";
@@ -61,6 +62,11 @@ export class Dialler {
     this.#setup = setup;
   }
 
+  /** The timeout of a dial that starts now. */
+  get #timeoutMs(): number {
+    return slowdownOf(this.#setup.host) * this.#setup.timeoutMs;
+  }
+
   /** The number of failed dials. */
   get failures(): number {
     return this.errors.total;
@@ -88,12 +94,13 @@ export class Dialler {
    * addresses.
    */
   round(addresses: readonly string[], id: string | undefined, slot?: number): Promise<Link> {
-    return this.#round(addresses, id, this.#setup.timeoutMs, slot);
+    return this.#round(addresses, id, this.#timeoutMs, slot);
   }
 
   /** Like {@linkcode round}, with a longer timeout, for a node that is slow to answer. */
   slowRound(addresses: readonly string[], id: string | undefined): Promise<Link> {
-    return this.#round(addresses, id, slowHandshakeFactor * this.#setup.timeoutMs, undefined);
+    const timeoutMs = Math.max(slowHandshakeFactor * this.#setup.timeoutMs, this.#timeoutMs);
+    return this.#round(addresses, id, timeoutMs, undefined);
   }
 
   #round(
@@ -138,7 +145,7 @@ export class Dialler {
   async dial(
     address: string,
     id?: string,
-    timeoutMs: number = this.#setup.timeoutMs,
+    timeoutMs: number = this.#timeoutMs,
     slot = 0,
   ): Promise<Link> {
     if (this.isSelf(address)) {
@@ -239,7 +246,7 @@ export class Dialler {
       paths,
       timeoutMs,
       minTimeoutMs: minAddressMs,
-      attemptDelayMs,
+      attemptDelayMs: slowdownOf(host) * attemptDelayMs,
       try: attempt,
       final: (error) => {
         const refusal = refusalOf(error);
@@ -263,7 +270,7 @@ export class Dialler {
     const { target } = parseAddress(address);
     const connect = (overtaken: AbortSignal) =>
       transport.dial(target, { signal: AbortSignal.any([signal, overtaken]), timeoutMs });
-    const handshakeMs = Math.max(timeoutMs, this.#setup.timeoutMs);
+    const handshakeMs = Math.max(timeoutMs, this.#timeoutMs);
     const link = await start(connect, address, id, slot, handshakeMs);
     if (link.upAtMs === undefined) await this.#handshake(link, address);
     return link;

@@ -33,6 +33,7 @@ import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 import { isAddress, parseAddress } from "../../../core/kit/address.ts";
 import { bindAndCacheMethods } from "../../../core/kit/bind_methods.ts";
 import { backoffMs, repeatEvery } from "../../../core/kit/time.ts";
@@ -132,7 +133,7 @@ export class NodePeers implements Peers, AsyncDisposable {
         return config.maxPeers;
       },
       get probeMs() {
-        return config.healthCheck.interval + config.healthCheck.timeout;
+        return slowdownOf(host) * (config.healthCheck.interval + config.healthCheck.timeout);
       },
       health: healthLimits(config),
       vitals: (peer) => this.#view.vitals(peer),

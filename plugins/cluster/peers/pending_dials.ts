@@ -8,6 +8,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 import { type BackoffConfig, backoffMs } from "../../../core/kit/time.ts";
 import type { Link } from "./links/link.ts";
 import type { AddressBook, BookEntry } from "./book.ts";
@@ -92,7 +93,8 @@ export class PendingDials {
         if (refusal !== undefined && isPermanent(refusal)) throw error;
         if (["unknown_peer", "closed", "overloaded"].includes(codeOf(error) ?? "")) throw error;
       }
-      await host.sleep(backoffMs(config.backoff, attempt - 1, host.random()), signal);
+      const pauseMs = backoffMs(config.backoff, attempt - 1, host.random());
+      await host.sleep(slowdownOf(host) * pauseMs, signal);
     }
   }
 
@@ -246,7 +248,7 @@ interface Seed {
 const askSelfMs = 10_000;
 /** How often the name of a linked seed is searched for further nodes. */
 const exploreMs = 60_000;
-/** In a large cluster a stalled seed is not redialled. Time between checks of its link, in ms. */
+/** Under overload a stalled seed is not redialled. Time between checks of its link, in ms. */
 const stalledCheckMs = 500;
 
 /**
@@ -374,15 +376,21 @@ export class SeedReconnector {
       // Always wait: all of the seed's peers lost their links at the same moment.
       await host.sleep(this.#nextWaitMs(kept), signal);
       // An overloaded seed must not get a handshake from every node. A dead link closes by itself.
-      while (book.size > smallClusterNodes && this.#setup.isStalled(node)) {
+      while (this.#mayBeOverloaded && this.#setup.isStalled(node)) {
         await host.sleep(stalledCheckMs, signal);
       }
     }
   }
 
+  /** True in a large cluster, and while this node is starved of CPU itself. */
+  get #mayBeOverloaded(): boolean {
+    const { book, host } = this.#setup;
+    return book.size > smallClusterNodes || slowdownOf(host) > 1;
+  }
+
   #nextWaitMs(kept: Seed): number {
     const { host, backoff } = this.#setup;
-    return backoffMs(backoff, kept.waits++, host.random());
+    return slowdownOf(host) * backoffMs(backoff, kept.waits++, host.random());
   }
 
   /** Dials one round. On failure, waits for the backoff and returns false. */

@@ -7,6 +7,7 @@
  */
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 
 /** The factor by which a timeout grows after a handshake was too slow. */
 export const slowHandshakeFactor = 4;
@@ -27,18 +28,19 @@ export function isSlowHandshake(error: unknown): boolean {
   return (error as Partial<SlowHandshakeError> | null | undefined)?.isSlowHandshake === true;
 }
 
-/** Lengthens a timeout for a while after a handshake has timed out. */
+/** Lengthens a timeout for a while after a handshake has timed out, and by the host's slowdown. */
 export class HandshakeTimeout {
-  readonly #host: Pick<Host, "now">;
+  readonly #host: Pick<Host, "now" | "slowdown">;
   #slowUntilMs = -Infinity;
 
-  constructor(host: Pick<Host, "now">) {
+  constructor(host: Pick<Host, "now" | "slowdown">) {
     this.#host = host;
   }
 
   /** Returns the timeout for a handshake that starts now. */
   of(configuredMs: number): number {
-    return this.#host.now() < this.#slowUntilMs ? slowHandshakeFactor * configuredMs : configuredMs;
+    const factor = this.#host.now() < this.#slowUntilMs ? slowHandshakeFactor : 1;
+    return Math.max(factor, slowdownOf(this.#host)) * configuredMs;
   }
 
   /** Records that a handshake has timed out. */

@@ -14,6 +14,7 @@ import {
   type TLSSocket,
 } from "node:tls";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { maxSlowdown } from "../../../core/kernel/starvation.ts";
 import { type HostPort, networkOf } from "../../../core/kit/address.ts";
 import {
   type AcceptBackoff,
@@ -21,7 +22,7 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../shared/network/listening.ts";
-import { HandshakeTimeout, slowHandshakeFactor } from "../../shared/network/handshake_timeout.ts";
+import { HandshakeTimeout } from "../../shared/network/handshake_timeout.ts";
 import { protocolNames, type TlsContext } from "./context.ts";
 import { TcpAcceptor } from "./acceptor.ts";
 
@@ -64,7 +65,7 @@ export class TlsListener implements AsyncDisposable {
       rejectUnauthorized: false,
       ALPNProtocols: [...protocolNames],
       // Longer than this class's own timeout, which also closes the socket.
-      handshakeTimeout: slowHandshakeFactor * options.handshakeTimeoutMs + 1000,
+      handshakeTimeout: maxSlowdown * options.handshakeTimeoutMs + 1000,
     });
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error) => {

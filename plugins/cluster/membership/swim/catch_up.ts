@@ -6,6 +6,7 @@
  */
 import { memberEvent } from "../../../../core/contracts/membership.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../../core/kernel/starvation.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
 
 /** This many joins, none further apart than the pause, are a burst. */
@@ -25,7 +26,8 @@ export function catchUpAfterJoins(host: Host, pushPull: () => void): Disposable 
     new LazyTimer(host, () => {
       if (host.now() < endMs) return timer.by(endMs);
       joins = 0;
-      if (++round < rounds) timer.by(host.now() + pauseMs * 2 ** (round - 1) * (1 + host.random()));
+      round++;
+      if (round < rounds) timer.by(host.now() + 2 ** (round - 1) * nextPauseMs(host));
       pushPull();
     }),
   );
@@ -33,10 +35,14 @@ export function catchUpAfterJoins(host: Host, pushPull: () => void): Disposable 
     if (type !== "joined") return;
     const nowMs = host.now();
     joins = nowMs < endMs ? joins + 1 : 1;
-    endMs = nowMs + pauseMs * (1 + host.random());
+    endMs = nowMs + nextPauseMs(host);
     if (joins < burstJoins) return;
     round = 0;
     timer.by(endMs);
   }));
   return owned;
+}
+
+function nextPauseMs(host: Host): number {
+  return slowdownOf(host) * pauseMs * (1 + host.random());
 }

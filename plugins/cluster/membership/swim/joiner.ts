@@ -19,6 +19,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { DiscoveredNode, Discovery } from "../../../../core/contracts/discovery.ts";
 import type { PeerInfo } from "../../../../core/contracts/peers.ts";
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../../core/kernel/starvation.ts";
 import { formatHostPort, parseHostPort } from "../../../../core/kit/address.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
 import type { Layer } from "./layer.ts";
@@ -99,13 +100,16 @@ export class Joiner implements Disposable {
 
   /**
    * A node that is not a member has linked. It may be the way into another half of the cluster, but
-   * mostly it is about to join, and in a large cluster a needless push/pull is expensive.
+   * mostly it is about to join, and a needless push/pull is expensive in a large cluster, or
+   * for a node that is starved of CPU.
    */
   strangerLinked(): void {
     const { host, layer: { swim: { liveCount } } } = this.#dependencies;
-    if (liveCount <= smallClusterNodes) return this.start();
+    const slowdown = slowdownOf(host);
+    if (liveCount <= smallClusterNodes && slowdown === 1) return this.start();
     if (this.#ended) return;
-    this.#graceTimer ??= host.after(Math.min(maxGraceMs, graceMsPerMember * liveCount), () => {
+    const graceMs = slowdown * Math.min(maxGraceMs, graceMsPerMember * liveCount);
+    this.#graceTimer ??= host.after(graceMs, () => {
       this.#graceTimer = undefined;
       this.start();
     });
@@ -189,7 +193,7 @@ export class Joiner implements Disposable {
     // Jitter, so that the nodes of a cluster that lost power do not retry in lockstep.
     const backoff = { initial, cap: intervalMs, least: 0.5 };
     const waitMs = backoffMs(backoff, Math.max(0, this.#rounds - 1), host.random());
-    this.#timer = host.after(waitMs, () => this.#round());
+    this.#timer = host.after(slowdownOf(host) * waitMs, () => this.#round());
   }
 
   /** The targets while this is the only member: a random sample of all candidates. */

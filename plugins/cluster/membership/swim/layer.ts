@@ -77,6 +77,8 @@ export interface LayerOptions {
   readonly keyring: GossipKeyring;
   readonly clocks: SerfClocks;
   readonly random: () => number;
+  /** See `Host.slowdown`. */
+  readonly slowdown?: () => number;
   readonly nowMs: number;
   readonly reconnectIntervalMs: number;
   readonly reconnectTimeoutMs: number;

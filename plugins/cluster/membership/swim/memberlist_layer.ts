@@ -75,7 +75,16 @@ export class MemberlistLayer implements Layer, LayerProtocol {
     this.#keyring = keyring;
     this.#startMs = this.#nowMs = nowMs;
     this.swim = new SwimMachine(
-      { self, config, incarnation, versions: memberlistVersions, random, keyring, datacenterOf },
+      {
+        self,
+        config,
+        incarnation,
+        versions: memberlistVersions,
+        random,
+        slowdown: dependencies.slowdown,
+        keyring,
+        datacenterOf,
+      },
       {
         packet: (to, bytes) => handler.packet(to, bytes),
         open: (stream) => handler.open(stream),

@@ -65,6 +65,7 @@ export class SerfLayer implements Layer {
         config,
         incarnation,
         random,
+        slowdown: dependencies.slowdown,
         keyring,
         datacenterOf,
       },

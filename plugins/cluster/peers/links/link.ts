@@ -32,6 +32,7 @@ import {
   type Logger,
   type Timer,
 } from "../../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../../core/kernel/starvation.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
 import { CachedClock, LazyTimer } from "../../../../core/kit/time.ts";
@@ -181,6 +182,7 @@ export class Link implements ExchangeLink {
         compression: (profile) => this.#compression = compressionOf(profile, compression, load),
       }),
       enough: () => this.#intake.enough(),
+      slowdown: () => slowdownOf(host),
       skipsCancelled: true,
       isBackground,
     };
