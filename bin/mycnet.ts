@@ -8,9 +8,11 @@
 import { spawn } from "node:child_process";
 import { existsSync, realpathSync } from "node:fs";
 import { createRequire } from "node:module";
+import { totalmem } from "node:os";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
 import { launcherVariable, signalCopyMs } from "../cli/launcher_constants.ts";
+import { missingMemoryEnvironment } from "../cli/memory_flags.ts";
 import { findProject, unstableFlags } from "../cli/project.ts";
 import { exitOnOldDeno } from "../core/kit/deno_version.ts";
 
@@ -59,13 +61,24 @@ function entry(): readonly string[] {
     fail(`@mycnet/runtime is not installed in ${project.folder}. Run \`npm install\` there.`);
 }
 
+/** The limit of the container or systemd unit, if there is one. */
+function memoryLimit(): number | undefined {
+  const bytes = process.constrainedMemory?.() ?? 0;
+  return bytes > 0 && bytes < totalmem() ? bytes : undefined;
+}
+
 const program = entry();
 const child = spawn(
   denoExecutable(program.at(-1)!),
   ["run", "--quiet", "--allow-all", ...unstableFlags, ...program, ...args],
   {
     stdio: "inherit",
-    env: { ...process.env, DENO_NO_UPDATE_CHECK: "1", [launcherVariable]: String(process.pid) },
+    env: {
+      ...process.env,
+      ...missingMemoryEnvironment(memoryLimit(), process.env),
+      DENO_NO_UPDATE_CHECK: "1",
+      [launcherVariable]: String(process.pid),
+    },
   },
 );
 

@@ -53,6 +53,12 @@ export interface BenchOptions {
   readonly startOnly: boolean;
   /** Run a live cluster with the settings for detection within 5 s. Default false. */
   readonly fastDetection: boolean;
+  /** The memory limit of each host, in MiB. Default 384. */
+  readonly limit: number;
+  /** How many keys and jobs are stored under that limit. Default 1,000,000. */
+  readonly size: number;
+  /** Start those hosts without the heap and allocator flags for their limit. Default false. */
+  readonly noFlags: boolean;
   /** Print JSON instead of a table. Default false. */
   readonly json: boolean;
 }
@@ -78,36 +84,44 @@ export const defaultOptions: BenchOptions = {
   busy: 0,
   startOnly: false,
   fastDetection: false,
+  limit: 384,
+  size: 1_000_000,
+  noFlags: false,
   json: false,
 };
+
+const flags = {
+  seconds: { type: "string" },
+  rounds: { type: "string" },
+  inflight: { type: "string" },
+  transports: { type: "string" },
+  placement: { type: "string" },
+  peers: { type: "string" },
+  "no-install": { type: "boolean" },
+  minutes: { type: "string" },
+  links: { type: "string" },
+  starts: { type: "string" },
+  members: { type: "string" },
+  crashes: { type: "string" },
+  slow: { type: "string" },
+  runs: { type: "string" },
+  live: { type: "string" },
+  seeds: { type: "string" },
+  busy: { type: "string" },
+  "start-only": { type: "boolean" },
+  "fast-detection": { type: "boolean" },
+  limit: { type: "string" },
+  size: { type: "string" },
+  "no-flags": { type: "boolean" },
+  json: { type: "boolean" },
+} as const;
 
 /** Reads options from arguments. @throws an error that says what an option takes. */
 export function parseOptions(args: readonly string[]): BenchOptions {
   const { values } = parseArgs({
     args: [...args],
     strict: true,
-    options: {
-      seconds: { type: "string" },
-      rounds: { type: "string" },
-      inflight: { type: "string" },
-      transports: { type: "string" },
-      placement: { type: "string" },
-      peers: { type: "string" },
-      "no-install": { type: "boolean" },
-      minutes: { type: "string" },
-      links: { type: "string" },
-      starts: { type: "string" },
-      members: { type: "string" },
-      crashes: { type: "string" },
-      slow: { type: "string" },
-      runs: { type: "string" },
-      live: { type: "string" },
-      seeds: { type: "string" },
-      busy: { type: "string" },
-      "start-only": { type: "boolean" },
-      "fast-detection": { type: "boolean" },
-      json: { type: "boolean" },
-    },
+    options: flags,
   });
   const number = (name: string, text: string, least: number, most: number, whole = true) => {
     const value = Number(text);
@@ -138,6 +152,9 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(live !== undefined && { live: number("live", live, 8, 128) }),
     ...(seeds !== undefined && { seeds: number("seeds", seeds, 1, 3) }),
     ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
+    ...(values.limit !== undefined && { limit: number("limit", values.limit, 192, 65_536) }),
+    ...(values.size !== undefined && { size: number("size", values.size, 1000, 100_000_000) }),
+    ...(values["no-flags"] && { noFlags: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values["fast-detection"] && { fastDetection: true }),
     ...(values.transports !== undefined && {

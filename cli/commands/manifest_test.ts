@@ -28,6 +28,16 @@ Deno.test("names that YAML would read as numbers or booleans stay strings", asyn
   assert.deepEqual(JSON.parse((await run([...args, "--json"])).out).items, objects);
 });
 
+Deno.test("every pod has a memory limit, and the flags that fit it", async () => {
+  const { find } = await run([...base, "--memory", "2Gi"]);
+  for (const it of [find("StatefulSet", "mycnet-sclerotia"), find("Deployment", "mycnet-worker")]) {
+    const [{ resources, env }] = it.spec.template.spec.containers;
+    assert.deepEqual([resources.requests.memory, resources.limits], ["2Gi", { memory: "2Gi" }]);
+    const flags = env.find(({ name }) => name === "DENO_V8_FLAGS");
+    assert.match(flags.value, /^--max-old-space-size=2048,/);
+  }
+});
+
 Deno.test("no two installations share a cluster-scoped name", async () => {
   const names = async (namespace: string, name: string) =>
     (await run([...base, "-n", namespace, "--name", name])).objects

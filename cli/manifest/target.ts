@@ -1,5 +1,6 @@
 /** Options, types and validation shared by the targets of `mycnet manifest`. */
 import { MycnetError } from "../../core/kernel/errors.ts";
+import { minMemoryLimitBytes, parseByteSize } from "../../core/kit/byte_size.ts";
 import type { OptionValues } from "../command.ts";
 import type { Gateway } from "./gateway.ts";
 
@@ -45,7 +46,7 @@ export const manifestOptions = {
   memory: {
     type: "string",
     value: "BYTES",
-    description: "Each pod's memory request. Default: 512Mi.",
+    description: "Each node's memory limit, and a pod's request. Default: 512Mi.",
   },
   storage: {
     type: "string",
@@ -113,4 +114,19 @@ export function imageOf(option: string, text: string): string {
 /** Reads an option that counts nodes. @throws `usage`. */
 export function countOf(option: string, text: string): number {
   return Number(matching(option, text, /^\d{1,3}$/, "a whole number from 0 to 999"));
+}
+
+/** A node's memory limit. */
+export interface MemoryLimit {
+  /** As it was written, such as `512Mi`. */
+  readonly text: string;
+  readonly bytes: number;
+}
+
+/** Reads `--memory`. @throws `usage`. */
+export function memoryOf(text = "512Mi"): MemoryLimit {
+  const bytes = parseByteSize(text) ?? 0;
+  if (bytes >= minMemoryLimitBytes) return { text, bytes };
+  const rule = "a size such as 512Mi, and at least 192Mi";
+  throw new MycnetError("usage", `--memory ${JSON.stringify(text)}: must be ${rule}`);
 }

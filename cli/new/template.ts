@@ -153,6 +153,9 @@ ${
       : ""
   }\
 ENV DENO_DIR=/deno-dir DENO_NO_UPDATE_CHECK=1
+# Enable these for \`docker run --memory 512m\`. \`mycnet manifest\` sets them for its own limit.
+#ENV DENO_V8_FLAGS=--max-old-space-size=512,--max-semi-space-size=8,--heap-growing-percent=30
+#ENV MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072
 # Numeric, so that Kubernetes can verify that it is not root.
 USER 10001:10001
 WORKDIR /app

@@ -33,6 +33,8 @@ export interface Settings {
   readonly rack: string | undefined;
   /** The resources that the node advertises. */
   readonly capacity: NodeCapacity | undefined;
+  /** The memory that the process may use, in bytes. Undefined if it is neither set nor measured. */
+  readonly memoryLimitBytes?: number | undefined;
   /** Free-form labels. */
   readonly metadata: Readonly<Record<string, string>>;
   /** The maximum total number of links. Default 1000. */

@@ -49,6 +49,22 @@ export interface Logger {
   with(fields: LogFields): Logger;
 }
 
+/** The memory that a process uses. */
+export interface MemoryUsage {
+  /** All of its resident memory, in bytes. */
+  readonly residentBytes: number;
+  /** What JavaScript objects and buffers take, with uncollected garbage, in bytes. */
+  readonly heapBytes: number;
+}
+
+/** Access to the memory of a process. */
+export interface ProcessMemory {
+  /** Measures the memory in use. */
+  measure(): MemoryUsage;
+  /** Collects garbage and returns free memory to the system. It blocks the event loop. */
+  collectGarbage(): void;
+}
+
 /** A plugin's access to time, timers, randomness, logging and events. All times are in ms. */
 export interface Host {
   /** Returns monotonic time. Only differences between values are meaningful. */
@@ -61,6 +77,8 @@ export interface Host {
   resources?(
     folder?: string,
   ): { cpus?: number; memoryBytes?: number; diskBytes?: number } | undefined;
+  /** The memory of this process. A simulation has none. */
+  readonly memory?: ProcessMemory | undefined;
   /**
    * Returns the factor by which to stretch timeouts and retries, because this process has lately
    * had to wait for the CPU: 1 for a healthy process, and at most 8.

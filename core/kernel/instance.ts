@@ -430,6 +430,7 @@ function hostFor(id: string, host: Host): Host {
     wallTime: () => host.wallTime(),
     processorTime: () => host.processorTime(),
     resources: (folder) => host.resources?.(folder),
+    memory: host.memory,
     slowdown: () => slowdownOf(host),
     random: () => host.random(),
     randomBytes: (length) => host.randomBytes(length),

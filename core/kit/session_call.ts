@@ -70,16 +70,18 @@ export interface SessionCallContext extends CallContext {
   endTurn(): void;
 }
 
-/** What a session type's host decides about calls that are sent ahead of their turn. */
-export interface Pipelining {
+/** What a session type's host decides about a call before it passes through middleware. */
+export interface SessionAdmission {
   /** True if the caller's next call should wait on this node for this one, and not be refused. */
   isPipelined(method: string, call: SessionCall): boolean;
   /** True if a call with `after` may start now. It is then not refused for being ahead. */
   mayRunAhead(method: string, call: SessionCall): boolean;
+  /** True if a node that is short of memory refuses the call. Others finish work, or only read. */
+  isNewWork(method: string, call: SessionCall): boolean;
 }
 
-/** The key of the {@linkcode Pipelining} among the handlers that `services.serve` gets. */
-export const pipeliningKey: unique symbol = Symbol.for("mycnet.pipelining");
+/** The key of the {@linkcode SessionAdmission} among the handlers that `services.serve` gets. */
+export const admissionKey: unique symbol = Symbol.for("mycnet.session_admission");
 
 /** Returns why a value is not a session key, or undefined if it is one. */
 export function keyProblem(key: unknown): string | undefined {

@@ -31,6 +31,7 @@ import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
 import { checkBalancers, checkRemoteChange } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
+import { processMemory } from "./process_memory.ts";
 import { measureResources } from "./resources.ts";
 import { Startup } from "./startup.ts";
 
@@ -95,7 +96,8 @@ function processorTime(): number {
 
 /** Creates the host of a real node, which measures its process and machine. */
 function processHost(log: LogSink | undefined): Host {
-  return Object.assign(createHost({ log, processorTime }), { resources: measureResources });
+  const measurements = { resources: measureResources, memory: processMemory };
+  return Object.assign(createHost({ log, processorTime }), measurements);
 }
 
 /** @throws `deno_too_old`. */

@@ -78,6 +78,7 @@ export class Recorder {
       wallTime: host.wallTime.bind(host),
       processorTime: host.processorTime.bind(host),
       resources: (folder) => host.resources?.(folder),
+      memory: host.memory,
       slowdown: () => slowdownOf(host),
       random: host.random.bind(host),
       randomBytes: host.randomBytes.bind(host),

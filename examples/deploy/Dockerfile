@@ -27,6 +27,9 @@ COPY --from=build /usr/local/bin/deno-program /usr/local/bin/deno
 COPY --from=build /app /app
 COPY --from=build --chown=mycnet:mycnet /deno-dir /deno-dir
 ENV DENO_DIR=/deno-dir DENO_NO_UPDATE_CHECK=1 MYCNET_CONFIG=/var/lib/mycnet/mycnet.json
+# Enable these for `docker run --memory 512m`. `mycnet manifest` sets them for its own limit.
+#ENV DENO_V8_FLAGS=--max-old-space-size=512,--max-semi-space-size=8,--heap-growing-percent=30
+#ENV MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072
 USER mycnet
 WORKDIR /var/lib/mycnet
 # Configuration, keys and persistent state: the directory that `mycnet init` populates.

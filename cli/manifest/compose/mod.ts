@@ -5,12 +5,13 @@
  * `--name` admit none.
  */
 import { MycnetError } from "../../../core/kernel/errors.ts";
+import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";
 import type { Gateway } from "../gateway.ts";
-import { manifestOptions, type ManifestRequest, type Target } from "../target.ts";
+import { manifestOptions, type ManifestRequest, memoryOf, type Target } from "../target.ts";
 import { type Component, folders, overlayOf, ports, sclerotia } from "./overlay.ts";
 
-const ownOptions: readonly string[] = ["image", "name", "workers", "config"];
+const ownOptions: readonly string[] = ["image", "name", "workers", "memory", "config"];
 /** The user of the images that mycnet's Dockerfiles build. */
 const userId = 10001;
 const confined = {
@@ -110,12 +111,17 @@ function workerService(request: ManifestRequest): object {
   };
 }
 
-function nodeService({ image, project }: ManifestRequest, component: Component): object {
+function nodeService({ image, project, options }: ManifestRequest, component: Component): object {
+  const { bytes } = memoryOf(options.memory);
   const isReady = `(await fetch("http://127.0.0.1:${ports.probes}/readyz")).ok`;
   return {
     image,
     command: ["node"],
-    environment: { MYCNET_CONFIG_OVERLAY: `${folders.config}/${component}.json` },
+    environment: {
+      MYCNET_CONFIG_OVERLAY: `${folders.config}/${component}.json`,
+      ...memoryEnvironment(bytes),
+    },
+    mem_limit: bytes,
     ...confined,
     // As process 1, a node would ignore SIGTERM until it has installed its handler.
     init: true,

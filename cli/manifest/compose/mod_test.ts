@@ -31,6 +31,17 @@ Deno.test("the project is named only with --name, and --workers 0 can be scaled 
   assert.deepEqual([file.name, file.services.worker.deploy], ["no", { replicas: 0 }]);
 });
 
+Deno.test("every node has a memory limit, and the flags that fit it", async () => {
+  const { file } = await run(["--memory", "384Mi"]);
+  for (const name of ["sclerotia-0", "worker"]) {
+    const { mem_limit, environment } = file.services[name];
+    assert.equal(mem_limit, 384 * 1024 * 1024);
+    assert.match(environment.DENO_V8_FLAGS, /^--max-old-space-size=384,/);
+    assert.equal(environment.MALLOC_ARENA_MAX, "1");
+  }
+  assert.match((await run(["--memory", "64Mi"])).err, /--memory "64Mi": .* at least 192Mi/);
+});
+
 Deno.test("a gateway is published beyond loopback only with TLS", async () => {
   const portsOf = async (gateway: unknown) =>
     (await run([], { "public-gateway": gateway })).file.services["sclerotia-0"].ports;

@@ -1,6 +1,13 @@
 /** One installation on Kubernetes: its checked options, and the names and labels of its objects. */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { countOf, imageOf, type ManifestRequest, matching } from "../target.ts";
+import {
+  countOf,
+  imageOf,
+  type ManifestRequest,
+  matching,
+  type MemoryLimit,
+  memoryOf,
+} from "../target.ts";
 import { type Mesh, meshOf } from "./mesh.ts";
 
 /** The workloads. A canary is a worker with another image. */
@@ -25,7 +32,7 @@ export interface Installation extends Omit<ManifestRequest, "options"> {
   readonly canaryImage: string | undefined;
   readonly maxWorkers: number;
   readonly cpu: string;
-  readonly memory: string;
+  readonly memory: MemoryLimit;
   readonly storage: string;
   readonly storageClass: string | undefined;
   readonly mesh: Mesh | undefined;
@@ -78,7 +85,7 @@ export function installationOf({ options, ...request }: ManifestRequest): Instal
       /^(?=.*[1-9])\d{1,6}(m|\.\d{1,3})?$/,
       "a number of cores such as 2 or 500m",
     ),
-    memory: bytes("memory", options.memory ?? "512Mi"),
+    memory: memoryOf(options.memory),
     storage: bytes("storage", options.storage ?? "1Gi"),
     storageClass: storageClass === undefined ? undefined : matching(
       "storage-class",

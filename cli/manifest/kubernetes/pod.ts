@@ -1,5 +1,6 @@
 /** The pods of all workloads, and the configuration overlay that they run with. */
 import { zoneVariable } from "../../../plugins/discovery/kubernetes/config.ts";
+import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";
 import { pluginConfig, pluginOverlay } from "../gateway.ts";
 import { workerPlugins } from "../worker.ts";
@@ -137,6 +138,7 @@ function container(it: Installation, component: Component): object {
         name: zoneVariable,
         valueFrom: { fieldRef: { fieldPath: `metadata.labels['${zoneLabel}']` } },
       },
+      ...Object.entries(memoryEnvironment(memory.bytes)).map(([name, value]) => ({ name, value })),
     ],
     ports: [
       { name: "mycnet", containerPort: ports.links },
@@ -146,7 +148,8 @@ function container(it: Installation, component: Component): object {
       ...it.metrics ? [{ name: "metrics", containerPort: metricsPort }] : [],
       ...gateway ? [{ name: "gateway", containerPort: gateway.port }] : [],
     ],
-    resources: { requests: { cpu, memory } },
+    // No CPU limit: throttling would stall the event loop.
+    resources: { requests: { cpu, memory: memory.text }, limits: { memory: memory.text } },
     // The port opens once the pod has its keys, for which it may wait for other pods' volumes.
     startupProbe: probe("/livez", 1, 600),
     readinessProbe: probe("/readyz", 2, 2),

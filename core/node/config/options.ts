@@ -33,6 +33,11 @@ export interface NodeConfig {
   readonly rack?: string;
   /** The resources that the node advertises. */
   readonly capacity?: NodeCapacity;
+  /**
+   * The memory that the process may use: `"512Mi"`, or bytes. The node sizes its caches from it,
+   * and refuses new work close to it. Default: the container's limit, or the machine's memory.
+   */
+  readonly memoryLimit?: string | number;
   /** Key-value labels for the node; at most 32. */
   readonly metadata?: Readonly<Record<string, string>>;
   /** The maximum total number of links. Default 1000. */

@@ -2,6 +2,8 @@
 import type { TypeCounters } from "@mycnet/protocols/link";
 import type { HealthStatistics, PeerInfo } from "../../../core/contracts/peers.ts";
 import type { MetricFamily, MetricSample } from "../../../core/contracts/telemetry.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { slowdownOf } from "../../../core/kernel/starvation.ts";
 import type { LatencyMeter } from "../../shared/network/latency.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 
@@ -196,5 +198,15 @@ export function releaseFamily(node_id: string, peers: () => readonly PeerInfo[])
           : []
       ),
     ],
+  };
+}
+
+/** Returns the gauge of `Host.slowdown`. */
+export function slowdownFamily(host: Host): MetricFamily {
+  return {
+    name: "mycnet_cpu_slowdown",
+    help: "The factor by which the node stretches its timeouts because it has to wait for the CPU.",
+    type: "gauge",
+    read: () => [{ labels: {}, value: slowdownOf(host) }],
   };
 }

@@ -38,7 +38,7 @@ import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
 import { activeAuthenticators } from "./connections.ts";
-import { healthGauges, networkFamilies, releaseFamily } from "./metrics.ts";
+import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
@@ -212,6 +212,7 @@ const plugin: Plugin<Peers> = definePlugin({
     });
     for (const family of networkFamilies(node.measures)) scope.contribute(metricFamilies, family);
     scope.contribute(metricFamilies, releaseFamily(self.id, () => node.list()));
+    scope.contribute(metricFamilies, slowdownFamily(host));
     if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
     // Only at boot: a reload must not fail because the cluster is briefly unreachable.
     const boot = scope.lasting("boot", () => ({ isOver: false }));

@@ -17,9 +17,10 @@ import {
 } from "../../../core/contracts/node.ts";
 import { duration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, type Logger } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import { advertiseField, bindField } from "../../../core/kit/address.ts";
+import { minMemoryLimitBytes, parseByteSize } from "../../../core/kit/byte_size.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";
 import { blockCodecNames, loadBlockCodec } from "../../shared/encoding/block_codecs.ts";
@@ -120,6 +121,19 @@ async function loadCompressions(profiles: ProfileOverrides, log: Logger): Promis
 const name = z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -");
 const address = bindField();
 
+/** Returns the bytes of `node.memoryLimit`, or NaN if it is not a size. */
+function bytesOf(limit: string | number): number {
+  return typeof limit === "number" ? limit : parseByteSize(limit) ?? NaN;
+}
+
+/** Returns the configured memory limit, or else the measured one, if there is any. */
+function memoryLimitOf(configured: string | number | undefined, host: Host): number | undefined {
+  if (configured !== undefined) return bytesOf(configured);
+  const measured = host.resources?.()?.memoryBytes;
+  // A smaller container works, because the kernel can reclaim the pages of the executable.
+  return measured === undefined ? undefined : Math.max(measured, minMemoryLimitBytes);
+}
+
 /** The schema of `mycnet.node`. */
 const nodeSettings = z.strictObject({
   id: name.optional()
@@ -152,6 +166,13 @@ const nodeSettings = z.strictObject({
     memoryBytes: z.number().nonnegative().optional(),
     diskBytes: z.number().nonnegative().optional(),
   }).optional().describe("The node's resource capacity."),
+  memoryLimit: z.union([z.string().max(32), z.number().positive()])
+    .refine((it) => bytesOf(it) >= minMemoryLimitBytes, 'must be a size of at least "192Mi"')
+    .optional().describe(
+      'The memory that the process may use, such as "512Mi" or "2Gi". The node sizes its caches ' +
+        "from it, and refuses new work close to it. Default: the container's limit, or the " +
+        "machine's memory.",
+    ),
   metadata: z.record(z.string().max(63), z.string().max(255))
     .refine((it) => Object.keys(it).length <= 32, "must have at most 32 labels").default({})
     .describe("Free-form labels."),
@@ -268,6 +289,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
       "node.datacenter",
       "node.rack",
       "node.capacity",
+      "node.memoryLimit",
       "node.metadata",
       "node.maxConnections",
       "node.connectionTimeout",
@@ -309,6 +331,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
       cluster: node.cluster ?? state.cluster ?? "local",
       bindAddress: bindAddress === false ? undefined : bindAddress,
       ...changeableOf(node),
+      memoryLimitBytes: memoryLimitOf(node.memoryLimit, scope.host),
       connectionTimeoutMs: node.connectionTimeout,
       stateDir,
       baseDir,

@@ -46,6 +46,7 @@ Deno.test("without a word and without a state folder, every setting has its defa
     capacity: undefined,
     metadata: {},
     maxConnections: 1000,
+    memoryLimitBytes: undefined,
     connectionTimeoutMs: 5000,
     stateDir: "/nonexistent/.mycnet",
     supervised: undefined,

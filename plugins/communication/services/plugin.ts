@@ -2,6 +2,7 @@
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { gossipTags, membership } from "../../../core/contracts/membership.ts";
+import { settings as nodeSettings } from "../../../core/contracts/node.ts";
 import {
   addressesChanged,
   memberState,
@@ -18,12 +19,15 @@ import {
   tracer,
 } from "../../../core/contracts/telemetry.ts";
 import { transport } from "../../../core/contracts/transport.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
+import { MemoryGuard } from "./memory_guard.ts";
 import { methodFamilies } from "./meter.ts";
 import { config, settingsOf } from "./config.ts";
 import { ServiceMemory, ServiceNode } from "./service_node.ts";
+
+const gauges = ["calls_being_served", "calls_waiting", "directory_records", "idempotency_keys"];
 
 /** The plugin that provides `Services`. */
 const plugin: Plugin<Services> = definePlugin({
@@ -42,6 +46,7 @@ const plugin: Plugin<Services> = definePlugin({
     tracers: live(tracer),
     memberships: live(membership),
     logs: live(replicationLog),
+    nodeSettings: maybe(nodeSettings),
   },
   config: config.meta({
     "x-remote": [
@@ -72,6 +77,8 @@ const plugin: Plugin<Services> = definePlugin({
     warnOfRenamedKeys(scope.config, warned, scope.host.log);
     const tracing = new Tracing();
     scope.own(tracing.follow(scope.needs.tracers));
+    const limitBytes = scope.needs.nodeSettings?.memoryLimitBytes;
+    const memoryGuard = scope.own(new MemoryGuard(scope.host, limitBytes));
     const node = scope.own(
       new ServiceNode({
         host: scope.host,
@@ -84,6 +91,7 @@ const plugin: Plugin<Services> = definePlugin({
         settings: () => settings,
         stateOf: (id) => memberState(states, id),
         memory: scope.lasting("memory", () => new ServiceMemory(() => scope.host.now())),
+        memoryGuard,
         tracing,
       }),
     );
@@ -108,13 +116,8 @@ const plugin: Plugin<Services> = definePlugin({
     scope.contribute(metricFamilies, node.ruleMetric());
     scope.contribute(gossipTags, node.tag);
     scope.contribute(healthSources, () => node.health());
+    for (const family of memoryGuard.metrics()) scope.contribute(metricFamilies, family);
     for (const category of ["communication", "failover", "load_balancer"] as const) {
-      const gauges = [
-        "calls_being_served",
-        "calls_waiting",
-        "directory_records",
-        "idempotency_keys",
-      ];
       scope.contribute(metricsSources, { category, gauges, read: () => node.metrics(category) });
     }
     for (const family of methodFamilies(identity.self.id, () => node.statistics())) {

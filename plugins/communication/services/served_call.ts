@@ -94,6 +94,8 @@ export interface ServedCallOwner {
   readonly loadHint: number | undefined;
   /** True if a caller's session call may wait on this node for the one before it. */
   mayWaitForTurn(caller: Principal): boolean;
+  /** Returns why a call may not start, if the node is short of memory and the call is new work. */
+  memoryRefusal(call: ServedCall): Failure | undefined;
   /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: ServedCall, code: string | undefined): void;
 }
@@ -225,16 +227,16 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     if (predecessor === undefined) this.#takeTurn(call, input);
     else if (!this.#owner.mayWaitForTurn(this.caller)) this.#threw(outOfTurn());
     else predecessor.then(() => serveOnStack(this, (it) => it.#takeTurn(call, input)));
-    if (!this.#hasTurnEnded && this.method.pipelining?.isPipelined(this.method.name, call)) {
+    if (!this.#hasTurnEnded && this.method.admission?.isPipelined(this.method.name, call)) {
       this.#turn = this.#owner.callTurns.begin(call);
     }
   }
 
   #takeTurn(call: SessionCall, input: unknown): void {
     if (this.over) return this.#release();
-    const { pipelining, name } = this.method;
+    const { admission, name } = this.method;
     if (call.after !== undefined) {
-      const mayRun = this.deadline() > 0 && pipelining?.mayRunAhead(name, call);
+      const mayRun = this.deadline() > 0 && admission?.mayRunAhead(name, call);
       if (!mayRun) return this.#threw(outOfTurn());
       this.#hasRunAhead = true;
     }
@@ -257,7 +259,9 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   }
 
   #dispatch(input: unknown): void {
-    if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
+    const refusal = this.#owner.memoryRefusal(this);
+    if (refusal !== undefined) this.#answerFailure(refusal);
+    else if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
     else this.#parse(input);
   }
 

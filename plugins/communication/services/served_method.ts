@@ -4,7 +4,7 @@ import type {
   MiddlewareCall,
   ServiceDefinition,
 } from "../../../core/contracts/services.ts";
-import type { Pipelining } from "../../../core/kit/session_call.ts";
+import type { SessionAdmission } from "../../../core/kit/session_call.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** A method that is served. */
@@ -18,7 +18,7 @@ export interface ServedMethod {
   /** True for a method of a session type, whose calls carry a `SessionCall`. */
   readonly isSession?: boolean;
   /** Without it, every session call that is ahead of its turn is refused. */
-  readonly pipelining?: Pipelining | undefined;
+  readonly admission?: SessionAdmission | undefined;
   /**
    * True once it is known that a call may continue after its handler has returned
    * (core/kit/call_context.ts).

@@ -25,7 +25,7 @@ import { inCleanContext } from "../../../core/kernel/async_context.ts";
 import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { IntrusiveSet } from "../../shared/collections/intrusive_set.ts";
-import { encodeFailure } from "../../../core/kit/failure.ts";
+import { encodeFailure, type Failure, maxBodyBytes } from "../../../core/kit/failure.ts";
 import type { KeyedRequests, ResultLimits } from "../../shared/calls/keyed.ts";
 import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
 import type { CachedClock, Deadlines } from "../../../core/kit/time.ts";
@@ -35,8 +35,9 @@ import { mayBeLate } from "../../shared/calls/late_request.ts";
 import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../../core/kit/define_service.ts";
-import { type Pipelining, pipeliningKey } from "../../../core/kit/session_call.ts";
+import { admissionKey, type SessionAdmission } from "../../../core/kit/session_call.ts";
 import { CallTurns } from "./sessions/call_turns.ts";
+import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { ServedCall, type ServedCallOwner, type ServerExchange } from "./served_call.ts";
@@ -53,6 +54,8 @@ import { enterKeyed } from "./keyed_call.ts";
  * handlers finish, and may come over many links.
  */
 const maxInputBytes = 256 * 1024 * 1024;
+/** The share of the memory limit that the inputs of all callers may take. */
+const inputShare = 1 / 4;
 /** Inputs up to this size are not counted: the number of calls bounds them. */
 const smallBytes = 4096;
 
@@ -123,6 +126,8 @@ interface ServiceServerDependencies {
   readonly policy: Policy;
   /** The id of this node. */
   readonly self: string;
+  /** Default: the node has no memory limit. */
+  readonly memoryGuard?: MemoryGuard | undefined;
 }
 
 const notReady = "the service has not passed its health check on this node yet";
@@ -154,7 +159,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   /** Running handlers, by calling node. */
   readonly #places: FairShareQuota;
   /** Bytes of their inputs. */
-  readonly #inputs = new FairShareQuota(2 * maxInputBytes);
+  readonly #inputs: FairShareQuota;
+  readonly #memoryGuard: MemoryGuard | undefined;
   /** The callbacks of drains that wait for calls to finish. */
   readonly #draining = new Set<() => void>();
 
@@ -169,6 +175,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.callTurns = new CallTurns(host);
     this.#limits = limits;
     this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
+    this.#memoryGuard = deps.memoryGuard;
+    this.#inputs = new FairShareQuota(inputQuota(deps.memoryGuard?.limitBytes ?? Infinity));
     this.#keyed = keys;
     keys.limits = () => limits().results;
     this.#tracing = tracing;
@@ -209,6 +217,20 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   /** True while a caller uses at most half of its slots, so that the rest stay for calls that run. */
   mayWaitForTurn(caller: Principal): boolean {
     return this.#places.of(caller.id) <= this.#limits().maxConcurrentCalls / 2;
+  }
+
+  memoryRefusal({ method, priority, sessionCall }: ServedCall): Failure | undefined {
+    const guard = this.#memoryGuard;
+    if (guard === undefined || !guard.isShort(this.clock.now())) return undefined;
+    const { service, name, admission } = method;
+    const isNewWork = sessionCall !== undefined && admission !== undefined
+      ? admission.isNewWork(name, sessionCall)
+      : !isRuntimeService(service.name);
+    if (!isNewWork || priority === "critical") return undefined;
+    guard.refused++;
+    const message =
+      `this node is short of memory (${guard.usage}) and did not start ${service.name}/${name}`;
+    return { code: "overloaded", message, mayHaveRun: false, remedy: memoryRemedy };
   }
 
   /** Returns the statistics of each method. */
@@ -262,7 +284,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         uploads: declared.upload !== undefined,
         kind: kindOf(declared),
         isSession: isSessionType(definition),
-        pipelining: Reflect.get(handlers, pipeliningKey) as Pipelining | undefined,
+        admission: Reflect.get(handlers, admissionKey) as SessionAdmission | undefined,
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
           isAsyncFunction(handler),
         handler: handler.bind(handlers),
@@ -538,6 +560,12 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     route?.meter.fail(code);
     exchange.fail(encodeFailure({ code, message, mayHaveRun }));
   }
+}
+
+/** Returns the input bytes that all callers may have in handlers. A lone caller gets half. */
+function inputQuota(memoryLimitBytes: number): number {
+  const shareBytes = Math.max(inputShare * memoryLimitBytes, 4 * maxBodyBytes);
+  return Math.min(shareBytes, 2 * maxInputBytes);
 }
 
 /**

@@ -53,6 +53,7 @@ import { Directory } from "./directory.ts";
 import { DirectoryGossip } from "./directory_gossip.ts";
 import { RelatedCalls } from "./failover.ts";
 import { hedgeAllowance } from "./hedged_call.ts";
+import type { MemoryGuard } from "./memory_guard.ts";
 import { MiddlewareChain } from "./middleware.ts";
 import { RouteRules } from "./route_rules.ts";
 import { Routing } from "./routing.ts";
@@ -90,6 +91,8 @@ interface ServiceNodeDependencies {
   readonly stateOf?: (id: string) => NodeState | undefined;
   /** The state kept across reloads. Default: empty. */
   readonly memory?: ServiceMemory;
+  /** Default: the node has no memory limit. */
+  readonly memoryGuard?: MemoryGuard;
   /** Default: no tracer. */
   readonly tracing?: Tracing;
 }
@@ -148,7 +151,12 @@ export class ServiceNode implements Services, AsyncDisposable {
     places.limits = () => settings().results;
     const limits = settings;
     const base = { host, clock, deadlines, chain, limits, keys, tracing };
-    this.#server = new ServiceServer({ ...base, policy, self: self.id });
+    this.#server = new ServiceServer({
+      ...base,
+      policy,
+      self: self.id,
+      memoryGuard: deps.memoryGuard,
+    });
     const directory = this.#directory = new Directory({
       host,
       spores,
@@ -375,6 +383,8 @@ export class ServiceNode implements Services, AsyncDisposable {
    * balancer is not running, or the concurrency limit is nearly reached.
    */
   health(): HealthReport {
+    const ofMemory = this.#deps.memoryGuard?.health();
+    if (ofMemory !== undefined && ofMemory.status !== "healthy") return ofMemory;
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
       .find((it) => it !== undefined);
     if (denied !== undefined) return { status: "degraded", reason: denied };

@@ -5,6 +5,7 @@ import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
+import { settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
@@ -12,7 +13,7 @@ import { type Sessions, sessions } from "../../../core/contracts/sessions.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { sessionBranches, transactions } from "../../../core/contracts/transactions.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { isRunning, type OpenShards, sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
@@ -42,6 +43,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     peers,
     messenger,
     suspects,
+    settings: maybe(settings),
     engines: live(coordination),
     audits: live(auditLogs),
     receivers: live(outboxReceivers),
@@ -62,6 +64,7 @@ const plugin: Plugin<Sessions> = definePlugin({
         databases,
         self,
         suspects: needs.suspects,
+        memoryLimitBytes: needs.settings?.memoryLimitBytes,
         receivers: needs.receivers,
         transactions,
         signal,

@@ -132,6 +132,8 @@ export interface EngineDefinition<State = unknown> {
   readonly repair?: (shard: DamagedShard) => RepairSteps;
   /** Returns the version of this host's code. Default: that of the type. */
   readonly version?: () => number;
+  /** The methods that add work, which a node refuses while it is short of memory. Default: none. */
+  readonly newWork?: readonly string[];
   /** Without it, transactions cannot call the type. */
   readonly transactions?: TransactionHandler<State>;
 }

@@ -40,6 +40,7 @@ export class QueueHost {
     const owned = new AsyncDisposableStack();
     owned.use(hostEngine(queuesType(), {
       start: (shard) => this.#start(shard),
+      newWork: ["add", "submit", "stage"],
       repair: repairQueues,
       transactions: { create: () => ({ jobs: [] }), call: stage },
     }));

@@ -11,10 +11,10 @@ import type { HostSessionOptions, SubscribeInput } from "../../../../core/contra
 import { CallError } from "../../../../core/kit/failure.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import {
+  admissionKey,
   notOwner,
   outOfTurn,
-  type Pipelining,
-  pipeliningKey,
+  type SessionAdmission,
   type SessionCall,
   type SessionCallContext,
 } from "../../../../core/kit/session_call.ts";
@@ -230,11 +230,12 @@ export class HostedType implements AsyncDisposable {
   }
 
   #handlers(): Record<string, unknown> {
-    const pipelining: Pipelining = {
+    const admission: SessionAdmission = {
       isPipelined: (method, call) => this.#isPipelined(method, call),
       mayRunAhead: (method, call) => this.#mayRunAhead(method, call),
+      isNewWork: (method, call) => this.#isNewWork(method, call),
     };
-    const handlers: Record<string, unknown> = { [pipeliningKey]: pipelining };
+    const handlers: Record<string, unknown> = { [admissionKey]: admission };
     for (const method of this.#type.methods.values()) {
       handlers[method.name] = (input: unknown, context: SessionCallContext) =>
         this.#call(method, input, context);
@@ -272,6 +273,17 @@ export class HostedType implements AsyncDisposable {
   #mayRunAhead(name: string, call: SessionCall): boolean {
     if (this.#orderedMethod(name, call) === undefined) return false;
     return this.#findPrimary(call.key)?.calls.mayRunAhead(call) ?? false;
+  }
+
+  /** Steps of a commit and subscriptions are not among the type's methods, and so are not new. */
+  #isNewWork(name: string, { key, client, sequence, transaction }: SessionCall): boolean {
+    const { engine } = this.#dependencies;
+    const method = this.#type.methods.get(name);
+    if (method === undefined || (method.readOnly && transaction === undefined)) return false;
+    if (engine !== undefined && !engine.newWork?.includes(name)) return false;
+    // A retry gets its stored result, and a call to a former owner is sent on to the next.
+    const term = this.#findPrimary(key)?.term;
+    return term !== undefined && term.resultOf(client, sequence) === undefined;
   }
 
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {

@@ -55,3 +55,8 @@ export class RowBudget {
     }
   }
 }
+
+/** Returns the budget of a node with this memory limit. */
+export function rowBudgetBytes(memoryLimitBytes: number = Infinity): number {
+  return Math.min(defaultBudgetBytes, Math.floor(memoryLimitBytes / 16));
+}

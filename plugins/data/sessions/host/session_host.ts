@@ -19,7 +19,7 @@ import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { transactionHandlers } from "./engine_runner.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
-import { RowBudget } from "./row_budget.ts";
+import { RowBudget, rowBudgetBytes } from "./row_budget.ts";
 import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
@@ -34,6 +34,8 @@ export interface SessionHostDependencies extends TransactionDependencies {
   readonly databases: Databases;
   readonly receivers: Iterable<OutboxReceiver>;
   readonly suspects: Suspects;
+  /** See `Settings.memoryLimitBytes`. */
+  readonly memoryLimitBytes?: number | undefined;
   readonly self: () => Principal;
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
@@ -43,7 +45,7 @@ export interface SessionHostDependencies extends TransactionDependencies {
 export class SessionHost implements AsyncDisposable {
   readonly #node: SessionHostDependencies;
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
-  readonly #budget = new RowBudget();
+  readonly #budget: RowBudget;
   readonly #shrinker: Shrinker;
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: SessionFile | undefined;
@@ -52,6 +54,7 @@ export class SessionHost implements AsyncDisposable {
 
   constructor(node: SessionHostDependencies) {
     this.#node = node;
+    this.#budget = new RowBudget(rowBudgetBytes(node.memoryLimitBytes));
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
   }
 

@@ -66,6 +66,7 @@ export class HostedWorkflow implements WorkflowContext {
     const [hostEngine] = dependencies.engineHosts;
     this.hosted = fromSessions(hostEngine)(this.#type, {
       start: (shard) => this.#engineOf(shard),
+      newWork: ["start", "signalOrStart", "stage"],
       repair: (shard) => repairRuns(name, shard),
       version: () => Math.max(0, ...this.versions.keys()),
       transactions: {

@@ -1,0 +1,179 @@
+/**
+ * Decides when a node is so close to its memory limit that it must refuse new work.
+ *
+ * It compares the resident memory of the process with the limit. Garbage is collected first, because
+ * V8 does not know the limit, and collects nothing in a process that has stopped working.
+ *
+ * Calls prompt a measurement, and so does a timer, because a node that only replicates gets no calls.
+ * That timer is frequent only while the node is busy and has used half of its limit.
+ *
+ * Resident memory can stay high with little in use, because the allocator keeps what was freed. New
+ * work would reuse that. So a shortage that lasts with a small heap ends, and the next one begins
+ * halfway to the limit, or after one more step of growth if that is later.
+ */
+import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
+import { backgroundSlackMs, type Host, type MemoryUsage } from "../../../core/kernel/host.ts";
+import { mebibyte } from "../../../core/kit/byte_size.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { LazyTimer } from "../../../core/kit/time.ts";
+
+/** The shares of the limit from which garbage is collected, and from which work is refused. */
+const collectShare = 0.8;
+const refuseShare = 0.9;
+/** The share of the limit by which memory must grow for another collection, or fall for relief. */
+const stepShare = 0.02;
+/** The shortest time between two measurements, which take 40 µs, in ms. */
+const measureGapMs = 10;
+/** The longest time between measurements while memory is short or may become so, and otherwise. */
+const busyGapMs = 100;
+const idleGapMs = 5000;
+/** A heap that has changed by less between two measurements is idle, in bytes. */
+const idleChangeBytes = 256 * 1024;
+/** Collections are at least this far apart, in ms, and take at most this share of the time. */
+const collectGapMs = 1000;
+const maxCollectShare = 0.1;
+/** After a shortage of this long, work in flight no longer explains it, in ms. */
+const settleMs = 10_000;
+
+/** What a caller or operator can do about a shortage. */
+export const memoryRemedy: string =
+  "Retry later. If it lasts, raise the node's memory limit or add nodes, and check that it runs " +
+  "with the flags for its limit (docs/memory-limit.md).";
+
+/** Watches the memory of a node. */
+export class MemoryGuard implements Disposable {
+  /** The limit in bytes, or Infinity. */
+  readonly limitBytes: number;
+  /** The number of calls that were refused. */
+  refused = 0;
+  readonly #host: Host;
+  readonly #log: RateLimitedLogger;
+  readonly #timer: LazyTimer;
+  #refuseBytes: number;
+  #usage: MemoryUsage = { residentBytes: 0, heapBytes: 0 };
+  #measuredAtMs = -Infinity;
+  /** The resident memory after the last collection. */
+  #collectedBytes = 0;
+  #nextCollectionMs = -Infinity;
+  /** When the shortage began, while there is one. */
+  #shortSinceMs: number | undefined;
+
+  constructor(host: Host, limitBytes: number | undefined) {
+    this.#host = host;
+    this.#log = new RateLimitedLogger(host);
+    this.limitBytes = limitBytes ?? Infinity;
+    this.#refuseBytes = refuseShare * this.limitBytes;
+    this.#timer = new LazyTimer(host, () => this.#review());
+    this.#review();
+  }
+
+  /** True if new work must be refused. */
+  isShort(nowMs: number): boolean {
+    if (nowMs - this.#measuredAtMs >= measureGapMs) this.#review();
+    return this.#shortSinceMs !== undefined;
+  }
+
+  /** The memory in use and its limit, for messages. */
+  get usage(): string {
+    const inMiB = (bytes: number) => Math.round(bytes / mebibyte);
+    return `${inMiB(this.#usage.residentBytes)} of ${inMiB(this.limitBytes)} MiB in use`;
+  }
+
+  health(): HealthReport {
+    if (!this.isShort(this.#host.now())) return { status: "healthy" };
+    const reason = `memory is short (${this.usage}), so new calls, jobs and runs are refused`;
+    return { status: "degraded", reason };
+  }
+
+  metrics(): MetricFamily[] {
+    return [{
+      name: "mycnet_memory_limit_bytes",
+      help: "The memory that the node may use.",
+      type: "gauge",
+      read: () => this.limitBytes === Infinity ? [] : [{ labels: {}, value: this.limitBytes }],
+    }, {
+      name: "mycnet_memory_short",
+      help: "1 while the node refuses new work because it is close to its memory limit.",
+      type: "gauge",
+      read: () => [{ labels: {}, value: Number(this.isShort(this.#host.now())) }],
+    }, {
+      name: "mycnet_memory_refused_calls_total",
+      help: "Calls that were refused because the node was close to its memory limit.",
+      type: "counter",
+      read: () => [{ labels: {}, value: this.refused }],
+    }];
+  }
+
+  [Symbol.dispose](): void {
+    this.#timer[Symbol.dispose]();
+    this.#measuredAtMs = Infinity; // A late reading must not start another timer.
+  }
+
+  #review(): void {
+    const nowMs = this.#host.now();
+    this.#measuredAtMs = nowMs;
+    const usage = this.limitBytes === Infinity ? undefined : this.#measure(nowMs);
+    if (usage === undefined) return;
+    const isBusy = Math.abs(usage.heapBytes - this.#usage.heapBytes) >= idleChangeBytes;
+    this.#usage = usage;
+    this.#decide(nowMs);
+    const mayBecomeShort = isBusy && usage.residentBytes >= this.limitBytes / 2;
+    if (mayBecomeShort || this.#shortSinceMs !== undefined) this.#timer.by(nowMs + busyGapMs);
+    else this.#timer.by(nowMs + idleGapMs, backgroundSlackMs);
+  }
+
+  /** Begins or ends a shortage, by the latest measurement. */
+  #decide(nowMs: number): void {
+    const { residentBytes, heapBytes } = this.#usage;
+    if (residentBytes < collectShare * this.limitBytes) {
+      this.#refuseBytes = refuseShare * this.limitBytes;
+    }
+    if (this.#shortSinceMs === undefined) {
+      if (residentBytes >= this.#refuseBytes) this.#beginShortage(nowMs);
+      return;
+    }
+    if (residentBytes < this.#refuseBytes - stepShare * this.limitBytes) return this.#endShortage();
+    const hasSettled = nowMs - this.#shortSinceMs >= settleMs;
+    if (hasSettled && heapBytes < this.limitBytes / 2) {
+      const halfwayBytes = (this.limitBytes - residentBytes) / 2;
+      this.#refuseBytes = residentBytes + Math.max(halfwayBytes, stepShare * this.limitBytes);
+      this.#endShortage();
+    }
+  }
+
+  /** Measures the memory, after a collection if one is due. */
+  #measure(nowMs: number): MemoryUsage | undefined {
+    const { memory } = this.#host;
+    if (memory === undefined) return undefined;
+    const usage = memory.measure();
+    if (usage.residentBytes < collectShare * this.limitBytes) {
+      this.#collectedBytes = 0;
+      return usage;
+    }
+    const hasGrown = usage.residentBytes >= this.#collectedBytes + stepShare * this.limitBytes;
+    const mayHelp = hasGrown || this.#shortSinceMs !== undefined;
+    if (!mayHelp || nowMs < this.#nextCollectionMs) return usage;
+    memory.collectGarbage();
+    const tookMs = this.#host.now() - nowMs;
+    this.#nextCollectionMs = nowMs + Math.max(collectGapMs, tookMs / maxCollectShare);
+    const collected = memory.measure();
+    this.#collectedBytes = collected.residentBytes;
+    return collected;
+  }
+
+  #beginShortage(sinceMs: number): void {
+    this.#shortSinceMs = sinceMs;
+    const fields = { usage: this.usage, remedy: memoryRemedy };
+    this.#log.say("warn", "Memory is short; refusing new work.", fields, "short");
+  }
+
+  #endShortage(): void {
+    this.#shortSinceMs = undefined;
+    this.#log.say(
+      "info",
+      "Memory has recovered; accepting new work.",
+      { usage: this.usage },
+      "over",
+    );
+  }
+}
