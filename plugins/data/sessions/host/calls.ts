@@ -89,7 +89,8 @@ export class Calls {
     // A handler that may call others must not tell them about changes that could still be lost.
     const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
       (!method.isSynchronous && term.handlers.isMoving);
-    if (turn !== undefined || mustWait) return this.#runLater(turn, method, input, context);
+    const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined;
+    if (isLater) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
   }
 
@@ -185,6 +186,8 @@ export class Calls {
     const { key } = context.sessionCall;
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
     try {
+      const reading = term.prefetch(key);
+      if (reading !== undefined) await reading;
       // A nested call is not held, because the move may be waiting for its parent.
       const isNested = context.sessionCall.chain.length > 0;
       const held = isNested ? undefined : term.handlers.hold(method, context.deadline());

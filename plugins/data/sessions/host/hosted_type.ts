@@ -29,7 +29,6 @@ import { type Placement, placementKey, placementOf } from "../../../shared/shard
 import type { Counters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
-import { prefetchFor } from "./prefetch.ts";
 import { restoreProblem } from "./restore_state.ts";
 import type { RowBudget } from "./row_budget.ts";
 import { Semaphore } from "./semaphore.ts";
@@ -298,24 +297,7 @@ export class HostedType implements AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
-    const primary = this.#primaryFor(context.sessionCall);
-    const reading = primary.engine === undefined ? prefetchFor(primary.term, context) : undefined;
-    if (reading === undefined) {
-      return this.#run(primary, method, input, context);
-    }
-    return reading.then(() =>
-      this.#run(this.#primaryFor(context.sessionCall), method, input, context)
-    );
-  }
-
-  #run(
-    { calls, reads, participant, engine }: Primary,
-    method: SessionMethod,
-    input: unknown,
-    context: SessionCallContext,
-  ): Promise<unknown> {
-    const { key, transaction } = context.sessionCall;
-    const isRead = method.readOnly && transaction === undefined;
+    const { calls, reads, participant, engine } = this.#primaryFor(context.sessionCall);
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
     // The term in which the call was admitted may have ended while middleware ran.
     if (!calls.isInOrder(context.sessionCall)) throw outOfTurn();

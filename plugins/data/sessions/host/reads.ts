@@ -30,6 +30,11 @@ export class Reads {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const { key } = context.sessionCall;
+    const reading = term.copy.prefetch(recordRow(key));
+    if (reading !== undefined) {
+      await reading;
+      if (!term.isOpen) throw term.notOwner(false);
+    }
     const outcome = this.#participant.outcomes.of(key);
     if (outcome !== undefined) {
       await term.beforeDeadline(outcome, context.deadline(), (waitMs) => {

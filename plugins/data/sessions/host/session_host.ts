@@ -213,7 +213,10 @@ export class SessionHost implements AsyncDisposable {
     const database = this.#file.current();
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
-    for (const rows of ShardRows.openedOf(database)) await rows.merge();
-    await database.shrink(isIdle);
+    try {
+      for (const rows of ShardRows.openedOf(database)) await rows.merge();
+    } finally {
+      await database.shrink(isIdle); // On a full disk, this may make room for the merges.
+    }
   }
 }

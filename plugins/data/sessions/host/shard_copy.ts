@@ -147,7 +147,6 @@ export class ShardCopy implements Disposable {
   /**
    * Brings a row into memory without blocking the event loop, so that `get` need not read it.
    * Returns no promise if there is nothing to wait for. It never rejects: `get` reports the errors.
-   * The callers for one key resume in the order of their calls.
    */
   prefetch(key: string): Promise<void> | undefined {
     const running = this.#prefetches.size > 0 ? this.#prefetches.get(key) : undefined;
@@ -344,8 +343,9 @@ export class ShardCopy implements Disposable {
     this.#flushing?.forEach((row) => this.#dirty.has(row.key) || consider(row));
     for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
       const rows = this.#stored.earliest(count);
-      for (const row of rows.slice(seen)) {
-        if (!this.#dirty.has(row.key) && !this.#flushing?.has(row.key)) consider(row);
+      for (const { key, due } of rows.slice(seen)) {
+        if (key === undefined) return { keys, next: Math.min(next, due) };
+        if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider({ key, due });
       }
       seen = rows.length;
       if (seen < count || next <= Math.max(time, rows.at(-1)!.due)) break;

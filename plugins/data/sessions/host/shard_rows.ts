@@ -10,6 +10,7 @@ import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
 import { BlockStore } from "./lsm/block_store.ts";
+import type { DueRow } from "./lsm/due_rows.ts";
 import { StoredTree } from "./lsm/stored_tree.ts";
 import { groupRows, type RowRange, sortable } from "./row_order.ts";
 import { type RowTotal, ShardTable, tablesOf } from "./shard_table.ts";
@@ -41,6 +42,8 @@ export class ShardRows {
   readonly #database: SessionDatabase;
   /** Writes, merges and long reads take turns. */
   readonly #turns = new SerialQueue(256, "operations are waiting for the rows of a shard");
+  /** Long reads queue here first, so that they cannot crowd out a write. */
+  readonly #reads = new SerialQueue(256, "counts and copies are waiting for the rows of a shard");
   #openedTree: StoredTree | undefined;
   /** During a conversion, the tree has the rows up to this key. */
   #convertedTo: string | undefined;
@@ -103,14 +106,14 @@ export class ShardRows {
     yield* this.tree?.scan([after, before]) ?? [];
   }
 
-  /** Returns the rows with the earliest due times, in that order. */
-  earliest(limit: number): readonly Pick<StoredRow, "key" | "due">[] {
+  /** As `LsmTree.earliest`. */
+  earliest(limit: number): readonly DueRow[] {
     return (this.tree?.version ?? this.table).earliest(limit);
   }
 
   /** Returns the next rows after a key, or undefined at the end. */
   page(after: string): Promise<RowPage | undefined> {
-    return this.#turns.take(async () => {
+    return this.#read(async () => {
       if (this.tree === undefined) return this.#plainPage(after);
       const rows: StoredRow[] = [];
       const last = await this.tree.visit(after, (it) => rows.push(it.row()!));
@@ -122,9 +125,7 @@ export class ShardRows {
   async *totals(of: "count" | "size", [from, before]: RowRange): AsyncGenerator<number> {
     for (let after = from; sortable(after) < sortable(before);) {
       const range: RowRange = [after, before];
-      const part = await this.#turns.take(async () =>
-        await (this.tree ?? this.table).total(of, range)
-      );
+      const part = await this.#read(async () => await (this.tree ?? this.table).total(of, range));
       if (part === undefined) return;
       after = part.last;
       yield part.total;
@@ -204,7 +205,7 @@ export class ShardRows {
       this.#database.damage.throwIfAborted();
       if (!this.needsConversion) return false;
       if (this.tree !== undefined) {
-        await this.#database.write([this.table.deleteSome()]);
+        await this.#database.write(this.table.deleteSome());
       } else {
         await this.#copyPage(this.#anyTree!).catch(async (error) => {
           // The disk may be full, and the shard's own writes need the room.
@@ -214,6 +215,10 @@ export class ShardRows {
       }
       return true;
     });
+  }
+
+  #read<T>(work: () => Promise<T>): Promise<T> {
+    return this.#reads.take(() => this.#turns.take(work));
   }
 
   async #copyPage(tree: StoredTree): Promise<void> {

@@ -206,12 +206,62 @@ Deno.test("a drained queue leaves few tombstones, and no blocks", async () => {
   assert.deepEqual(world.file.prepare("SELECT 1 FROM blocks").all(), []);
 });
 
+Deno.test("a shard that is cleared and loaded after a restart has the new rows", async () => {
+  using world = new World();
+  await world.write([row('"a"', 1)], true);
+  world.restart();
+  world.rows.row('"a"');
+  await world.write([], true);
+  await world.write([row('"a"', 2)]);
+  assert.equal(world.rows.row('"a"').value.length, 2);
+  assert.ok(world.rows.tree.version.sstables[0].firstId > 2);
+});
+
+Deno.test("replaced due rows are skipped in bounded steps, with few reads", async () => {
+  using world = new World();
+  const random = new Random(1);
+  const keys = numbered(20_000).map((key) => [random.float(), key]).sort().map((it) => it[1]);
+  let due = 0;
+  const timers = (keys) => keys.map((it) => ({ ...row(it), due: ++due }));
+  await world.write(timers(keys), true);
+  await world.write(timers(keys.slice(0, 16_000)));
+  world.counts.blockingReads = 0;
+  let pauses = 0;
+  for (let [it] = world.rows.earliest(1); it.key === undefined; [it] = world.rows.earliest(1)) {
+    assert.ok(it.due <= 16_001);
+    pauses++;
+  }
+  assert.deepEqual(world.rows.earliest(1), [{ key: keys[16_000], due: 16_001 }]);
+  assert.ok(pauses > 20 && world.counts.blockingReads < 2000, `${world.counts.blockingReads}`);
+});
+
+Deno.test("many counts do not make a flush fail", async () => {
+  using world = new World();
+  await world.write([row('"a"')], true);
+  const count = () => Array.fromAsync(world.rows.totals("count", all));
+  const counts = Promise.allSettled(Array.from({ length: 300 }, count));
+  await world.write([row('"b"')]);
+  await counts;
+  assert.ok(world.rows.row('"b"'));
+});
+
+Deno.test("a conversion ends although a copied row has vanished from the table", async () => {
+  using world = new World(false);
+  await world.write(numbered(10).map((it) => row(it)));
+  await world.database.addTrees();
+  while (world.rows.tree === undefined) await world.rows.convertSome();
+  world.file.exec("INSERT INTO checksums VALUES ('t', 0, 'vanished', 1)");
+  await world.rows.convertSome();
+  assert.equal(await world.rows.convertSome(), false);
+});
+
 const newest = "(SELECT max(id) FROM blocks WHERE type = 't')";
 /** Each damage, and whether it loses the two newest writes. */
 const damages = {
   "a damaged row": [(file) => rotRows(file, (it) => /10000[12]/.test(it.key)), true],
   "a damaged key": [(file) => rotRows(file, (it) => /10000[12]/.test(it.key), "key"), true],
   "a vanished block": [(file) => file.exec(`DELETE FROM blocks WHERE id = ${newest}`), true],
+  "a vanished SSTable": [(file) => file.exec(`DELETE FROM blocks WHERE id >= ${newest}`), true],
   "a vanished index": [(file) => file.exec("DELETE FROM blocks WHERE type IS NULL"), false],
   "a vanished summary": [(file) => file.exec(`DELETE FROM sstables WHERE id > ${newest}`), false],
   "a vanished digest": [(file) => file.exec("DELETE FROM trees"), false],

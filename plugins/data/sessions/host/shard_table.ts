@@ -62,6 +62,8 @@ const sql = {
     UNION ALL SELECT 1 FROM rows WHERE ${ofShard} LIMIT 1`,
   deleteSome: `DELETE FROM rows WHERE ${ofShard}
     AND key IN (SELECT key FROM rows WHERE ${ofShard} LIMIT ${convertedRows})`,
+  deleteOrphans: `DELETE FROM checksums
+    WHERE NOT EXISTS (SELECT 1 FROM rows WHERE ${ofShard}) AND ${ofShard} AND key > ''`,
   keys: `SELECT key FROM checksums ${page}`,
   unlisted: `SELECT 1 FROM rows r ${sumOf("r.key")}
     WHERE r.type = ?1 AND r.shard = ?2 AND c.key IS NULL LIMIT 1`,
@@ -238,9 +240,10 @@ export class ShardTable implements ShardName {
     return { sql: `DELETE FROM rows WHERE ${ofShard}`, width: 2, values: [this.type, this.shard] };
   }
 
-  /** Returns the statement that deletes the first rows. */
-  deleteSome(): SqlBatch {
-    return { sql: sql.deleteSome, width: 2, values: [this.type, this.shard] };
+  /** Returns the statements that delete the first rows, and at last the checksums of vanished ones. */
+  deleteSome(): SqlBatch[] {
+    const values = [this.type, this.shard];
+    return [sql.deleteSome, sql.deleteOrphans].map((it) => ({ sql: it, width: 2, values }));
   }
 
   /** Returns the statements that delete the rows and the checkpoint. */

@@ -4,6 +4,7 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
+import type { DueRow } from "./lsm/due_rows.ts";
 import type { LiveRow, RowRange } from "./row_order.ts";
 import { ShardRows } from "./shard_rows.ts";
 import type { ShardTable } from "./shard_table.ts";
@@ -92,8 +93,8 @@ export class StoredShard {
     return this.#rows.totals(of, range);
   }
 
-  /** Returns the rows with the earliest due times, in that order. */
-  earliest(limit: number): readonly Pick<Row, "key" | "due">[] {
+  /** As {@linkcode ShardRows.earliest}. */
+  earliest(limit: number): readonly DueRow[] {
     return this.#rows.earliest(limit);
   }
 

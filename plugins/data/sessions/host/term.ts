@@ -99,6 +99,12 @@ export class Term {
     return pending === undefined ? this.copy.peek(key) : pending.value;
   }
 
+  /** Returns a promise if a session must be read from disk first. See `ShardCopy.prefetch`. */
+  prefetch(key: string): Promise<void> | undefined {
+    const row = recordRow(key);
+    return this.#rows.has(row) ? undefined : this.copy.prefetch(row);
+  }
+
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */
   scan(range: RowRange, expected: number): Generator<LiveRow> {
     return overlay(this.copy.scan(range, expected), sortedRows(this.#rows.values(), range));

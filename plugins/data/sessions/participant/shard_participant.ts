@@ -283,6 +283,8 @@ export class ShardParticipant {
     const { key } = context.sessionCall;
     const turn = this.#locks.acquire(branch.id, key);
     if (turn !== undefined) await turn;
+    const reading = term.prefetch(key);
+    if (reading !== undefined) await reading;
     // A handler that may call others must not tell them about changes that could still be lost.
     if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     this.#checkLive(branch);

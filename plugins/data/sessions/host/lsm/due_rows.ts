@@ -3,50 +3,83 @@ import { type RowCursor, searchKey } from "./block.ts";
 import type { Partition } from "./partition.ts";
 import type { Sstable } from "./sstable.ts";
 
-/** A row that has a due time. */
+/** The most replaced rows that are skipped at once, since their reads block the event loop. */
+const maxSkipped = 512;
+
+/** A row that has a due time. Without a key, it is a pause: no further row is due earlier. */
 export interface DueRow {
-  readonly key: string;
+  readonly key: string | undefined;
   readonly due: number;
 }
 
-interface DueList {
-  readonly sstable: Sstable;
-  /** The SSTables that may have replaced its rows. */
-  readonly newer: readonly Sstable[];
+/** The due rows of one SSTable. Most are never read, since their first row is due later. */
+class DueList {
+  /** That of the current row. */
   due: number;
-  /** Set once the list is read. Most lists are not, since their first row is due later. */
-  cursor?: RowCursor;
-  hasLiveRow: boolean;
+  /** True once the current row is known not to be replaced. */
+  isLive = false;
+  readonly #sstable: Sstable;
+  readonly #newer: readonly Sstable[];
+  #opened: RowCursor | undefined;
+  #hasPassedLiveRow = false;
+
+  constructor(sstable: Sstable, newer: readonly Sstable[]) {
+    this.#sstable = sstable;
+    this.#newer = newer;
+    this.due = sstable.firstDue!.due;
+  }
+
+  get key(): string {
+    return this.#cursor.key;
+  }
+
+  /** Looks whether a newer SSTable has replaced the current row. */
+  check(): void {
+    const key = searchKey(this.key);
+    this.isLive = !this.#newer.some((it) => it.find(key) !== undefined);
+  }
+
+  /** Moves to the next row. At the end, `due` is Infinity. */
+  advance(): void {
+    const cursor = this.#cursor;
+    const hasMore = cursor.next();
+    this.#hasPassedLiveRow ||= this.isLive;
+    this.isLive = false;
+    this.due = hasMore ? cursor.due : Infinity;
+    // A replaced row stays replaced, so later versions of the tree need not check it again.
+    if (this.#hasPassedLiveRow) return;
+    const position = { due: this.due, block: cursor.blockNumber, offset: cursor.start };
+    this.#sstable.firstDue = hasMore ? position : undefined;
+  }
+
+  get #cursor(): RowCursor {
+    return this.#opened ??= this.#sstable.seekDue(this.#sstable.firstDue!);
+  }
 }
 
-/** Yields the live rows that have a due time, the earliest first. */
+/** Yields the live rows that have a due time, the earliest first, with pauses between them. */
 export function* dueRows(partitions: readonly Partition[]): Generator<DueRow> {
-  const lists: DueList[] = [];
-  for (const { sstables } of partitions) {
-    for (const [at, sstable] of sstables.entries()) {
-      if (sstable.firstDue === undefined) continue;
-      const newer = sstables.slice(0, at);
-      lists.push({ sstable, newer, due: sstable.firstDue.due, hasLiveRow: false });
-    }
-  }
+  const lists = partitions.flatMap(({ sstables }) =>
+    sstables.flatMap((it, at) => it.firstDue ? [new DueList(it, sstables.slice(0, at))] : [])
+  );
   lists.sort((a, b) => b.due - a.due);
+  let skipped = 0;
   while (lists.length > 0) {
     const list = lists.pop()!;
-    const cursor = list.cursor ??= list.sstable.seekDue(list.sstable.firstDue!);
-    const { key, due } = cursor;
-    const wanted = searchKey(key);
-    const isLive = !list.newer.some((it) => it.find(wanted) !== undefined);
-    const hasMore = cursor.next();
-    list.hasLiveRow ||= isLive;
-    // A replaced row stays replaced, so later versions of the tree need not check it again.
-    if (!list.hasLiveRow) {
-      const next = { due: cursor.due, block: cursor.blockNumber, offset: cursor.start };
-      list.sstable.firstDue = hasMore ? next : undefined;
+    if (list.isLive) {
+      yield { key: list.key, due: list.due };
+      list.advance();
     }
-    if (hasMore) {
-      list.due = cursor.due;
-      lists.splice(lists.findLastIndex((it) => it.due > list.due) + 1, 0, list);
+    // Staying with one list keeps the blocks of its partition in the cache.
+    while (!list.isLive && list.due < Infinity) {
+      list.check();
+      if (list.isLive) break;
+      list.advance();
+      skipped++;
+      if (skipped % maxSkipped !== 0) continue;
+      yield { key: undefined, due: Math.min(list.due, lists.at(-1)?.due ?? Infinity) };
     }
-    if (isLive) yield { key, due };
+    if (list.due === Infinity) continue;
+    lists.splice(lists.findLastIndex((it) => it.due > list.due) + 1, 0, list);
   }
 }

@@ -2,7 +2,7 @@
  * Copies the intact rows of a damaged tree, by writing its blocks again from the oldest on.
  *
  * An unreadable row must not bring back an older version of its key. So older rows are given up too
- * where the unreadable part of a block may have replaced them.
+ * where the unreadable part of a block is known to have replaced them, or likely to.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8 } from "@mycnet/protocols/utf8";
@@ -121,9 +121,11 @@ function keyOf({ block, keyStart, keyEnd, hash }: RowCursor): string | undefined
 
 /** Returns the keys of `target` that an SSTable has too, by its Bloom filter. */
 function replacedKeys(sstable: Sstable | undefined, target: ShardRows): string[] {
-  const index = sstable && unlessDamaged(() => sstable.index());
-  if (index === undefined) return [];
-  const { first, last } = sstable!.summary;
+  if (sstable === undefined) return [];
+  const { first, last } = sstable.summary;
+  const index = unlessDamaged(() => sstable.index());
+  // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
+  if (index === undefined) return [first, last];
   const between = target.scan([first, last], Infinity).map((it) => it.key).filter((it) =>
     mayContain(index, hashText(it))
   );

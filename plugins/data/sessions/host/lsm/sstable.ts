@@ -158,9 +158,12 @@ export class Sstable {
   readonly #block = (number: number): Uint8Array => {
     const { blocks } = this.#store;
     const id = this.firstId + number;
-    const known = this.#pinned?.get(id) ?? blocks.get(id);
-    if (known !== undefined) return known;
-    const block = this.#checked(this.#store.read(id), checksumAt(this.index(), number));
+    const pinned = this.#pinned?.get(id);
+    if (pinned !== undefined) return pinned;
+    const checksum = checksumAt(this.index(), number);
+    const cached = blocks.get(id);
+    if (hasChecksum(cached, checksum)) return cached;
+    const block = this.#checked(this.#store.read(id), checksum);
     blocks.set(id, block);
     return block;
   };

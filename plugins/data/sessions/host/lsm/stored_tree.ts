@@ -149,6 +149,8 @@ export class StoredTree {
   ): Promise<void> {
     const store = this.#store;
     const { type, shard, label } = this.#name;
+    // Before any block is deleted, so that no id is used twice while a cache may have its block.
+    store.allocate(0);
     const values: SqlValue[] = [];
     const added = built.map(({ summary, blocks }) => {
       const sstable = new Sstable(store, label, store.allocate(blocks.length), summary);

@@ -104,13 +104,14 @@ export class LsmTree {
     }
   }
 
-  /** Returns the rows with the earliest due times, in that order. */
+  /** Returns the rows with the earliest due times, in that order. They may end with a pause. */
   earliest(limit: number): DueRow[] {
     this.#dueRows ??= dueRows(this.partitions);
     try {
       while (this.#earliest.length < limit) {
         const { done, value } = this.#dueRows.next();
         if (done) break;
+        if (value.key === undefined) return [...this.#earliest, value];
         this.#earliest.push(value);
       }
     } catch (error) {
