@@ -5,8 +5,9 @@
  * dialled again and spread suspicions, it would add the work that keeps the machine overloaded. So
  * it stretches its timeouts and retries, as with Lifeguard's local health multiplier (section 4.1).
  *
- * Lateness that the process's own work explains does not count, and neither do a few stalls, such
+ * Lateness that the process's CPU time explains does not count, and neither do a few stalls, such
  * as one long pause. A busy but healthy node therefore notices failures as fast as an idle one.
+ * A synchronous wait for the disk uses no CPU time, and so counts.
  */
 
 /** The highest value of `Host.slowdown`. */
