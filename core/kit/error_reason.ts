@@ -7,6 +7,7 @@ const reasons = [
   "unknown_method",
   "not_connected",
   "process_lost",
+  "memory_short",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -8,8 +8,8 @@
  * That timer is frequent only while the node is busy and has used half of its limit.
  *
  * Resident memory can stay high with little in use, because the allocator keeps what was freed. New
- * work would reuse that. So a shortage that lasts with a small heap ends, and the next one begins
- * halfway to the limit, or after one more step of growth if that is later.
+ * work would reuse that. So a shortage that lasts with little in use ends, and the next one begins
+ * halfway to the limit, or after one more step of growth if that is later, but always below it.
  */
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import { backgroundSlackMs, type Host, type MemoryUsage } from "../../../core/kernel/host.ts";
@@ -20,6 +20,8 @@ import { LazyTimer } from "../../../core/kit/time.ts";
 /** The shares of the limit from which garbage is collected, and from which work is refused. */
 const collectShare = 0.8;
 const refuseShare = 0.9;
+/** The share from which work is refused even if little of the resident memory is in use. */
+const maxRefuseShare = 0.98;
 /** The share of the limit by which memory must grow for another collection, or fall for relief. */
 const stepShare = 0.02;
 /** The shortest time between two measurements, which take 40 µs, in ms. */
@@ -49,6 +51,7 @@ export class MemoryGuard implements Disposable {
   readonly #host: Host;
   readonly #log: RateLimitedLogger;
   readonly #timer: LazyTimer;
+  readonly #nativeMemory: Iterable<() => number>;
   #refuseBytes: number;
   #usage: MemoryUsage = { residentBytes: 0, heapBytes: 0 };
   #measuredAtMs = -Infinity;
@@ -58,8 +61,10 @@ export class MemoryGuard implements Disposable {
   /** When the shortage began, while there is one. */
   #shortSinceMs: number | undefined;
 
-  constructor(host: Host, limitBytes: number | undefined) {
+  /** @param nativeMemory see the slot of that name. */
+  constructor(host: Host, limitBytes: number | undefined, nativeMemory: Iterable<() => number>) {
     this.#host = host;
+    this.#nativeMemory = nativeMemory;
     this.#log = new RateLimitedLogger(host);
     this.limitBytes = limitBytes ?? Infinity;
     this.#refuseBytes = refuseShare * this.limitBytes;
@@ -124,7 +129,7 @@ export class MemoryGuard implements Disposable {
 
   /** Begins or ends a shortage, by the latest measurement. */
   #decide(nowMs: number): void {
-    const { residentBytes, heapBytes } = this.#usage;
+    const { residentBytes } = this.#usage;
     if (residentBytes < collectShare * this.limitBytes) {
       this.#refuseBytes = refuseShare * this.limitBytes;
     }
@@ -134,11 +139,20 @@ export class MemoryGuard implements Disposable {
     }
     if (residentBytes < this.#refuseBytes - stepShare * this.limitBytes) return this.#endShortage();
     const hasSettled = nowMs - this.#shortSinceMs >= settleMs;
-    if (hasSettled && heapBytes < this.limitBytes / 2) {
+    const maxRefuseBytes = maxRefuseShare * this.limitBytes;
+    if (hasSettled && residentBytes < maxRefuseBytes && this.#liveBytes() < this.limitBytes / 2) {
       const halfwayBytes = (this.limitBytes - residentBytes) / 2;
-      this.#refuseBytes = residentBytes + Math.max(halfwayBytes, stepShare * this.limitBytes);
+      const roomBytes = Math.max(halfwayBytes, stepShare * this.limitBytes);
+      this.#refuseBytes = Math.min(residentBytes + roomBytes, maxRefuseBytes);
       this.#endShortage();
     }
+  }
+
+  /** Returns the part of the resident memory that is known to be in use. */
+  #liveBytes(): number {
+    let bytes = this.#usage.heapBytes;
+    for (const measure of this.#nativeMemory) bytes += measure();
+    return bytes;
   }
 
   /** Measures the memory, after a collection if one is due. */

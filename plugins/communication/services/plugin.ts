@@ -21,6 +21,7 @@ import {
 import { transport } from "../../../core/contracts/transport.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
+import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
 import { MemoryGuard } from "./memory_guard.ts";
 import { methodFamilies } from "./meter.ts";
@@ -47,6 +48,7 @@ const plugin: Plugin<Services> = definePlugin({
     memberships: live(membership),
     logs: live(replicationLog),
     nodeSettings: maybe(nodeSettings),
+    nativeMemory: live(nativeMemory),
   },
   config: config.meta({
     "x-remote": [
@@ -78,7 +80,10 @@ const plugin: Plugin<Services> = definePlugin({
     const tracing = new Tracing();
     scope.own(tracing.follow(scope.needs.tracers));
     const limitBytes = scope.needs.nodeSettings?.memoryLimitBytes;
-    const memoryGuard = scope.own(new MemoryGuard(scope.host, limitBytes));
+    const memoryGuard = scope.own(
+      new MemoryGuard(scope.host, limitBytes, scope.needs.nativeMemory),
+    );
+    scope.contribute(memoryShortages, () => memoryGuard.isShort(scope.host.now()));
     const node = scope.own(
       new ServiceNode({
         host: scope.host,

@@ -230,7 +230,8 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     guard.refused++;
     const message =
       `this node is short of memory (${guard.usage}) and did not start ${service.name}/${name}`;
-    return { code: "overloaded", message, mayHaveRun: false, remedy: memoryRemedy };
+    const details = { reason: "memory_short" };
+    return { code: "overloaded", message, mayHaveRun: false, details, remedy: memoryRemedy };
   }
 
   /** Returns the statistics of each method. */

@@ -7,6 +7,7 @@ import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.t
 import { errorLength } from "../../shared/coordination/cron_records.ts";
 import type { CronContext, CronRun } from "../../../core/contracts/cron.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
+import { isMemoryRefusal, memoryRetryMs } from "../../shared/node/memory_shortage.ts";
 
 /** One call of a handler. */
 export interface HandlerCall {
@@ -17,6 +18,8 @@ export interface HandlerCall {
   /** Each of them aborts the handler's signal. */
   readonly signals: readonly AbortSignal[];
   readonly timeoutMs: number | undefined;
+  /** True if the handler may be called again for the same run. */
+  readonly isIdempotent: boolean;
 }
 
 /** How a call ended. */
@@ -28,7 +31,7 @@ export interface HandlerOutcome {
 
 /** Runs the handler. Never rejects. A handler that outlasts its timeout by 5 s is abandoned. */
 export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
-  const { host, job, run, handler, signals, timeoutMs } = call;
+  const { host, job, signals, timeoutMs } = call;
   const over = new AbortController();
   const abort = (reason: MycnetError): void =>
     abortSafely(over, reason, (error) => {
@@ -44,8 +47,7 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
   });
   const work = (async () => {
     try {
-      const signal = AbortSignal.any([...signals, over.signal]);
-      await inCleanContext(() => handler({ at: new Date(run.at), signal, attempt: run.attempt }));
+      await outlastShortages(call, AbortSignal.any([...signals, over.signal]));
     } catch (thrown) {
       if (outcome.timedOut) return;
       outcome = { error: textOf(thrown).slice(0, errorLength), timedOut: false };
@@ -65,4 +67,18 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
   // A combined signal is retained until one of its sources aborts.
   abort(new MycnetError("aborted", `the run of "${job}" has ended`));
   return outcome;
+}
+
+/** Calls the handler, and an idempotent one again for as long as a node refuses it for memory. */
+async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise<void> {
+  const { host, run: { at, attempt }, handler, isIdempotent } = call;
+  while (true) {
+    try {
+      await inCleanContext(() => handler({ at: new Date(at), signal, attempt }));
+      return;
+    } catch (error) {
+      if (!isIdempotent || !isMemoryRefusal(error)) throw error;
+    }
+    await host.sleep(memoryRetryMs, signal);
+  }
 }

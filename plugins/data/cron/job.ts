@@ -451,6 +451,7 @@ class Job implements CronJob, MonitoredJob {
       handler: slot ? (context) => slot.run(suspect, () => handler(context)) : handler,
       signals: [lease.signal, this.#ended.signal],
       timeoutMs: this.#timeoutMs,
+      isIdempotent: this.#options.idempotent === true,
     });
     this.#isHandlerRunning = false;
     const state: CronRun["state"] = error === undefined ? "done" : "failed";

@@ -15,6 +15,7 @@ import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { retryLaterOf } from "../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
+import { isMemoryRefusal, memoryRetryMs } from "../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/shards/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "./state/outcome.ts";
@@ -147,6 +148,9 @@ export class JobRun {
       if (later !== undefined) return { kind: "failed", reason, later };
       const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
       if (this.#aborted !== undefined && !isFatal) return this.#aborted;
+      if (kind === "failed" && !isFatal && isMemoryRefusal(error)) {
+        return { kind, reason, later: { delayMs: memoryRetryMs } };
+      }
       log.say(
         "warn",
         "An attempt of a job failed",

@@ -22,6 +22,7 @@ import { healthSources, metricFamilies, tracer } from "../../../core/contracts/t
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { defaultTimeoutMs } from "../../../core/kit/time.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
+import { memoryShortages } from "../../shared/node/memory_shortage.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
@@ -57,6 +58,7 @@ const plugin: Plugin<Queues> = definePlugin({
     upgrades: live(upgrade),
     tracers: live(tracer),
     audits: live(auditLogs),
+    shortages: live(memoryShortages),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ host, needs, signal, own, contribute }): Queues {
@@ -66,6 +68,7 @@ const plugin: Plugin<Queues> = definePlugin({
     const hosting = new QueueHost({ ...needs, host, held });
     const clients = new WeakMap<QueueDefinition, QueueClient>();
     const starts = new JobStarts(host);
+    const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
     const workers = new Set<Worker>();
     let isDraining = false;
     const drain = async (limitMs: number): Promise<void> => {
@@ -105,7 +108,8 @@ const plugin: Plugin<Queues> = definePlugin({
           clients.getOrInsert(definition, queueClient(connection, definition))) as never,
       work(definition, handler, options = {}) {
         const { generation } = needs.identity.self;
-        const dependencies = { connection, suspects: needs.suspects, starts, generation };
+        const { suspects } = needs;
+        const dependencies = { connection, suspects, starts, generation, isShortOfMemory };
         const worker = new Worker(dependencies, definition, handler, options);
         if (isDraining) void worker.drain(0);
         else workers.add(worker);

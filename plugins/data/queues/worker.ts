@@ -44,6 +44,8 @@ const maxNamedJobs = 10;
 const requestMs = 10_000;
 /** How long a stopping worker tries to report its last outcomes, in ms. It outlasts a failover. */
 const reportMs = 3000;
+/** How often a worker that is short of memory checks whether it has recovered, in ms. */
+const recoveryCheckMs = 250;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 const released: Outcome = { kind: "released" };
 const blocked: Outcome = {
@@ -63,6 +65,7 @@ export interface WorkerDependencies {
   readonly starts: JobStarts;
   /** That of this node's process. */
   readonly generation: number;
+  readonly isShortOfMemory: () => boolean;
 }
 
 /** One `node.work`. */
@@ -81,6 +84,9 @@ export class Worker {
   readonly #suspects: WorkerSuspects;
   readonly #starts: JobStarts;
   readonly #lease: Lease;
+  readonly #isShortOfMemory: () => boolean;
+  /** True from a shortage of memory until the worker has seen its end. */
+  #awaitsMemory = false;
   /** The number of the latest request that was answered. */
   #answered = 0;
   #concurrency: number;
@@ -93,7 +99,7 @@ export class Worker {
 
   /** @throws `invalid_argument`. */
   constructor(
-    { connection, suspects, starts, generation }: WorkerDependencies,
+    { connection, suspects, starts, generation, isShortOfMemory }: WorkerDependencies,
     definition: QueueDefinition,
     handler: RunOwner["handler"],
     options: WorkOptions,
@@ -123,6 +129,7 @@ export class Worker {
     this.#concurrency = options.concurrency ?? 1;
     this.#suspects = new WorkerSuspects(suspects, () => this.#sendSoon());
     this.#starts = starts;
+    this.#isShortOfMemory = isShortOfMemory;
     this.#lease = new Lease(host, {
       isNeeded: () => this.#runs.size > 0,
       stalled: (lateMs) => this.#reportBlock(lateMs),
@@ -218,17 +225,20 @@ export class Worker {
         bytes += sizeOf(outcome);
       }
     }
-    this.#suspects.prepare(holding.length < this.#concurrency);
+    const concurrency = this.#hasMemory()
+      ? this.#concurrency
+      : Math.min(this.#concurrency, holding.length);
+    this.#suspects.prepare(holding.length < concurrency);
     const waits = outcomes.length === 0 && !this.#hasNews && !this.#suspects.hasNews;
     const isHeld = !this.#suspects.hasNewOffer &&
       this.#inFlight.values().some((it) => it.number === this.#requests);
-    if (waits && (isHeld || this.#concurrency + holding.length === 0)) return undefined;
+    if (waits && (isHeld || concurrency + holding.length === 0)) return undefined;
     this.#hasNews = false;
     const number = ++this.#requests;
     const settled = (this.#inFlight.values().next().value?.number ?? number) - 1;
     return {
       ...this.#self,
-      concurrency: this.#concurrency,
+      concurrency,
       isKnown: this.isKnown,
       number,
       settled,
@@ -239,6 +249,23 @@ export class Worker {
       waits,
       suspects: this.#suspects.report(number, holding),
     };
+  }
+
+  /** Returns false while the node is short of memory. The worker asks for jobs again afterwards. */
+  #hasMemory(): boolean {
+    if (!this.#awaitsMemory && this.#isShortOfMemory()) void this.#awaitMemory();
+    return !this.#awaitsMemory;
+  }
+
+  async #awaitMemory(): Promise<void> {
+    const { signal } = this.#stopped;
+    this.#awaitsMemory = true;
+    do {
+      await this.#owner.host.sleep(recoveryCheckMs, signal).catch(() => {});
+    } while (!signal.aborted && this.#isShortOfMemory());
+    this.#awaitsMemory = false;
+    this.#hasNews = true;
+    this.#sendSoon();
   }
 
   async #send(request: SyncRequest): Promise<void> {
@@ -303,7 +330,7 @@ export class Worker {
         remedy,
       }, name);
     }
-    const isWanted = !isLate && this.#concurrency > 0;
+    const isWanted = !isLate && this.#concurrency > 0 && this.#hasMemory();
     const accepted = isWanted ? jobs.flatMap((it) => this.#accept(it, request) ?? []) : [];
     for (const run of accepted) runs.set(run.job.token, run);
     // The next request hands the others back.

@@ -15,6 +15,7 @@ import { healthSources, metricFamilies } from "../../../core/contracts/telemetry
 import { sessionBranches, transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
+import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isRunning, type OpenShards, sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
@@ -82,6 +83,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const statistics = () => hosting.statistics();
+    contribute(nativeMemory, () => hosting.memoryBytes);
     contribute(healthSources, () => hosting.health());
     contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));
     contribute(metricFamilies, diskMetric(() => hosting.diskBytes));

@@ -8,7 +8,7 @@ import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { type Coordination, coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import { drainHooks } from "../../../core/contracts/node.ts";
+import { drainHooks, settings } from "../../../core/contracts/node.ts";
 import { queues } from "../../../core/contracts/queues.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
@@ -35,6 +35,7 @@ import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
 import { runReceiver } from "./receiver.ts";
 import { runClient, runCollection } from "./client.ts";
 import { Connection } from "./connection.ts";
+import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
 import { workflowRoutes } from "./routes.ts";
 import { CommitComparison } from "./run_comparison.ts";
@@ -51,6 +52,7 @@ const plugin: Plugin<Workflows> = definePlugin({
     services,
     suspects,
     sessions: maybe(sessions),
+    settings: maybe(settings),
     engineHosts: live(engineHosts),
     transactions: live(transactions),
     queues: live(queues),
@@ -74,6 +76,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       queues: needs.queues,
       watchedJobs: needs.watchedJobs,
       suspects: needs.suspects,
+      runCacheBytes: () => runCacheBytes(hosting.count, needs.settings?.memoryLimitBytes),
       undonePeriods: [],
       commitTokens: new Set(),
       attempts: new Set(),

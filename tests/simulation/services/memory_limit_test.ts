@@ -1,6 +1,7 @@
 // A node close to its memory limit refuses new work, finishes what it has, and recovers by itself.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { shardOfKey } from "@mycnet/protocols/replication";
 import { settings } from "../../../core/contracts/node.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { metricFamilies, type MetricFamily } from "../../../core/contracts/telemetry.ts";
@@ -13,8 +14,10 @@ import {
   defineWorkflow,
   type Node,
 } from "../../../mod.ts";
+import { shardCount } from "../../../plugins/data/workflows/wire.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { FakeMemory } from "./fake_memory.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
 const refusal = { code: "overloaded", mayHaveRun: false, message: /short of memory/ };
@@ -35,6 +38,16 @@ const counter = defineSession("counter", {
     read: { input: z.void(), output: z.int(), readOnly: true },
   },
 });
+const blob = defineSession("blob", {
+  version: 1,
+  shards: 2,
+  durability: "memory",
+  state: z.string(),
+  methods: {
+    fill: { input: z.void(), output: z.void() },
+    drop: { input: z.void(), output: z.void() },
+  },
+});
 const jobs = defineQueue("jobs", { version: 1, input: z.int(), output: z.int() });
 const nap = defineWorkflow("nap", { version: 1, input: z.int(), output: z.int() });
 
@@ -47,25 +60,6 @@ const familiesPlugin = definePlugin({
   config: z.strictObject({}),
   setup: ({ needs }) => needs.families,
 });
-
-/** The memory of a simulated process with a limit of 400 MiB. */
-class FakeMemory {
-  liveMiB = 100;
-  garbageMiB = 0;
-  /** Freed, but kept by the allocator. */
-  keptMiB = 0;
-  collections = 0;
-
-  measure() {
-    const heapBytes = (this.liveMiB + this.garbageMiB) * mebibyte;
-    return { heapBytes, residentBytes: heapBytes + this.keptMiB * mebibyte };
-  }
-
-  collectGarbage(): void {
-    this.collections++;
-    this.garbageMiB = 0;
-  }
-}
 
 class Cluster {
   readonly hosts: SimNode<Node>[] = [];
@@ -169,6 +163,51 @@ scenario("memory that the allocator keeps does not refuse work for ever", once, 
   assert.equal(await client.who(), "a");
   await cluster.use(120);
   await assert.rejects(client.who(), refusal);
+});
+
+scenario("the threshold never rises to the limit", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  for (const keptMiB of [264, 284, 294, 302]) {
+    cluster.memories[0].keptMiB = keptMiB;
+    await sim.run(20_000);
+    assert.equal(cluster.metric("mycnet_memory_short"), Number(keptMiB > 290), `${keptMiB}`);
+  }
+});
+
+scenario("memory sessions count as in use, until they are deleted", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  const node = cluster.hosts[0].value;
+  await node.host(blob, {
+    create: () => "",
+    fill: (_, context) => void (context.state = "x".repeat(500_000)),
+    drop: (_, context) => context.delete(),
+  }).whenReady();
+  const keys = Array.from({ length: 80 }, (_, at) => `key-${at}`);
+  for (const key of keys) await node.session(blob, key).fill();
+  Object.assign(cluster.memories[0], { liveMiB: 190, keptMiB: 175 });
+  await sim.run(60_000);
+  await assert.rejects(node.session(blob, "more").fill(), refusal);
+  for (const key of keys) await node.session(blob, key).drop(undefined, { priority: "critical" });
+  await sim.run(30_000);
+  await node.session(blob, "more").fill();
+});
+
+scenario("the cache of waiting runs takes a share of the limit", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  const node = cluster.hosts[0].value;
+  let replays = 0;
+  await node.host(nap, async (input, run) => {
+    replays++;
+    for (let at = 0; at < 50; at++) await run.step(`step-${at}`, () => "x".repeat(50_000));
+    await run.sleep("nap", "10m");
+    return input;
+  }).whenReady();
+  const ids = Array.from({ length: 100 }, (_, at) => `run-${at}`)
+    .filter((it) => shardOfKey(it, shardCount) === 0).slice(0, 2);
+  const runs = await Promise.all(ids.map((it) => node.workflow(nap, it).start(1)));
+  await sim.run(11 * 60_000);
+  await Promise.all(runs.map((it) => it.result()));
+  assert.equal(replays, 3, "only one of the two runs fits");
 });
 
 scenario("inputs of running calls take at most their share of the limit", once, async (sim) => {

@@ -26,6 +26,7 @@ import type { SqlDatabase, SqlRow } from "../../../../core/contracts/store.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { statedReason } from "../../../../core/kit/error_reason.ts";
+import { isMemoryRefusal } from "../../../shared/node/memory_shortage.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
@@ -428,5 +429,5 @@ export function hasKilledOthers(error: unknown): boolean {
 
 /** Returns true if the error is transient. Such failures do not count as attempts. */
 export function isTransient(error: unknown): boolean {
-  return codes.has(codeOf(error));
+  return codes.has(codeOf(error)) || isMemoryRefusal(error);
 }

@@ -54,6 +54,9 @@ const treeSchema = `
   COMMIT;
 `;
 
+/** The pages that one step of `releasePages` frees, which blocks the event loop. */
+const releasedPages = 1024;
+
 /** The errors of {@linkcode SessionDatabase.damaged}. */
 const damageErrors = new WeakSet<object>();
 /** The messages of SQLite for a damaged file. */
@@ -112,6 +115,18 @@ export class SessionDatabase implements AsyncDisposable {
   /** True if the file has version 2, which release 4 refuses. */
   get hasTrees(): boolean {
     return this.#hasTrees;
+  }
+
+  /** The size of the pages that hold data, in bytes. */
+  get liveBytes(): number {
+    const read = (name: string): number => Number(this.all(`PRAGMA ${name}`)[0][name]);
+    return (read("page_count") - read("freelist_count")) * read("page_size");
+  }
+
+  /** Gives some free pages of an in-memory database to the allocator. Returns true if more are left. */
+  releasePages(): boolean {
+    this.all(`PRAGMA incremental_vacuum(${releasedPages})`);
+    return this.all("PRAGMA freelist_count")[0].freelist_count !== 0;
   }
 
   /** Raises the file to version 2, between two writes. */
@@ -226,12 +241,12 @@ export function openOnDisk(
 }
 
 /** Opens an empty database that touches no disk. */
-export function openInMemory(): SessionDatabase {
+export function openInMemory(cacheBytes?: number): SessionDatabase {
   const database = new DatabaseSync(":memory:");
-  database.exec("PRAGMA temp_store=MEMORY");
+  database.exec("PRAGMA temp_store=MEMORY; PRAGMA auto_vacuum=INCREMENTAL");
   const close = (): void => database.close();
   const file = writtenInline({ database, path: ":memory:", [Symbol.dispose]: close });
-  const opened = new SessionDatabase(file);
+  const opened = new SessionDatabase(file, undefined, cacheBytes);
   opened.addTreesNow();
   return opened;
 }

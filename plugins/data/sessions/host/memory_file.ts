@@ -4,10 +4,12 @@ import { openInMemory, type SessionDatabase } from "./database.ts";
 /** An in-memory database that is replaced when it is damaged. */
 export class MemoryFile implements AsyncDisposable {
   readonly #release: () => Promise<unknown>;
+  readonly #cacheBytes: number;
   #database: SessionDatabase;
 
   /** @param release resolves once no shard uses the previous database any more. */
-  constructor(release: () => Promise<unknown>) {
+  constructor(cacheBytes: number, release: () => Promise<unknown>) {
+    this.#cacheBytes = cacheBytes;
     this.#release = release;
     this.#database = this.#open();
   }
@@ -22,7 +24,7 @@ export class MemoryFile implements AsyncDisposable {
   }
 
   #open(): SessionDatabase {
-    const database = openInMemory();
+    const database = openInMemory(this.#cacheBytes);
     const replace = async (): Promise<void> => {
       await using _previous = database;
       this.#database = this.#open();

@@ -16,6 +16,7 @@ import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger
 import { CallError } from "../../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
 import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../../core/kit/time.ts";
+import { isMemoryRefusal } from "../../../shared/node/memory_shortage.ts";
 import {
   type Isolation,
   isolationOf,
@@ -316,7 +317,8 @@ export class Scheduler {
         throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
-      const retry = this.#afterFailure(key, timer, error, !isTooOld && !term.isRefusal(error));
+      const counts = !isTooOld && !term.isRefusal(error) && !isMemoryRefusal(error);
+      const retry = this.#afterFailure(key, timer, error, counts);
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
     }
     return true;

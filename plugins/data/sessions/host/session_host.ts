@@ -47,6 +47,10 @@ export class SessionHost implements AsyncDisposable {
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
   readonly #budget: RowBudget;
   readonly #shrinker: Shrinker;
+  /** The database of each memory-only type. */
+  readonly #memoryFiles = new Map<HostedType, MemoryFile>();
+  /** Apart from the other, so that changes in memory do not keep the disk from counting as idle. */
+  readonly #memoryShrinker: Shrinker;
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: SessionFile | undefined;
   #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
@@ -56,11 +60,17 @@ export class SessionHost implements AsyncDisposable {
     this.#node = node;
     this.#budget = new RowBudget(rowBudgetBytes(node.memoryLimitBytes));
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
+    this.#memoryShrinker = new Shrinker(node.host, () => this.#shrinkMemory());
   }
 
   /** The size of `sessions.db` and its write-ahead log in bytes, or 0 if it is not open. */
   get diskBytes(): number {
     return this.#file?.bytes ?? 0;
+  }
+
+  /** The size of the sessions in in-memory databases, in bytes. */
+  get memoryBytes(): number {
+    return this.#inMemory.reduce((sum, it) => sum + it.liveBytes, 0);
   }
 
   /** The number of shards that the conversion of `sessions.db` has still to do. */
@@ -88,20 +98,22 @@ export class SessionHost implements AsyncDisposable {
       this.#node.receivers,
     );
     const own = definition.session.durability === "memory"
-      ? new MemoryFile(() => hosted.reopen())
+      ? new MemoryFile(this.#budget.bytes, () => hosted.reopen())
       : undefined;
     let hosted: HostedType;
     try {
       const database = own ? () => own.current() : this.#openDurable();
-      const changed = own ? undefined : this.#changed;
+      const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#changed;
       const dependencies = { ...this.#node, database, changed, budget: this.#budget };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options, engine));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();
       throw error;
     }
+    if (own !== undefined) this.#memoryFiles.set(hosted, own);
     const stop = async (): Promise<void> => {
       await using _database = own;
+      this.#memoryFiles.delete(hosted);
       await hosted[Symbol.asyncDispose]().finally(() => this.#hosted.delete(hosted));
     };
     let stopped: Promise<void> | undefined;
@@ -161,6 +173,7 @@ export class SessionHost implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closed = true;
     this.#shrinker[Symbol.dispose]();
+    this.#memoryShrinker[Symbol.dispose]();
     await using _database = this.#file ?? this.#standIn?.database;
     const stopping = [...this.#hosted.values()].map((it) => it[Symbol.asyncDispose]());
     await Promise.allSettled(stopping);
@@ -171,7 +184,7 @@ export class SessionHost implements AsyncDisposable {
     const { host, databases } = this.#node;
     const reason = this.#file ? undefined : this.#standIn?.reason ?? databases.unavailable;
     if (reason !== undefined) {
-      const { database } = this.#standIn ??= { database: openInMemory(), reason };
+      const { database } = this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
       return () => database;
     }
     const file = this.#file ??= new SessionFile({
@@ -218,5 +231,26 @@ export class SessionHost implements AsyncDisposable {
     } finally {
       await database.shrink(isIdle); // On a full disk, this may make room for the merges.
     }
+  }
+
+  async #shrinkMemory(): Promise<void> {
+    if (this.#standIn !== undefined) await this.#release(this.#standIn.database, this.#durable);
+    for (const [hosted, file] of this.#memoryFiles) await this.#release(file.current(), [hosted]);
+  }
+
+  /** Frees the memory of deleted sessions. */
+  async #release(database: SessionDatabase, types: readonly HostedType[]): Promise<void> {
+    for (const hosted of types) await hosted.flushDeletions();
+    for (const rows of ShardRows.openedOf(database)) await rows.merge();
+    while (this.#inMemory.includes(database) && database.releasePages()) {
+      await this.#node.host.sleep(1);
+    }
+  }
+
+  /** The open in-memory databases. */
+  get #inMemory(): SessionDatabase[] {
+    if (this.#closed) return [];
+    const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
+    return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];
   }
 }

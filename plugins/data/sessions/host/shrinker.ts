@@ -1,4 +1,4 @@
-/** Decides when `sessions.db` shrinks. It has a timer only while sessions change, and shortly after. */
+/** Decides when a database shrinks. It has a timer only while sessions change, and shortly after. */
 import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 

@@ -18,8 +18,8 @@ import { Takeover } from "./takeover.ts";
 export const maxRunning = 800;
 /** A waiting run with this many steps is cached, or each of its waits would cost a longer replay. */
 const minCachedSteps = 50;
-/** The size of that cache, unless it has only one run, and the assumed size of a step in it. */
-const [cacheBytes, bytesPerStep] = [16 * 1024 * 1024, 1000];
+/** The assumed size of a step in that cache, which always has room for one run. */
+const bytesPerStep = 1000;
 /** The most runs that one tick wakes, and the most that it deletes. */
 const runsPerTick = 100;
 const retryMs = 1000;
@@ -294,7 +294,7 @@ export class ShardRuns implements RunHost {
     const sizeOf = (it: ActiveRun): number => it.bytes + bytesPerStep * it.steps.length;
     let bytes = this.#cached.values().reduce((sum, it) => sum + sizeOf(it), sizeOf(run));
     for (const [id, oldest] of this.#cached) {
-      if (bytes <= cacheBytes) break;
+      if (bytes <= this.workflow.parts.runCacheBytes()) break;
       bytes -= sizeOf(oldest);
       this.evict(id);
     }

@@ -54,6 +54,11 @@ export class WorkflowHost {
     };
   }
 
+  /** The number of workflows that this node hosts. */
+  get count(): number {
+    return this.#workflows.size;
+  }
+
   /** See `runningWork`. A step that has outlasted a drain is given up. */
   get hasRunningSteps(): boolean {
     const { parts } = this.#dependencies;

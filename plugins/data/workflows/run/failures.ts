@@ -11,6 +11,7 @@ import {
 } from "../../../shared/calls/suspects.ts";
 import { retryLaterOf } from "../../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
+import { isMemoryRefusal, memoryRetryMs } from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../values.ts";
 import { maxTime, type Progress } from "../records.ts";
@@ -120,11 +121,17 @@ function endAttempt(progress: Progress): void {
   progress.isLost = undefined;
 }
 
-/** Has a task run again when its `RetryLaterError` says. */
+/** True if a task waits out a node's shortage of memory. A step with one attempt never runs twice. */
+function waitsForMemory(task: Task, { kind, error }: Failure): boolean {
+  const mayRepeat = task.spec.kind === "transaction" || attemptsOf(task) > 1;
+  return kind === "failed" && mayRepeat && isMemoryRefusal(error);
+}
+
+/** Has a task run again when its `RetryLaterError` says, or when there may be memory again. */
 function postpone({ store, record }: TaskOwner, { step, progress }: Task, error: unknown): void {
   const { time } = store;
   progress.attempts--;
-  progress.dueAt = Math.min(maxTime, time + (retryLaterOf(error, time)?.delayMs ?? 0));
+  progress.dueAt = Math.min(maxTime, time + (retryLaterOf(error, time)?.delayMs ?? memoryRetryMs));
   store.saveStep(record, step);
 }
 
@@ -134,7 +141,8 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const { spec, step, progress } = task;
   const isTransaction = spec.kind === "transaction";
   // A cancelled task must run out of attempts, or it could keep its run from ending.
-  const isPostponed = kind === "postponed" && !isCancelled(record, task);
+  const isPostponed = (kind === "postponed" || waitsForMemory(task, { kind, error })) &&
+    !isCancelled(record, task);
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);
   if (kind !== "interrupted") progress.losses = undefined;

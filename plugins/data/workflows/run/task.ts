@@ -88,6 +88,8 @@ export interface NodeParts {
   readonly queues: Iterable<Queues>;
   readonly watchedJobs: Iterable<WatchedJobs>;
   readonly suspects: Suspects;
+  /** Returns the bytes that the cache of waiting runs may take in each shard. */
+  readonly runCacheBytes: () => number;
   /** The periods whose changes to some sessions a restore has undone. */
   undonePeriods: readonly Period[];
   /** The tokens of the transaction steps that may commit. */
