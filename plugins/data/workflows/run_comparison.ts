@@ -4,8 +4,9 @@ import type { SessionImage } from "../../shared/backup/blocks.ts";
 import type { RestoreComparison } from "../../shared/backup/partial_restores.ts";
 import type { TypeShards } from "../../shared/backup/shard_requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
+import { unbundle } from "../../shared/shards/bundles.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
-import { runLayout, stepLayout } from "./host/layouts.ts";
+import { runBundling, runLayout, stepLayout } from "./host/layouts.ts";
 import { isFinished, type RunRecord, type StepRecord } from "./records.ts";
 import { rowGroupOf } from "./wire.ts";
 
@@ -86,7 +87,7 @@ async function* rowsOf(
   prefix: string,
 ): AsyncGenerator<readonly [string, Uint8Array]> {
   for await (const { rows } of eachPage((after) => shards.ask(shard, "scan", { prefix, after }))) {
-    yield* rows;
+    yield* rows.flatMap((it) => unbundle(runBundling, it));
   }
 }
 

@@ -31,7 +31,20 @@ export type RowWrite = readonly [
   key: string,
   value: Uint8Array | undefined,
   events?: readonly Uint8Array[] | undefined,
+  /** True if the row is known not to exist. Only such a row may join a bundle. */
+  isNew?: boolean,
 ];
+
+/** Which of an engine's rows share a stored row. It is part of the stored format. See bundles.ts. */
+export interface Bundling {
+  /**
+   * Matches the start that the keys of a bundle share, whatever follows. The rest of each key must be
+   * digits and letters. Scans are in order if no stem is the start of another.
+   */
+  readonly stem: RegExp;
+  /** Matches the keys that are created before all others of their bundles, which saves a read. */
+  readonly first?: RegExp;
+}
 
 /** The rows of a shard on its primary. Reads see uncommitted writes. */
 export interface ShardRows {
@@ -87,7 +100,7 @@ export interface DamagedShard extends ShardRows {
   readonly hasUnnamedLosses: boolean;
   /** Returns the keys that have a prefix, without it. Rows may be written in between. */
   keys(prefix: string): Iterable<string>;
-  /** Like `keys`, for the rows that a damaged disk is known to have had. */
+  /** Like `keys`, for the rows that a damaged disk is known to have had. A bundle is one row. */
   lostKeys(prefix: string): Iterable<string>;
   /** Tells the operator of a loss, once for each text. Call it before the write that hides it. */
   report(text: string): void;
@@ -128,6 +141,8 @@ export interface TransactionHandler<State> {
 export interface EngineDefinition<State = unknown> {
   /** Called when this node becomes a shard's primary, and after each restore. */
   start(shard: EngineShard): ShardEngine;
+  /** Rows with events, and those of transactions, must have no stem. */
+  readonly bundling?: Bundling;
   /** Makes the rows consistent after an accepted loss. The engine starts when that is done. */
   readonly repair?: (shard: DamagedShard) => RepairSteps;
   /** Returns the version of this host's code. Default: that of the type. */

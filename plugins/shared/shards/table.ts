@@ -1,5 +1,6 @@
 /** An engine's rows under one prefix, with buffered writes and ordered indexes. */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode, encodeShared } from "@mycnet/protocols/codec";
+import { copyOf } from "../../../core/kit/slab.ts";
 import type { RowLayout } from "./row_layout.ts";
 import type { CallResult, RowWrite, ShardRows } from "./engine.ts";
 
@@ -62,10 +63,15 @@ export class Table {
     this.#events.getOrInsert(key, []).push(...events);
   }
 
-  /** Adds a new entry to an index, which is the part of its key up to the last slash. */
-  insert(key: string, value: unknown, extraBytes = 0): void {
+  /** Like `set`, for a row that does not exist. */
+  create(key: string, value: unknown, extraBytes = 0): void {
     if (!this.#writes.has(key)) this.#inserted.add(key);
     this.set(key, value, extraBytes);
+  }
+
+  /** Adds a new entry to an index, which is the part of its key up to the last slash. */
+  insert(key: string, value: unknown, extraBytes = 0): void {
+    this.create(key, value, extraBytes);
     const head = this.#headOf(key);
     if (head === undefined) return;
     head.rows.splice(head.rows.findLastIndex((it) => it[0] < key) + 1, 0, [key, value]);
@@ -125,8 +131,8 @@ export class Table {
   flush(call: CallResult | undefined): void {
     const rows: RowWrite[] = [];
     this.#writes.forEach((value, key) => {
-      const bytes = value === undefined ? value : encode(this.#layoutOf(key)?.pack(value) ?? value);
-      rows.push([this.#prefix + key, bytes, this.#events.get(key)]);
+      const bytes = value === undefined ? value : this.#encode(key, value);
+      rows.push([this.#prefix + key, bytes, this.#events.get(key), this.#inserted.has(key)]);
     });
     this.#rows.write(rows, call);
     this.#writes.clear();
@@ -137,6 +143,11 @@ export class Table {
 
   #layoutOf(key: string): RowLayout<unknown> | undefined {
     for (const layout of this.#layouts) if (key.startsWith(layout.prefix)) return layout;
+  }
+
+  /** The shard copies the bytes into its row, so they need no buffer of their own. */
+  #encode(key: string, value: unknown): Uint8Array {
+    return copyOf(encodeShared(this.#layoutOf(key)?.pack(value) ?? value));
   }
 
   #decode(key: string, bytes: Uint8Array): unknown {

@@ -24,6 +24,8 @@ const ofRun = (id: string, key: string) => (rows) => {
   return run(key)(rows.filter((it) => it.shard === shard));
 };
 
+const bundledSteps = 'step/\\d+\\.\\*"';
+
 async function afterLoss(sim, choose, part?): Promise<{ world: LossWorld; lost: string[] }> {
   const world = await LossWorld.start(sim);
   await world.rot(choose, part);
@@ -75,7 +77,8 @@ const kinds: Record<string, [choose: unknown, line?: RegExp]> = {
   "a workflow's meta": [ofRun("waits", "meta")],
   "a run": [run("run/waits"), /^the run "waits" of "order"$/],
   "a run's first step": [ofRun("waits", 'step/\\d+\\.0"'), /"waits" of "order": the run is stuck/],
-  "a run's last step": [ofRun("runs", 'step/\\d+\\.2"'), /"runs" of "order": the run is stuck/],
+  "a run's later steps": [ofRun("waits", bundledSteps), /"waits" of "order": the run is stuck/],
+  "all steps of a run": [ofRun("runs", bundledSteps), /"runs" of "order": the run is stuck/],
   "a finished run's step": [ofRun("fails", "step/"), /"fails" of "order": the run stays failed/],
   "an ended step's commit": [ofRun("waits", "commit/")],
   "an open step's commit": [ofRun("commits", "commit/"), /"commits" of "order": the run is stuck/],
@@ -108,7 +111,7 @@ scenario("everything works after the loss of random rows", { ...once, seeds: 20 
 scenario("only an operator's retry repeats a lost step", once, async (sim) => {
   const { world } = await afterLoss(sim, (rows) => [
     ...ofRun("waits", 'step/\\d+\\.0"')(rows),
-    ...ofRun("fails", 'step/\\d+\\.0"')(rows),
+    ...ofRun("fails", bundledSteps)(rows),
   ]);
   const stuck = world.node.workflow(order, "waits");
   await stuck.signal("go", 1);
@@ -122,6 +125,31 @@ scenario("only an operator's retry repeats a lost step", once, async (sim) => {
   await stuck.result(patient);
   assert.equal(world.effects.get("charge waits"), 2);
   assert.equal(await world.session("booked waits").add(0), 1);
+});
+
+scenario("a run that has lost all its steps does not commit again", once, async (sim) => {
+  const { world } = await afterLoss(sim, ofRun("runs", bundledSteps));
+  const run = world.node.workflow(order, "runs");
+  assert.equal(await run.retry(), true);
+  await assert.rejects(run.result(patient), { code: "run_stuck", message: /the step "book"/ });
+  assert.equal(await run.retry(), true);
+  await run.signal("go", 1);
+  await run.result(patient);
+  assert.equal(await world.session("booked runs").add(0), 1);
+});
+
+scenario("the jobs of a lost bundle are named, and their neighbours run", once, async (sim) => {
+  const world = await LossWorld.start(sim);
+  const added = await world.node.queue(mails).addMany(many(20));
+  await world.rot(queue("job/@"));
+  await world.acceptLoss();
+  const lost = await world.lost();
+  assert.match(lost.join("\n"), /the jobs of "mails" whose ids start with "@/);
+  await world.assertWorks(lost);
+  const client = world.node.queue(mails);
+  const isNamed = (id: string) => lost.includes(`the job "${id}" of "mails"`);
+  assert.equal(added.filter(({ id }) => isNamed(id)).length, 8);
+  for (const { id } of added) assert.equal(await client.get(id) === undefined, isNamed(id), id);
 });
 
 scenario("a run in an older copy does not commit its transaction again", once, async (sim) => {
@@ -153,7 +181,7 @@ scenario("a job without its input fails, and cannot be retried", once, async (si
 });
 
 scenario("a step whose key is damaged is not repeated", once, async (sim) => {
-  const { world, lost } = await afterLoss(sim, ofRun("runs", 'step/\\d+\\.2"'), "key");
+  const { world, lost } = await afterLoss(sim, ofRun("runs", bundledSteps), "key");
   assert.match(lost.join("\n"), /names were unreadable too\nperhaps steps of the run "runs"/);
   assert.equal((await world.node.workflow(order, "runs").get()).state, "stuck");
 });

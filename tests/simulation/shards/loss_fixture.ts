@@ -171,7 +171,9 @@ export class LossWorld {
 
   async #order(id: string, run): Promise<void> {
     const undo = () => id === "sticks" ? Promise.reject(fatal()) : undefined;
-    await run.step("charge", () => this.#effect(`charge ${id}`), { undo });
+    // A large result gives its step a row of its own.
+    const receipt = id === "waits" ? "x".repeat(1000) : undefined;
+    await run.step("charge", () => (this.#effect(`charge ${id}`), receipt), { undo });
     if (id === "late") await run.signal("extra");
     await run.transaction("book", async (tx) => {
       if (id === "commits") await tx.use(this.holders.commit);

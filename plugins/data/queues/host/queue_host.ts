@@ -7,6 +7,7 @@ import { groupOf } from "../../../shared/shards/placement.ts";
 import { BatchSize, type JobBatch } from "../../../shared/shards/jobs.ts";
 import type { EngineShard, HostEngine } from "../../../shared/shards/engine.ts";
 import { listCulprits } from "../../../shared/calls/suspects.ts";
+import { queueBundling } from "../state/jobs.ts";
 import { repairQueues } from "../state/repair.ts";
 import { jobLabel, queuesType, shardCount } from "../wire.ts";
 import { type EngineDependencies, QueueEngine, type StageContext } from "./engine.ts";
@@ -41,6 +42,7 @@ export class QueueHost {
     owned.use(hostEngine(queuesType(), {
       start: (shard) => this.#start(shard),
       newWork: ["add", "submit", "stage"],
+      bundling: queueBundling,
       repair: repairQueues,
       transactions: { create: () => ({ jobs: [] }), call: stage },
     }));

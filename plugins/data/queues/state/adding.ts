@@ -26,10 +26,14 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddedJob {
   }
   if (added.id !== undefined) rememberId(queue, added, time);
   queue.meta.totals.added++;
-  const job = newRow(id ?? newId(queue, time), added, time);
   const dueAt = added.dueAt ?? time + (added.delayMs ?? 0);
-  if (earlier === undefined) queue.schedule(job, dueAt, time);
-  else if (earlier.attempt === undefined) replaceIdleJob(queue, earlier, job, dueAt, time);
+  const startsInOrder = added.key === undefined && dueAt <= time;
+  const ownId = id ?? (startsInOrder ? queue.ids.grouped(time) : queue.ids.single(time));
+  const job = newRow(ownId, added, time);
+  if (earlier === undefined) {
+    queue.jobs.create(job);
+    queue.schedule(job, dueAt, time);
+  } else if (earlier.attempt === undefined) replaceIdleJob(queue, earlier, job, dueAt, time);
   else replaceRunningJob(queue, earlier, job, dueAt, time);
   if (watch?.stop !== undefined) stopJob(queue, job, watch.stop, time);
   return { id: job.id, duplicate: false };
@@ -133,12 +137,6 @@ function watchKnownJob(
 function stopJob(queue: Queue, job: Job, { aborts, needsCertainty }: JobStop, time: number): void {
   job.stop = { aborts: aborts && job.attempt !== undefined, needsCertainty };
   queue.finishIfStopped(job, time);
-}
-
-/** With the time, because a restore turns the sequence back. */
-function newId({ meta }: Queue, time: number): string {
-  meta.sequence++;
-  return `@${time.toString(36)}-${meta.sequence.toString(36)}`;
 }
 
 /** Returns a job that is in no index yet. */

@@ -18,10 +18,12 @@
  *     staged/<transaction>            committed jobs that are about to be added
  *
  * A job is in exactly one index. Those by priority and by readers each have a twin for suspects.
+ * The entries of most indexes, and small jobs with generated ids, are stored in bundles.
  */
 import { Buffer } from "node:buffer";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../../core/contracts/queues.ts";
+import type { Bundling } from "../../../shared/shards/engine.ts";
 import type { QueueSettings } from "../../../shared/shards/jobs.ts";
 import type { RateWindow } from "./rate.ts";
 import type { JobStop, Watcher } from "../../../shared/shards/watched_jobs.ts";
@@ -162,6 +164,15 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   wasPostponed: 24,
 });
 
+/** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */
+const denseIndexes = "waiting/\\d|running|completed|failed|cancelled|keyed";
+
+/** Bundles the jobs of a group (job_ids.ts), and the entries that differ only in their last digit. */
+export const queueBundling: Bundling = {
+  stem: new RegExp(`^[^/]+/(?:job/@\\w+-\\w+\\.|(?:${denseIndexes})/\\w{10}|expiry/\\w{21})`),
+  first: /\.0$/,
+};
+
 /** The value of an index row. */
 export type IndexEntry = readonly [id: string, at: number, hasInputRow: boolean];
 
@@ -267,6 +278,11 @@ export class Jobs {
 
   inputOf(job: Job): Uint8Array {
     return job.input ?? this.table.get(`input/${job.id}`)!;
+  }
+
+  /** Notes that no job has this one's id. It must be moved to an index next. */
+  create(job: Job): void {
+    this.table.create(`job/${job.id}`, job);
   }
 
   save(job: Job): void {

@@ -22,6 +22,7 @@ import {
   stateOf,
   unreadPrefix,
 } from "./jobs.ts";
+import { JobIds } from "./job_ids.ts";
 import { Keys, readyIndexes } from "./keys.ts";
 import { isUncertain } from "./outcome.ts";
 import { afterRefund, limitedUntil } from "./rate.ts";
@@ -36,6 +37,7 @@ export const noSettings: QueueSettings = settingsOf({ queue: { version: 0 } });
 export class Queue {
   readonly jobs: Jobs;
   readonly meta: Meta;
+  readonly ids: JobIds;
   readonly keys: Keys;
   readonly running: RunningJobs;
   readonly outcomes: Outcomes;
@@ -52,6 +54,7 @@ export class Queue {
   constructor(table: Table, settings: QueueSettings, history = "") {
     this.meta = table.get<Meta>("meta") ?? newMeta(settings);
     this.jobs = new Jobs(table, this.meta);
+    this.ids = new JobIds(this.meta);
     this.running = new RunningJobs(this.jobs);
     this.outcomes = new Outcomes(this.jobs);
     this.history = history;

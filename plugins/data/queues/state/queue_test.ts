@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { JobState } from "../../../../core/contracts/queues.ts";
+import { BundledRows, bundlesFormat } from "../../../shared/shards/bundles.ts";
 import { FakeShardRows } from "../../../shared/shards/fakes.ts";
 import {
   type NewJob,
@@ -13,7 +14,7 @@ import { addJob } from "./adding.ts";
 import { endAttempt } from "./ending.ts";
 import { startJob } from "./starting.ts";
 import { ModelQueue } from "./fakes.ts";
-import { jobLayout, stateOf } from "./jobs.ts";
+import { jobLayout, queueBundling, stateOf } from "./jobs.ts";
 import { Queue } from "./queue.ts";
 
 const anySettings = fc.record({
@@ -48,6 +49,7 @@ class Comparison {
   readonly #ids = new Set<string>();
   #queue: Queue;
   #tokens = 0;
+  #format = bundlesFormat - 1;
 
   constructor(settings: QueueSettings) {
     this.#settings = settings;
@@ -103,6 +105,10 @@ class Comparison {
     this.#queue.flush();
   }
 
+  finalize(): void {
+    this.#format = bundlesFormat;
+  }
+
   reopen(): void {
     this.flush();
     this.#queue = this.#open();
@@ -124,7 +130,8 @@ class Comparison {
   }
 
   #open(): Queue {
-    return new Queue(new Table(this.rows, "mail", [jobLayout]), this.#settings);
+    const rows = new BundledRows(this.rows, queueBundling, () => this.#format);
+    return new Queue(new Table(rows, "mail", [jobLayout]), this.#settings);
   }
 }
 
@@ -147,6 +154,7 @@ const anyOperations = fc.array(
     operation(3, "advance", fc.constantFrom(0, 999, 1000, 3000, 5000)),
     operation(2, "flush"),
     operation(1, "reopen"),
+    operation(2, "finalize"),
   ),
   { maxLength: 80, size: "max" },
 );

@@ -5,6 +5,7 @@
  * Meanwhile `repair/<key>` rows add up each key's jobs, so that memory does not grow with the queue.
  */
 import { encode } from "@mycnet/protocols/codec";
+import { isBundle } from "../../../shared/shards/bundles.ts";
 import { settingsOf } from "../../../shared/shards/jobs.ts";
 import type { DamagedShard, RepairSteps } from "../../../shared/shards/engine.ts";
 import { visitKeys } from "../../../shared/shards/repair.ts";
@@ -20,6 +21,7 @@ import {
   type Meta,
   newMeta,
   positionOf,
+  queueBundling,
   stateOf,
 } from "./jobs.ts";
 import { Keys, type Lane } from "./keys.ts";
@@ -51,7 +53,9 @@ function describeRow(key: string): string | undefined {
     case "meta":
       return settingsLabel(queue);
     case "job":
-      return jobLabel(queue, id);
+      return isBundle(queueBundling, key)
+        ? `the jobs of "${queue}" whose ids start with ${JSON.stringify(id.slice(0, -1))}`
+        : jobLabel(queue, id);
     case "next":
       return replacementLabel(queue, id);
     case "outcome":

@@ -11,6 +11,8 @@ import {
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
+import { isBundle, unbundle } from "../../../shared/shards/bundles.ts";
+import type { Bundling } from "../../../shared/shards/engine.ts";
 import type { KeyedResult } from "../host/calls.ts";
 import type { LiveRow, RowRange } from "../host/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";
@@ -41,6 +43,17 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   const shift = last - publishedNumber(events, last);
   const stored = [start - shift, dropped - shift, values] as const;
   return [key, stateVersion, state, changedAt, usedAt, timers, stored];
+}
+
+/** Returns the members of an engine's bundle as sessions, which any release can restore. */
+export function unbundledImages(
+  image: SessionImage,
+  bundling: Bundling | undefined,
+): SessionImage[] {
+  const [key, stateVersion, state, changedAt] = image;
+  if (bundling === undefined || !isBundle(bundling, key)) return [image];
+  return unbundle(bundling, [key, state])
+    .map(([member, value]) => [member, stateVersion, value, changedAt]);
 }
 
 /** Returns the size of a session's events, in bytes. */

@@ -14,7 +14,7 @@ import { MemoryCut } from "../host/memory_cut.ts";
 import { recordRows, resultRows } from "../host/row_order.ts";
 import type { Primary } from "../host/shard.ts";
 import { decodeWork, slotRows } from "../participant/prepared_store.ts";
-import { eventBytesOf, imageOf, resultOf } from "./images.ts";
+import { eventBytesOf, imageOf, resultOf, unbundledImages } from "./images.ts";
 import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
 
 /** The most sessions in a block, which bounds the time that a read blocks the event loop. */
@@ -143,7 +143,7 @@ function cutOf({ cut }: Primary, id: Cut): CutRows | MemoryCut {
 }
 
 function readBlock(
-  { type, term }: Primary,
+  { type, term, engine }: Primary,
   cut: CutRows | MemoryCut,
   after: string,
 ): ReturnType<typeof shardBackup.read> {
@@ -164,7 +164,9 @@ function readBlock(
       if (range === resultRows) results.push(resultOf(row));
       else {
         const image = imageOf(row, cut);
-        sessions.push(image);
+        const images = unbundledImages(image, engine?.bundling);
+        sessions.push(...images);
+        cost += images.length - 1;
         bytes += eventBytesOf(image);
         if (image[6] !== undefined) cost += eventsCost + image[6][2].length;
       }

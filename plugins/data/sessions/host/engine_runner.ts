@@ -14,13 +14,16 @@ import { raceTimeout } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import { BundledRows } from "../../../shared/shards/bundles.ts";
 import type {
+  Bundling,
   CallResult,
   EngineDefinition,
   EngineShard,
   FollowedRow,
   RowWrite,
   ShardEngine,
+  ShardRows,
 } from "../../../shared/shards/engine.ts";
 import type { PendingOutcomes } from "../participant/pending_outcomes.ts";
 import { receiptOf } from "./calls.ts";
@@ -71,6 +74,11 @@ export class EngineRunner {
     this.#definition = definition;
     term.primary.signal.addEventListener("abort", () => this.restart(), { once: true });
     this.restart();
+  }
+
+  /** See `EngineDefinition.bundling`. */
+  get bundling(): Bundling | undefined {
+    return this.#definition.bundling;
   }
 
   /** Stops the engine, and starts another if the shard is serving. */
@@ -133,6 +141,8 @@ export class EngineRunner {
   shardFor(signal: AbortSignal): EngineShard {
     const [type, term] = [this.#type, this.#term];
     const work = { readOnly: false, isSynchronous: false, recentMs: 0 };
+    const stored = this.#storedRows(signal);
+    const rows = this.bundling ? new BundledRows(stored, this.bundling, type.format) : stored;
     return {
       signal,
       committed: () => term.answer(null),
@@ -153,13 +163,22 @@ export class EngineRunner {
         call: SessionCallContext | undefined,
         decide: () => T,
       ) => {
-        const rows = Array.from(keys, recordRow);
+        const wanted = Array.from(keys, recordRow);
         await type.host.barrier();
         signal.throwIfAborted();
-        for (const row of rows) term.read(row);
+        for (const row of wanted) term.read(row);
         const earlier = call && this.#storedResult(call);
         return earlier === undefined ? decide() : decode(earlier) as T;
       },
+      get: (key) => rows.get(key),
+      scan: (prefix, after, expected) => rows.scan(prefix, after, expected),
+      write: (writes, call) => rows.write(writes, call),
+    };
+  }
+
+  #storedRows(signal: AbortSignal): ShardRows {
+    const term = this.#term;
+    return {
       get(key) {
         const value = term.peek(recordRow(key));
         return value && viewRecord(value).state;

@@ -13,6 +13,7 @@ import { answerCommit } from "../run/transaction.ts";
 import { servedMethodsChanged } from "../../../shared/calls/served_methods.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
+import { runBundling } from "./layouts.ts";
 import { repairRuns } from "./repair.ts";
 import type { Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
@@ -67,6 +68,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.hosted = fromSessions(hostEngine)(this.#type, {
       start: (shard) => this.#engineOf(shard),
       newWork: ["start", "signalOrStart", "stage"],
+      bundling: runBundling,
       repair: (shard) => repairRuns(name, shard),
       version: () => Math.max(0, ...this.versions.keys()),
       transactions: {

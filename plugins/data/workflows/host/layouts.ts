@@ -1,4 +1,5 @@
 /** The stored fields of runs and steps. A new field takes the next bit. */
+import type { Bundling } from "../../../shared/shards/engine.ts";
 import { RowLayout } from "../../../shared/shards/row_layout.ts";
 import type { RunRecord, StepRecord } from "../records.ts";
 
@@ -63,5 +64,11 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
   isLost: 27,
   change: 28,
 });
+
+/** Bundles ten steps of a run, and the entries of the runs that began to run in the same 1.3 s. */
+export const runBundling: Bundling = {
+  stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9})/,
+  first: /\/step\/.*0$/,
+};
 
 export const layouts: readonly RowLayout<unknown>[] = [stepLayout, runLayout];

@@ -16,6 +16,8 @@
  * | `from/<sender>`            | the last batch of an outbox                     |
  * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers   |
  * | `trash/<number>`           | the first step of a run that is still to delete |
+ *
+ * Small steps and the entries under `running/` are stored in bundles (layouts.ts).
  */
 import type { RunState } from "../../../../core/contracts/workflows.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
@@ -187,6 +189,12 @@ export class RunStore {
     const bytes = 12 * id.length + input.length + (ending ? sizeOf(ending) : 0) +
       100 * (inbox?.length ?? 0) + 40 * (signalKeys?.length ?? 0);
     this.#table.set(`run/${id}`, run, bytes);
+    this.#changed();
+  }
+
+  /** Stores the step that follows a run's last one. */
+  addStep({ number }: RunRecord, step: StepRecord): void {
+    this.#table.create(`step/${number}.${step.index}`, step, stepBytes(step));
     this.#changed();
   }
 

@@ -308,7 +308,7 @@ export class ActiveRun implements TaskOwner {
         }
         step.index = this.steps.length;
         this.steps.push(step);
-        this.store.saveStep(this.record, step);
+        this.store.addStep(this.record, step);
       }
       if (step.endedAt === undefined) this.#idle.add(task);
     }

@@ -1,12 +1,25 @@
 /** Presents a damaged shard to its engine. */
-import { sessionOfRow } from "@mycnet/protocols/sessions";
-import type { DamagedShard, EngineShard } from "../../../../shared/shards/engine.ts";
+import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { isBundle, unbundle } from "../../../../shared/shards/bundles.ts";
+import type { Bundling, DamagedShard, EngineShard } from "../../../../shared/shards/engine.ts";
 import { rowPrefix, type RowRange } from "../row_order.ts";
 import { type DamagedRows, namesIn } from "./damaged_rows.ts";
 import { unnamedRows, unreadablePrefix } from "./loss_rows.ts";
 
 /** Returns the shard that an engine repairs. */
-export function damagedShard(shard: EngineShard, rows: DamagedRows, time: number): DamagedShard {
+export function damagedShard(
+  shard: EngineShard,
+  bundling: Bundling | undefined,
+  rows: DamagedRows,
+  time: number,
+): DamagedShard {
+  const keysIn = (row: string): string[] => {
+    const key = sessionOfRow(row)!;
+    if (bundling === undefined || !isBundle(bundling, key)) return [key];
+    const value = rows.read(row);
+    if (value === undefined) return [];
+    return unbundle(bundling, [key, viewRecord(value).state]).map(([member]) => member);
+  };
   return {
     number: shard.number,
     time,
@@ -19,7 +32,7 @@ export function damagedShard(shard: EngineShard, rows: DamagedRows, time: number
       return value;
     },
     keys: (prefix) =>
-      rows.keys(rangeOf(prefix)).map((it) => sessionOfRow(it)!.slice(prefix.length)),
+      rows.keys(rangeOf(prefix)).flatMap(keysIn).map((it) => it.slice(prefix.length)),
     lostKeys: (prefix) =>
       rows.lostKeys(rangeOf(prefix)).flatMap(namesIn).map((it) => it.slice(prefix.length)),
     report: (text) => rows.report(text),

@@ -151,7 +151,8 @@ export class ShardRepair {
       yield* repairEvents(type, rows);
     } else if (this.#repairEngine !== undefined) {
       const time = Math.floor(type.host.wallTime());
-      yield* this.#repairEngine(damagedShard(engine.shardFor(signal), rows, time));
+      const shard = damagedShard(engine.shardFor(signal), engine.bundling, rows, time);
+      yield* this.#repairEngine(shard);
     }
     this.#finish();
     scheduler.scanAt(1);
