@@ -31,6 +31,11 @@ export interface WorkflowParts<
   /** How long a finished run is kept, and its id stays taken. Default `"7d"`. */
   readonly keep?: number | string;
   /**
+   * The number of shards, from 1 to 256, and so the most hosts that run its bodies at once. It is
+   * fixed when the workflow is first hosted. Default 12.
+   */
+  readonly shards?: number;
+  /**
    * Blocks a run whose body has a bug, such as a `TypeError`, until a fix is deployed. Default
    * false: the run fails, and its steps are undone.
    */

@@ -1,7 +1,7 @@
 /** Workflow definitions. */
 import type { AnySchema } from "../contracts/services.ts";
 import type { SignalSchemas, WorkflowDefinition, WorkflowParts } from "../contracts/workflows.ts";
-import { durationIn } from "./define_queue.ts";
+import { durationIn, integerIn } from "./define_queue.ts";
 import { checkSchema, serviceName } from "./define_service.ts";
 import { invalidOption, option, type OptionRules, validateStrictly } from "./options.ts";
 
@@ -17,6 +17,8 @@ const partRules: OptionRules<AnyParts> = {
   events: option.delegated,
   // A start that is retried across a failover must still find its run.
   keep: durationIn("1m", "36500d"),
+  // A listing asks every shard, and the cursor of a bulk change names each.
+  shards: integerIn(1, 256),
   blockOnBugs: option.boolean,
 };
 

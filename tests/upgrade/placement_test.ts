@@ -4,7 +4,8 @@ import { shardOfKey } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import { defineSession } from "../../mod.ts";
 import { queuesType } from "../../plugins/data/queues/wire.ts";
-import { commitKeyOf, rowGroupOf, workflowType } from "../../plugins/data/workflows/wire.ts";
+import { commitKeyOf, rowGroupOf } from "../../plugins/data/workflows/shard_keys.ts";
+import { workflowType } from "../../plugins/data/workflows/wire.ts";
 import { groupOf, placementKey, placementOf } from "../../plugins/shared/shards/placement.ts";
 
 function assertShards(type, expected: Record<string, number>): void {
@@ -33,8 +34,8 @@ Deno.test("a run is placed by its whole id, and its rows by the group of that sh
   const type = workflowType("checkout");
   assertShards(type, { "order-1": 8, "eu/order-1": 2, "eu/order-2": 10 });
   const groups = ["18", "0", "12", "4", "10", "3", "29", "1", "26", "7", "33", "8"];
-  assert.deepEqual(groups.map((_, shard) => rowGroupOf(shard)), groups);
-  const commitKey = commitKeyOf(5, 7, 2);
+  assert.deepEqual(groups.map((_, shard) => rowGroupOf(shard, 12)), groups);
+  const commitKey = commitKeyOf(5, 12, 7, 2);
   assert.equal(commitKey, "3/commit/7.2.24");
   assertShards(type, { [commitKey]: 5, [groupOf(commitKey)]: 5 });
 });

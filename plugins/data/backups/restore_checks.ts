@@ -44,7 +44,10 @@ export async function checkRestore(
   }
   // The data is complete, and only has to be opened.
   if (scope.resumes === "opening") return;
-  for (const target of scope.targets) checkHosts(checks, plan, target);
+  for (const target of scope.targets) {
+    checkShardCount(checks, plan, target);
+    checkHosts(checks, plan, target);
+  }
   if (plan.image !== undefined) return await checkSession(run, checks, plan, scope, options);
   checkInterrupted(checks, scope, options);
   if (scope.resumes === undefined) {
@@ -111,6 +114,17 @@ function explainLoss(target: Target, shard: number): (cause: unknown) => never {
       "Nothing was changed. Start their hosts, or restore the whole type with --overwrite.";
     throw new MycnetError("unavailable", message, { cause, remedy });
   };
+}
+
+function checkShardCount(checks: Checklist, plan: RestorePlan, { shards }: Target): void {
+  const { type, all } = shards;
+  const needed = plan.comparisons.get(type)?.shards ?? all.length;
+  if (needed === all.length) return;
+  const message =
+    `the backup has "${type}" in ${needed} shards, but it is hosted with ${all.length}`;
+  const remedy = `Stop hosting it, run \`mycnet sessions drop ${type}\`, and host it with ` +
+    `shards: ${needed}. Or restore other types with --type.`;
+  checks.fail(`shards of "${type}"`, "conflict", message, remedy);
 }
 
 /** One host that reads the file's states is enough, because shards move to it when they must. */

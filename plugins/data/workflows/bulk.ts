@@ -5,10 +5,9 @@ import { CallError } from "../../../core/kit/failure.ts";
 import { invalidOption, oneOf, option, validateStrictly } from "../../../core/kit/options.ts";
 import type { BulkCounts } from "../../shared/http/bulk_routes.ts";
 import { eachPage, validDate } from "../../shared/shards/paging.ts";
-import { keyInShard } from "../../shared/shards/placement.ts";
 import { type BulkAction, bulkFormat, type BulkRequest, bulkStates } from "./bulk_wire.ts";
 import type { Connection } from "./connection.ts";
-import { shardCount } from "./wire.ts";
+import { wholeShardKeyOf } from "./shard_keys.ts";
 
 /** The pause after a page of a busy shard, in ms. */
 const busyMs = 250;
@@ -58,11 +57,12 @@ export async function changeNextRuns(
   options: SessionCallOptions,
 ): Promise<BulkCounts> {
   await connection.requireFormat({ format: bulkFormat, feature: "Changing runs in bulk" });
+  const shards = await connection.shardsOf(name, options);
   const cursors = request.after === ""
     ? (await connection.bounds(name, options)).map((bound, shard) => ({ shard, bound, after: "" }))
-    : parseCursors(request.after);
+    : parseCursors(request.after, shards);
   const pages = await Promise.all(cursors.map(({ shard, after, bound }) => {
-    const id = keyInShard("@shard", shard, shardCount);
+    const id = wholeShardKeyOf(shard, shards);
     return connection.ask({ name, id }, "bulk", { ...request, after, bound }, options);
   }));
   const unfinished = pages.flatMap(({ next }, at) =>
@@ -80,10 +80,10 @@ function formatCursors(cursors: readonly ShardCursor[]): string {
   return cursors.map(({ shard, bound, after }) => `${shard}.${bound}.${after}`).join("_");
 }
 
-function parseCursors(text: string): ShardCursor[] {
+function parseCursors(text: string, shards: number): ShardCursor[] {
   return text.split("_").map((part) => {
     const [, shard, bound, after] = /^(\d+)\.(\d+)\.(\w+)$/.exec(part) ?? [];
-    if (Number(shard) < shardCount) return { shard: Number(shard), bound: Number(bound), after };
+    if (Number(shard) < shards) return { shard: Number(shard), bound: Number(bound), after };
     throw new CallError("invalid_argument", "after: must be the `next` of the previous answer");
   });
 }

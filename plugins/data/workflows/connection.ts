@@ -1,4 +1,5 @@
 /** Sends requests to the hosts of workflows. */
+import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
 import type {
   SessionCallOptions,
   SessionEvent,
@@ -13,7 +14,8 @@ import type { Upgrade } from "../../shared/node/cluster_format.ts";
 import type { RequiredFormat } from "../../shared/shards/outbox.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
 import { numberAt } from "./bulk_wire.ts";
-import { type Requests, type RunHeader, shardCount, workflowType } from "./wire.ts";
+import { defaultShards, wholeShardKeyOf } from "./shard_keys.ts";
+import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 
 /** Returns what the sessions plugin provides. @throws `plugin_missing`. */
 export function fromSessions<T>(provided: T | undefined): T {
@@ -34,6 +36,7 @@ export function sumCounts<K extends string>(all: readonly Record<K, number>[]): 
 export interface Providers {
   readonly sessions: Sessions | undefined;
   readonly upgrades: Iterable<Upgrade>;
+  readonly logs: Iterable<ReplicationLog>;
 }
 
 /** This node's access to all workflows. */
@@ -43,12 +46,14 @@ export class Connection {
   readonly signal: AbortSignal;
   readonly #sessions: Sessions | undefined;
   readonly #upgrades: Iterable<Upgrade>;
+  readonly #logs: Iterable<ReplicationLog>;
   /** The format that the cluster is known to have. */
   #format = 0;
   readonly #clients = new Map<string, EngineClient<Requests>>();
 
-  constructor(host: Host, { sessions, upgrades }: Providers, signal: AbortSignal) {
+  constructor(host: Host, { sessions, upgrades, logs }: Providers, signal: AbortSignal) {
     this.#upgrades = upgrades;
+    this.#logs = logs;
     this.host = host;
     this.signal = signal;
     this.#sessions = sessions;
@@ -66,6 +71,17 @@ export class Connection {
     options?: SessionCallOptions,
   ): Promise<RequestAnswer<Requests[K]>> {
     return await this.#clientOf(name).ask(id, request, input, options);
+  }
+
+  /** Returns the number of shards that a workflow is stored with. @throws as a request. */
+  async shardsOf(name: string, options?: SessionCallOptions): Promise<number> {
+    const known = (): number | undefined => {
+      const [log] = this.#logs;
+      return log?.routes(name).shards;
+    };
+    // A request waits until this node knows the shards, or says why it does not.
+    if (known() === undefined) await this.ask({ name, id: "@any" }, "status", null, options);
+    return known() ?? defaultShards;
   }
 
   /** @throws `not_finalized`; the coordination engine's errors. */
@@ -86,14 +102,14 @@ export class Connection {
   }
 
   async status(name: string, options?: SessionCallOptions): Promise<WorkflowStatus> {
-    const all = await this.#clientOf(name).askAll("status", null, options);
+    const all = await this.#askAll(name, "status", null, options);
     const counts = sumCounts(all.map((it) => it.counts));
     return { name, counts, versions: sumCounts(all.map((it) => it.versions)) };
   }
 
   /** Returns the last number that each shard has given to a run or an index entry. */
   async bounds(name: string, options?: SessionCallOptions): Promise<number[]> {
-    const all = await this.#clientOf(name).askAll("status", null, options);
+    const all = await this.#askAll(name, "status", null, options);
     return all.map((it) => it.bound ?? Number.MAX_SAFE_INTEGER);
   }
 
@@ -107,13 +123,25 @@ export class Connection {
     options?: SessionCallOptions,
     bounds?: readonly number[],
   ): Promise<{ runs: RunHeader[]; next: string | undefined }> {
-    const page = (await this.#clientOf(name).askAll("list", query, options)).flat()
+    const page = (await this.#askAll(name, "list", query, options)).flat()
       .sort((a, b) => a[0] < b[0] ? -1 : 1).slice(0, query.limit);
     const selected = page.filter(([position]) => {
       const number = numberAt(position);
-      return bounds === undefined || number <= bounds[number % shardCount];
+      return bounds === undefined || number <= bounds[number % bounds.length];
     });
     return { runs: selected.map((it) => it[1]), next: page[query.limit - 1]?.[0] };
+  }
+
+  /** Asks every shard, and returns the answers in the order of the shards. */
+  async #askAll<K extends "status" | "list">(
+    name: string,
+    request: K,
+    input: RequestInput<Requests[K]>,
+    options: SessionCallOptions | undefined,
+  ): Promise<RequestAnswer<Requests[K]>[]> {
+    const shards = await this.shardsOf(name, options);
+    const ids = Array.from({ length: shards }, (_, shard) => wholeShardKeyOf(shard, shards));
+    return await Promise.all(ids.map((id) => this.ask({ name, id }, request, input, options)));
   }
 
   #clientOf(workflow: string): EngineClient<Requests> {

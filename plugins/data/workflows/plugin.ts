@@ -10,6 +10,7 @@ import { type Coordination, coordination } from "../../../core/contracts/coordin
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { drainHooks, settings } from "../../../core/contracts/node.ts";
 import { queues } from "../../../core/contracts/queues.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { healthSources, metricFamilies, tracer } from "../../../core/contracts/telemetry.ts";
@@ -58,6 +59,7 @@ const plugin: Plugin<Workflows> = definePlugin({
     queues: live(queues),
     watchedJobs: live(watchedJobs),
     upgrades: live(upgrade),
+    logs: live(replicationLog),
     engines: live(coordination),
     tracers: live(tracer),
     audits: live(auditLogs),

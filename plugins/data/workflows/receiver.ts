@@ -16,11 +16,17 @@ import {
   runReceiverName,
 } from "../../shared/shards/run_messages.ts";
 import type { Connection } from "./connection.ts";
+import { defaultShards, stagedKeyOf, wholeShardKeyOf } from "./shard_keys.ts";
 import { checkRunId, encodeParsed, encodeValue, signalSchema, startRule } from "./values.ts";
-import { batchLimits, interactionsFormat, shardCount, stagedKeyOf } from "./wire.ts";
+import { batchLimits, interactionsFormat } from "./wire.ts";
 
-/** Starts the key of a destination, which is one shard of a workflow. */
+/** Starts the key of a destination, which is one lane of a workflow. */
 const keyPrefix = "@runs";
+/**
+ * A handler cannot wait to learn a workflow's number of shards, and its messages may outlast that
+ * number in a backup. So it always sorts them into this many lanes, which are split on delivery.
+ */
+const lanes = defaultShards;
 
 /** Returns the receiver of all workflows. */
 export function runReceiver(connection: Connection, tracing: Tracing): RunReceiver {
@@ -34,8 +40,7 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
     requires: () => required,
     newLimit: newBatchLimit,
     merge: (batches) => ({ messages: batches.flatMap((it) => it.messages) }),
-    deliver: ({ type, key }, batch, signal) =>
-      connection.ask({ name: type, id: key }, "deliver", batch, { signal }),
+    deliver: (destination, batch, signal) => deliver(connection, destination, batch, signal),
     sender(definition, id, send) {
       checkWorkflow("workflow", definition);
       checkRunId(id);
@@ -50,12 +55,32 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
         },
       };
     },
-    async stage({ type, key }, message, tx) {
+    async stage({ type }, message, tx) {
       await connection.requireFormat(required);
-      const staged = stagedKeyOf(shardOfKey(key, shardCount), tx.id);
+      const shards = await connection.shardsOf(type);
+      const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);
       await tx.session(connection.typeOf(type), staged).stage(message);
     },
   };
+}
+
+/** Sends each shard its part of a lane's batch. A repeat has the same parts. */
+async function deliver(
+  connection: Connection,
+  { type: name, key }: Destination,
+  batch: RunBatch,
+  signal: AbortSignal,
+): Promise<void> {
+  const shards = await connection.shardsOf(name, { signal });
+  const [sender, sequence] = batch.from!;
+  // A shard may serve several lanes, whose batches overtake each other.
+  const lane = shards === lanes ? "" : shardOfKey(key, lanes).toString(16).padStart(2, "0");
+  const from = [sender + lane, sequence] as const;
+  const parts = Map.groupBy(batch.messages, ({ id }) => shardOfKey(id, shards));
+  await Promise.all(Array.from(parts, ([shard, messages]) => {
+    const id = wholeShardKeyOf(shard, shards);
+    return connection.ask({ name, id }, "deliver", { messages, from }, { signal });
+  }));
 }
 
 /** Counts messages against the size of one log entry. */
@@ -84,7 +109,7 @@ function sizeOf({ id, start, signal }: RunMessage): number {
 }
 
 function destinationOf({ name }: WorkflowDefinition, id: string): Destination {
-  return { type: name, key: keyInShard(keyPrefix, shardOfKey(id, shardCount), shardCount) };
+  return { type: name, key: keyInShard(keyPrefix, shardOfKey(id, lanes), lanes) };
 }
 
 function startOf(

@@ -7,8 +7,9 @@ import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { unbundle } from "../../shared/shards/bundles.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
 import { runBundling, runLayout, stepLayout } from "./host/layouts.ts";
+import type { Meta } from "./host/store.ts";
 import { isFinished, type RunRecord, type StepRecord } from "./records.ts";
-import { rowGroupOf } from "./wire.ts";
+import { defaultShards, rowGroupOf } from "./shard_keys.ts";
 
 /** The number of runs that a warning names. */
 const maxNamedRuns = 10;
@@ -21,6 +22,7 @@ interface Effect {
 
 /** The seed of a run's idempotency keys tells it from an earlier run with its number. */
 export class CommitComparison implements RestoreComparison {
+  shards: number | undefined;
   /** The file's unfinished runs that are not cleared, by their number. */
   readonly #runs = new Map<number, Pick<RunRecord, "id" | "seed">>();
   /** The effects that the file has, by the run's number. */
@@ -38,6 +40,7 @@ export class CommitComparison implements RestoreComparison {
 
   /** A run's commits sort before it, and its steps after it. */
   add([key, , state]: SessionImage): void {
+    this.shards ??= shardsIn(key, state);
     const effect = commitOf(key, state) ?? this.#childOf(key, state);
     if (effect !== undefined) {
       this.#effects.getOrInsertComputed(effect.run, () => new Set()).add(effect.id);
@@ -52,7 +55,8 @@ export class CommitComparison implements RestoreComparison {
     for (const shard of this.#runs.size === 0 ? [] : present.all) {
       const unchanged = new Set<number>();
       const advanced = new Set<number>();
-      for await (const [key, state] of rowsOf(present, shard, `${rowGroupOf(shard)}/`)) {
+      const prefix = `${rowGroupOf(shard, present.all.length)}/`;
+      for await (const [key, state] of rowsOf(present, shard, prefix)) {
         const effect = commitOf(key, state) ?? this.#childOf(key, state);
         const isNew = effect !== undefined && !this.#effects.get(effect.run)?.has(effect.id);
         if (isNew && this.#runs.has(effect.run)) advanced.add(effect.run);
@@ -89,6 +93,15 @@ async function* rowsOf(
   for await (const { rows } of eachPage((after) => shards.ask(shard, "scan", { prefix, after }))) {
     yield* rows.flatMap((it) => unbundle(runBundling, it));
   }
+}
+
+/** Returns the number of shards in a row `meta`. A session of another type may have such a key. */
+function shardsIn(key: string, state: Uint8Array): number | undefined {
+  if (!/^\d+\/meta$/.test(key)) return undefined;
+  const { format, blockedAt, versions, shards = defaultShards }: Partial<Meta> = Object(
+    tryDecode(state),
+  );
+  return [format, blockedAt, versions].includes(undefined) ? undefined : shards;
 }
 
 function runOf(key: string, state: Uint8Array): RunRecord | undefined {

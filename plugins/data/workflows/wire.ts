@@ -8,7 +8,7 @@ import {
 import { serviceName } from "../../../core/kit/define_service.ts";
 import { defineSession } from "../../../core/kit/define_session.ts";
 import { CallError } from "../../../core/kit/failure.ts";
-import { keyInShard, type PlacedType } from "../../shared/shards/placement.ts";
+import type { PlacedType } from "../../shared/shards/placement.ts";
 import type { RunBatch } from "../../shared/shards/run_messages.ts";
 import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";
 import {
@@ -19,9 +19,8 @@ import {
   runStates,
   type StepRecord,
 } from "./records.ts";
+import { defaultShards } from "./shard_keys.ts";
 
-/** It is part of the stored format, because a row's key selects its shard. */
-export const shardCount = 12;
 /** The longest time for which a host holds a request for a result, in ms. */
 export const longPollMs = 20_000;
 /** The first format that has statuses, events, replies, and messages from commits. */
@@ -90,21 +89,6 @@ export interface Requests {
   bulk(request: BulkRequest): BulkPage;
 }
 
-/** Returns the group of all rows of a shard. */
-export function rowGroupOf(shard: number): string {
-  return keyInShard("", shard, shardCount);
-}
-
-/** Returns the key of a transaction step's session. Its group and its hash both select the shard. */
-export function commitKeyOf(shard: number, run: number, step: number): string {
-  return keyInShard(`${rowGroupOf(shard)}/commit/${run}.${step}.`, shard, shardCount);
-}
-
-/** Returns the key of the session in which a transaction stages its messages to a shard. */
-export function stagedKeyOf(shard: number, transaction: string): string {
-  return keyInShard(`${rowGroupOf(shard)}/staged/${transaction}.`, shard, shardCount);
-}
-
 /** Returns a workflow's type. It is the same for all versions, so the host checks the values. */
 export function workflowType(name: string): PlacedType {
   const version = z.int().min(1);
@@ -114,7 +98,7 @@ export function workflowType(name: string): PlacedType {
   const longPoll = { readOnly: true, timeout: longPollMs + 5000 };
   const type = defineSession(name, {
     version: 1,
-    shards: shardCount,
+    shards: defaultShards,
     state: z.unknown(),
     events: z.unknown(),
     methods: {

@@ -10,6 +10,8 @@ import type { TypeShards } from "./shard_requests.ts";
 
 /** Finds the rows of one type that would repeat a transaction if they went back alone. */
 export interface RestoreComparison {
+  /** The number of shards that the file's rows need, if their keys depend on it. */
+  readonly shards: number | undefined;
   /** Takes each row of the file, in order. The type may turn out to have another engine, or none. */
   add(image: SessionImage): void;
   /** Clears the rows that have committed nothing since the backup. Until then, all of them count. */

@@ -4,6 +4,8 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { accessEntry, type Audit, type Visit } from "./data_routes.ts";
 import { type AdminRoute, route } from "./router.ts";
 
+/** A cursor of runs has a part for each shard of their workflow. */
+const maxCursorLength = 12_000;
 /** A request starts no further page after this time, in ms. */
 export const bulkWorkMs = 2000;
 
@@ -104,7 +106,9 @@ function selectionSchema<State extends string>(
     version: (noun === "runs" ? z.coerce.number().int().min(1) : unsupported).optional(),
     since: time.describe(`Only those whose \`${at}\` is at or after this time.`),
     until: time.describe(`Only those whose \`${at}\` is before this time.`),
-    after: z.string().max(1000).default("").describe("The `next` of the previous answer."),
+    after: z.string().max(maxCursorLength).default("").describe(
+      "The `next` of the previous answer.",
+    ),
   });
 }
 

@@ -33,7 +33,7 @@ export const formatVersions = {
   "encrypted data": 1,
   "routing rules": 1,
   "cluster backup": 1,
-  "workflow runs": 1,
+  "workflow runs": 2,
 } as const;
 
 /** The cluster's format from which `sessions.db` has version 2, with its rows in LSM trees. */

@@ -10,7 +10,7 @@ import {
 } from "../../../plugins/shared/node/cluster_format.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { requests } from "../../../plugins/data/queues/host/requests.ts";
-import { shardCount } from "../../../plugins/data/workflows/wire.ts";
+import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, sleep, test } from "./fixture.ts";
 
@@ -137,7 +137,7 @@ test("a forced cancellation does not wait for room", async (it) => {
   const { node } = it;
   node.host(flow, (_, run) => run.step("long", () => sleep(3_600_000)));
   const ids = Array.from({ length: 20_000 }, (_, at) => `${at}`)
-    .filter((id) => shardOfKey(id, shardCount) === 0).slice(0, 805);
+    .filter((id) => shardOfKey(id, defaultShards) === 0).slice(0, 805);
   for (const id of ids) await node.workflow(flow, id).start(null);
   const last = node.workflow(flow, ids.at(-1));
   assert.equal((await last.get()).state, "waiting");

@@ -1,12 +1,12 @@
 // The bounds on runs and signals.
 import assert from "node:assert/strict";
-import { shardCount } from "../../../plugins/data/workflows/wire.ts";
+import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
 import { keyInShard } from "../../../plugins/shared/shards/placement.ts";
 import { flow, sleep, test } from "./fixture.ts";
 
 test("a shard runs 800 runs at once, and the others afterwards", async (t) => {
   t.node.host(flow, (_, run) => run.step("slow", () => sleep(10_000)));
-  const ids = Array.from({ length: 900 }, (_, at) => keyInShard(`${at}.`, 0, shardCount));
+  const ids = Array.from({ length: 900 }, (_, at) => keyInShard(`${at}.`, 0, defaultShards));
   await Promise.all(ids.map((id) => t.node.workflow(flow, id).start(0)));
   const counts = async (ms) => (await t.sim.run(ms), await t.node.workflows(flow).status()).counts;
   const { running, waiting } = await counts(1000);

@@ -1,7 +1,9 @@
 /** A workflow on this node: its versions, and the shards of which this node is the primary. */
 import { textOf } from "@mycnet/protocols/text";
-import type { ReadinessProbe } from "../../../../core/contracts/services.ts";
-import type { HostWorkflowOptions } from "../../../../core/contracts/workflows.ts";
+import type {
+  HostWorkflowOptions,
+  WorkflowDefinition,
+} from "../../../../core/contracts/workflows.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { markedKeyError } from "../../../../core/kit/marked_keys.ts";
@@ -17,13 +19,20 @@ import { runBundling } from "./layouts.ts";
 import { repairRuns } from "./repair.ts";
 import type { Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
-import { requests, runRequests } from "./requests.ts";
+import { requests, runRequests, shardRequests } from "./requests.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { RunMessage } from "../../../shared/shards/run_messages.ts";
 import { isFinished } from "../records.ts";
 import type { SessionContext, SessionMethods } from "../../../../core/contracts/sessions.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
-import { rowGroupOf, shardCount } from "../wire.ts";
+import {
+  checkWholeShardKey,
+  chosenShards,
+  defaultShards,
+  rowGroupOf,
+  shardsOf,
+} from "../shard_keys.ts";
+import { DeferredHosting, type Hosting } from "./deferred_hosting.ts";
 import { ShardRuns } from "./shard_runs.ts";
 
 /** How long health reports a failed request, in ms. It is sent again within that time. */
@@ -45,11 +54,12 @@ interface OpenShard {
 /** Hosts a workflow's shards for all its versions. */
 export class HostedWorkflow implements WorkflowContext {
   readonly name: string;
+  readonly shardCount: number;
   readonly parts: NodeParts;
   readonly versions: Map<number, Version> = new Map();
   readonly attempts: WorkflowContext["attempts"] = { completed: 0, failed: 0 };
   readonly finished: WorkflowContext["finished"] = { completed: 0, failed: 0, cancelled: 0 };
-  readonly hosted: AsyncDisposable & ReadinessProbe;
+  readonly hosted: Hosting;
   readonly #dependencies: HostDependencies;
   readonly #allow: string | undefined;
   readonly #shards = new Set<ShardRuns>();
@@ -59,17 +69,29 @@ export class HostedWorkflow implements WorkflowContext {
   #reported: { readonly problem: string; readonly untilMs: number } | undefined;
 
   /** Add a version at once. @throws as `Sessions.host`. */
-  constructor(dependencies: HostDependencies, name: string, { allow }: HostWorkflowOptions) {
-    const { parts } = this.#dependencies = dependencies;
-    this.name = name;
+  constructor(
+    dependencies: HostDependencies,
+    definition: WorkflowDefinition,
+    { allow }: HostWorkflowOptions,
+  ) {
+    const { parts } = dependencies;
+    this.#dependencies = dependencies;
+    this.name = definition.name;
+    this.shardCount = shardsOf(definition);
     this.parts = parts;
     this.#allow = JSON.stringify(allow);
-    const [hostEngine] = dependencies.engineHosts;
-    this.hosted = fromSessions(hostEngine)(this.#type, {
+    this.hosted = this.shardCount === defaultShards
+      ? this.#host(allow)
+      : new DeferredHosting(parts.connection, chosenShards, () => this.#host(allow));
+  }
+
+  #host(allow: HostWorkflowOptions["allow"]): Hosting {
+    const [hostEngine] = this.#dependencies.engineHosts;
+    return fromSessions(hostEngine)(this.#type, {
       start: (shard) => this.#engineOf(shard),
       newWork: ["start", "signalOrStart", "stage"],
       bundling: runBundling,
-      repair: (shard) => repairRuns(name, shard),
+      repair: (shard) => repairRuns(this, shard),
       version: () => Math.max(0, ...this.versions.keys()),
       transactions: {
         create: () => null,
@@ -89,6 +111,12 @@ export class HostedWorkflow implements WorkflowContext {
     }
     if (JSON.stringify(allow) !== this.#allow) {
       throw invalidOption("node.host", `all versions of "${this.name}" need the same allow`);
+    }
+    if (shardsOf(version.definition) !== this.shardCount) {
+      const message =
+        `all versions of "${this.name}" need the same shards: version ${number} has ` +
+        `${shardsOf(version.definition)}, and the others have ${this.shardCount}`;
+      throw invalidOption("node.host", message);
     }
     this.versions.set(number, version);
     this.#versionsChanged();
@@ -120,7 +148,8 @@ export class HostedWorkflow implements WorkflowContext {
 
   /** Why some runs cannot go on, if any cannot. */
   get problem(): string | undefined {
-    const { name } = this;
+    const { name, hosted } = this;
+    if (hosted.refusal !== undefined) return `"${name}" is not hosted: ${hosted.refusal}`;
     const refusal = this.#shards.values().map((it) => it.store.refusal).find(Boolean);
     if (refusal) return `the workflow "${name}" cannot store changes: ${textOf(refusal)}`;
     const missing = Object.keys(this.sum("versions")).find((it) => !this.versions.has(+it));
@@ -140,7 +169,9 @@ export class HostedWorkflow implements WorkflowContext {
   get #type(): PlacedType {
     const definitions = Array.from(this.versions.values(), (it) => it.definition);
     const workflowMethods = gatewayMethods(definitions);
-    return { ...this.parts.connection.typeOf(this.name), workflowMethods } as PlacedType;
+    const type = this.parts.connection.typeOf(this.name);
+    const session = { ...type.session, shards: this.shardCount };
+    return { ...type, session, workflowMethods } as PlacedType;
   }
 
   #versionsChanged(): void {
@@ -156,9 +187,10 @@ export class HostedWorkflow implements WorkflowContext {
       return answerCommit(this.parts.commitTokens, input as never, context);
     }
     const message = input as RunMessage;
+    const { shardCount } = this;
     const shard = shardOfKey(message.id, shardCount);
     if (
-      !context.key.startsWith(`${rowGroupOf(shard)}/staged/`) ||
+      !context.key.startsWith(`${rowGroupOf(shard, shardCount)}/staged/`) ||
       shardOfKey(context.key, shardCount) !== shard
     ) {
       throw new CallError("invalid_argument", "use tx.workflow to start or signal a run");
@@ -226,6 +258,7 @@ export class HostedWorkflow implements WorkflowContext {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
     const id = context.sessionCall.key;
+    if (shardRequests.includes(method)) checkWholeShardKey(this.name, id, this.shardCount);
     const call = { runs, deliveries, policy, held, context, receipt: context, id };
     const answer = (): unknown => {
       if (runs.store.refusal !== undefined) throw runs.store.refusal;

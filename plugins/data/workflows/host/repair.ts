@@ -18,7 +18,8 @@ import {
   runStates,
   type StepRecord,
 } from "../records.ts";
-import { rowGroupOf } from "../wire.ts";
+import type { WorkflowContext } from "../run/task.ts";
+import { rowGroupOf } from "../shard_keys.ts";
 import { layouts } from "./layouts.ts";
 import { expiryRowOf, type Reply } from "./replies.ts";
 import { type Meta, newMeta, type WatchedQueue } from "./store.ts";
@@ -29,7 +30,7 @@ const stuckReason = "the record of a step was lost with a damaged disk, so that 
   "not have taken effect; a retry runs it again with the same idempotency key";
 
 /** Repairs all runs of a shard. */
-export function repairRuns(workflow: string, shard: DamagedShard): RepairSteps {
+export function repairRuns(workflow: WorkflowContext, shard: DamagedShard): RepairSteps {
   return new RunRepair(workflow, shard).run();
 }
 
@@ -40,12 +41,12 @@ class RunRepair {
   readonly #table: Table;
   readonly #meta: Meta;
 
-  constructor(workflow: string, shard: DamagedShard) {
-    this.#workflow = workflow;
+  constructor({ name, shardCount }: WorkflowContext, shard: DamagedShard) {
+    this.#workflow = name;
     this.#shard = shard;
-    this.#prefix = rowGroupOf(shard.number);
+    this.#prefix = rowGroupOf(shard.number, shardCount);
     this.#table = new Table(shard, this.#prefix, layouts);
-    const fresh = newMeta(shard.number);
+    const fresh = newMeta(shard.number, shardCount);
     this.#meta = { ...fresh, ...this.#table.get("meta"), counts: fresh.counts, versions: {} };
     checkFormat("workflow runs", `shard ${shard.number}`, this.#meta.format);
   }

@@ -43,6 +43,9 @@ export const runRequests: readonly string[] = [
   "cancel",
 ];
 
+/** The requests about a whole shard. */
+export const shardRequests: readonly string[] = ["deliver", "list", "status", "bulk"];
+
 type Handlers = {
   readonly [K in keyof Requests]: (
     call: ShardCall,

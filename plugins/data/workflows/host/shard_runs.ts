@@ -53,7 +53,7 @@ export class ShardRuns implements RunHost {
   constructor(workflow: WorkflowContext, shard: EngineShard) {
     this.workflow = workflow;
     this.shard = shard;
-    this.store = new RunStore(workflow.parts.host, shard);
+    this.store = new RunStore(workflow.parts.host, shard, workflow.shardCount);
     this.#takeover = new Takeover(shard, this.store);
     this.jobs = new JobOutcomes(this);
     this.#format = shard.format();

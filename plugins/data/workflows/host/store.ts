@@ -33,7 +33,7 @@ import {
   runStates,
   type StepRecord,
 } from "../records.ts";
-import { commitKeyOf, rowGroupOf, shardCount } from "../wire.ts";
+import { commitKeyOf, defaultShards, rowGroupOf } from "../shard_keys.ts";
 import { layouts } from "./layouts.ts";
 import type { RunBatch } from "../../../shared/shards/run_messages.ts";
 import { Replies } from "./replies.ts";
@@ -50,6 +50,8 @@ const never = Number.MAX_SAFE_INTEGER;
 /** The row `meta`. */
 export interface Meta {
   readonly format: number;
+  /** The workflow's number of shards, unless that is the default. */
+  readonly shards?: number;
   /** The last number that a run, signal or index entry got. No two shards use the same. */
   number: number;
   /** The time of the last entry in the index of blocked runs. */
@@ -85,9 +87,13 @@ export interface WatchedQueue {
 }
 
 /** Returns the row `meta` of a shard without runs. */
-export function newMeta(shard: number): Meta {
+export function newMeta(shard: number, shards: number): Meta {
+  // Release 4 reads only version 1, and would look for the runs in other shards.
+  const layout = shards === defaultShards
+    ? { format: 1 }
+    : { format: formatVersions["workflow runs"], shards };
   return {
-    format: formatVersions["workflow runs"],
+    ...layout,
     number: shard,
     blockedAt: 0,
     counts: Object.fromEntries(runStates.map((it) => [it, 0])) as Meta["counts"],
@@ -101,6 +107,7 @@ export class RunStore {
   readonly replies: Replies;
   readonly #host: Host;
   readonly #shard: EngineShard;
+  readonly #shardCount: number;
   readonly #prefix: string;
   readonly #backlog: WriteBacklog;
   readonly #table: Table;
@@ -109,15 +116,16 @@ export class RunStore {
   /** True if the buffered writes delete a row with events, which nothing may follow in one flush. */
   #mustFlush = false;
 
-  constructor(host: Host, shard: EngineShard) {
+  constructor(host: Host, shard: EngineShard, shardCount: number) {
     this.#host = host;
     this.#shard = shard;
-    this.#prefix = rowGroupOf(shard.number);
+    this.#shardCount = shardCount;
+    this.#prefix = rowGroupOf(shard.number, shardCount);
     this.#backlog = new WriteBacklog(host, shard);
     this.#table = new Table(this.#backlog, this.#prefix, layouts);
     const time = () => this.time;
     this.replies = new Replies(this.#table, time, () => this.#changed());
-    this.meta = this.#table.get<Meta>("meta") ?? newMeta(shard.number);
+    this.meta = this.#table.get<Meta>("meta") ?? newMeta(shard.number, shardCount);
     checkFormat("workflow runs", `shard ${shard.number}`, this.meta.format);
   }
 
@@ -145,7 +153,7 @@ export class RunStore {
 
   /** Returns the key of a transaction step's session. Calls to it reach this shard. */
   commitKey({ number }: Pick<RunRecord, "number">, index: number): string {
-    return commitKeyOf(this.#shard.number, number, index);
+    return commitKeyOf(this.#shard.number, this.#shardCount, number, index);
   }
 
   /** Returns the first run of a state, and when it entered that state or will wake. */
@@ -163,7 +171,7 @@ export class RunStore {
 
   nextNumber(): number {
     this.#table.set("meta", this.meta);
-    return this.meta.number += shardCount;
+    return this.meta.number += this.#shardCount;
   }
 
   saveMeta(change: Partial<Meta>): void {

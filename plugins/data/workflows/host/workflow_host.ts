@@ -36,7 +36,7 @@ export class WorkflowHost {
     const { name } = definition;
     const workflow = this.#workflows.getOrInsertComputed(
       name,
-      () => new HostedWorkflow(this.#dependencies, name, options),
+      () => new HostedWorkflow(this.#dependencies, definition, options),
     );
     const version = { definition, body, countLiterals: literalsOf(body) };
     workflow.add(version, options);

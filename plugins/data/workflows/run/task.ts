@@ -102,6 +102,7 @@ export interface NodeParts {
 /** A workflow on this node. */
 export interface WorkflowContext {
   readonly name: string;
+  readonly shardCount: number;
   readonly parts: NodeParts;
   readonly versions: ReadonlyMap<number, Version>;
   /** The attempts that have ended on this node. */

@@ -1,0 +1,58 @@
+/** Hosts a workflow only once the cluster has the format that it needs. */
+import { textOf } from "@mycnet/protocols/text";
+import type { ReadinessProbe } from "../../../../core/contracts/services.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import { anySignal } from "../../../../core/kit/timeout.ts";
+import type { RequiredFormat } from "../../../shared/shards/outbox.ts";
+import type { Connection } from "../connection.ts";
+
+const retryMs = 1000;
+
+/** A hosted type. */
+export interface Hosting extends AsyncDisposable, ReadinessProbe {
+  /** Why it is not hosted, if that needs an operator. */
+  readonly refusal?: string | undefined;
+}
+
+/** Waits for a format, because hosting stores the type's settings for good. */
+export class DeferredHosting implements Hosting {
+  refusal: string | undefined;
+  readonly #stopped = new AbortController();
+  #hosted: Hosting | undefined;
+  #waitsFor = "the cluster's format is not known yet";
+
+  constructor(connection: Connection, required: RequiredFormat, host: () => Hosting) {
+    void this.#hostWhenAllowed(connection, required, host);
+  }
+
+  notReady(): string | undefined {
+    return this.#hosted === undefined ? this.#waitsFor : this.#hosted.notReady?.();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort();
+    await this.#hosted?.[Symbol.asyncDispose]();
+  }
+
+  async #hostWhenAllowed(
+    connection: Connection,
+    required: RequiredFormat,
+    host: () => Hosting,
+  ): Promise<void> {
+    const signal = anySignal(this.#stopped.signal, connection.signal);
+    while (!signal.aborted) {
+      let isAllowed = false;
+      try {
+        await connection.requireFormat(required);
+        isAllowed = true;
+        if (!signal.aborted) this.#hosted = host();
+        this.refusal = undefined;
+        return;
+      } catch (error) {
+        this.#waitsFor = textOf(error);
+        if (isAllowed || codeOf(error) === "not_finalized") this.refusal = this.#waitsFor;
+      }
+      await connection.host.sleep(retryMs, signal).catch(() => {});
+    }
+  }
+}
