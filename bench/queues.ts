@@ -22,7 +22,8 @@ type Row = Report["rows"][number];
 type Cluster = Awaited<ReturnType<typeof startOurs>>;
 type Pair = readonly [adder: Program, worker: Program];
 
-const peers = [
+/** The name, server and settings of each peer. */
+export const jobPeers = [
   ["BullMQ with appendfsync always and a replica", "redis", {}],
   ["BullMQ with Redis's defaults", "redis", { isDurable: false }],
   ["pg-boss", "postgres", { hasStandby: false }],
@@ -35,7 +36,7 @@ export async function benchQueues(options: BenchOptions): Promise<Report> {
   const rows = [...await idle(cluster, options), ...await failures(cluster, options)];
   const ours = [cluster.client, await cluster.startWorker()] as const;
   await ours[1].ask("work");
-  for (const peer of peers) rows.push(...await compare(ours, peer, options));
+  for (const peer of jobPeers) rows.push(...await compare(ours, peer, options));
   rows.push(...await backlog(cluster, options));
   return {
     bench: "queues",
@@ -49,21 +50,32 @@ function rowOf(what: string, ours: number, baseline: number): Row {
   return { what, ours, baseline, times: ours / baseline };
 }
 
-async function compare(
-  own: Pair,
-  [name, server, settings]: typeof peers[number],
+/** Starts a peer with its adder and worker. Returns undefined if it is not installed. */
+export async function startJobPeer(
+  stack: AsyncDisposableStack,
+  [, server, settings]: typeof jobPeers[number],
   options: BenchOptions,
-): Promise<Row[]> {
-  await using stack = new AsyncDisposableStack();
+): Promise<Pair | undefined> {
   const ports = freePorts(2);
-  if (!await startPeer(stack, server, options, { ...settings, ports })) {
-    return [];
-  }
+  if (!await startPeer(stack, server, options, { ...settings, ports })) return undefined;
   const command = await peerCommand(stack, "jobs.mjs", options.install);
   const start = async () =>
     stack.use(await Program.command([...command, JSON.stringify({ server, port: ports[0] })]));
-  const other = [await start(), await start()];
-  await other[1].ask("work");
+  const adder = await start();
+  const worker = await start();
+  await worker.ask("work");
+  return [adder, worker];
+}
+
+async function compare(
+  own: Pair,
+  peer: typeof jobPeers[number],
+  options: BenchOptions,
+): Promise<Row[]> {
+  await using stack = new AsyncDisposableStack();
+  const [name, server] = peer;
+  const other = await startJobPeer(stack, peer, options);
+  if (other === undefined) return [];
   const measure = async (what: string, at: number, command: string, argument: number) => {
     const side = (it: Program) => () => it.ask<number>(command, argument);
     const sides = { ours: side(own[at]), theirs: side(other[at]) };
@@ -84,7 +96,7 @@ async function compare(
 async function idle({ client, voters }: Cluster, { seconds }: BenchOptions): Promise<Row[]> {
   const usedUs = async () =>
     (await Promise.all(
-      [client, ...voters].map((it) => it.ask<number>("cpuUs")),
+      [client, ...voters].map((it) => it.ask<number>("cpu")),
     )).reduce((a, b) => a + b);
   const share = async () => {
     await delay(12_000 * seconds); // V8 collects garbage after half a minute.

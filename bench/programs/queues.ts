@@ -1,7 +1,7 @@
 /** A node as a process: a host of queues, an adder or a worker. */
-import { cpuUsage } from "node:process";
 import { z } from "zod";
 import { defineQueue } from "../../mod.ts";
+import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { jobCommands } from "../lib/job_load.ts";
 import { serveCommands } from "../lib/program.ts";
@@ -21,7 +21,7 @@ await serveCommands("", {
   }),
   settled: (types) => settled(node, Number(types ?? 0)),
   resident: () => Deno.memoryUsage().rss,
-  cpuUs: () => cpuUsage().user + cpuUsage().system,
+  cpu: cpuUs,
   pause: queue.pause,
   /** Works on this many more empty queues. */
   async idle(count) {

@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { defineQueue, defineWorkflow } from "../../mod.ts";
+import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { memory } from "../lib/memory.ts";
 import { serveCommands } from "../lib/program.ts";
@@ -45,6 +46,7 @@ await serveCommands("", {
   settled: () => settled(node, 1),
   resident: () => Deno.memoryUsage().rss,
   memory,
+  cpu: cpuUs,
   fill: (count) => forEachConcurrently(Array(count).keys(), 256, () => start("sleep")),
   /** Starts runs, and waits until each has added its job. */
   async fillWithJobs(count) {
