@@ -189,6 +189,15 @@ clusterTest("the command shows a status, and changes many runs after a confirmat
   assert.match(log, /"what":"workflows\/shown\/bulk-retry\/failed\?version=3/);
 });
 
+clusterTest("the longest cursor of a workflow with the most shards fits a request", async () => {
+  await using it = await start();
+  await it.node.host(defineWorkflow("wide", { ...parts, shards: 256 }), () => {}).whenReady();
+  await (await it.node.workflow(defineWorkflow("wide", parts), "only").start(null)).result();
+  const cursorOf = (shard: number) => `${shard}.${Number.MAX_SAFE_INTEGER}.${"0".repeat(22)}`;
+  const after = Array.from({ length: 256 }, (_, shard) => cursorOf(shard)).join("_");
+  assert.match(await it.rest(`wide/count?state=completed&after=${after}`), /"matched": ?1\b/);
+});
+
 browserTest("the dashboard shows a status, and deletes many runs or one", async (browser) => {
   await using it = await start();
   await failMany(it);
