@@ -78,7 +78,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       queues: needs.queues,
       watchedJobs: needs.watchedJobs,
       suspects: needs.suspects,
-      runCacheBytes: () => runCacheBytes(hosting.count, needs.settings?.memoryLimitBytes),
+      runCacheBytes: () => runCacheBytes(hosting.shardCount, needs.settings?.memoryLimitBytes),
       undonePeriods: [],
       commitTokens: new Set(),
       attempts: new Set(),

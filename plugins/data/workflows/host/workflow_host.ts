@@ -54,9 +54,9 @@ export class WorkflowHost {
     };
   }
 
-  /** The number of workflows that this node hosts. */
-  get count(): number {
-    return this.#workflows.size;
+  /** The number of shards of all workflows that this node hosts. */
+  get shardCount(): number {
+    return this.#workflows.values().reduce((sum, it) => sum + it.shardCount, 0);
   }
 
   /** See `runningWork`. A step that has outlasted a drain is given up. */
