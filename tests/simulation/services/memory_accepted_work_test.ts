@@ -206,3 +206,22 @@ scenario(
     assert.equal(await queue.result(second.id), 1);
   },
 );
+
+scenario("the stored refusal of a failed run does not postpone work", once, async (sim) => {
+  const pair = await Pair.start(sim);
+  const { host, worker } = pair;
+  await host.host(flow, async (_, run) => {
+    await run.sleep("nap", "2s");
+    return await run.step("add", () => host.session(counter, "step").add(1), { attempts: 1 });
+  }).whenReady();
+  await host.workflow(flow, "failed").start(0);
+  await pair.shortage(undefined, 1);
+  let runs = 0;
+  worker.work(jobs, () => {
+    runs++;
+    return worker.workflow(flow, "failed").result();
+  });
+  await worker.queue(jobs).add(0);
+  await sim.run(120_000);
+  assert.equal(runs, 2);
+});
