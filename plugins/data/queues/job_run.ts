@@ -148,7 +148,8 @@ export class JobRun {
       if (later !== undefined) return { kind: "failed", reason, later };
       const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
       if (this.#aborted !== undefined && !isFatal) return this.#aborted;
-      if (kind === "failed" && !isFatal && isMemoryRefusal(error)) {
+      const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
+      if (mayRepeat && isMemoryRefusal(error)) {
         return { kind, reason, later: { delayMs: memoryRetryMs } };
       }
       log.say(

@@ -225,3 +225,17 @@ scenario("the stored refusal of a failed run does not postpone work", once, asyn
   await sim.run(120_000);
   assert.equal(runs, 2);
 });
+
+scenario("a job with one attempt is not repeated", once, async (sim) => {
+  const pair = await Pair.start(sim);
+  const { worker } = pair;
+  const charges = defineQueue("charges", { ...numbers, attempts: 1 });
+  let runs = 0;
+  await worker.queue(charges).add(0);
+  await pair.shortage(() =>
+    worker.work(charges, () => {
+      runs++;
+      return worker.session(counter, "charged").add(1);
+    }), 1);
+  assert.equal(runs, 1);
+});
