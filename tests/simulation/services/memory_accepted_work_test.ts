@@ -10,6 +10,7 @@ import {
 } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { sleep } from "../queues/fixture.ts";
 import { FakeMemory } from "./fake_memory.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
@@ -238,4 +239,24 @@ scenario("a job with one attempt is not repeated", once, async (sim) => {
       return worker.session(counter, "charged").add(1);
     }), 1);
   assert.equal(runs, 1);
+});
+
+scenario("a job that causes the shortage itself does not run for ever", once, async (sim) => {
+  const pair = await Pair.start(sim);
+  const { host, hostMemory } = pair;
+  let runs = 0;
+  host.work(jobs, async () => {
+    runs++;
+    hostMemory.liveMiB = 370;
+    try {
+      await sleep(500);
+      return await host.session(counter, "own").add(1);
+    } finally {
+      hostMemory.liveMiB = 100;
+    }
+  });
+  const { id } = await host.queue(jobs).add(0);
+  await sim.run(30 * 60_000);
+  const info = await host.queue(jobs).get(id);
+  assert.equal(info?.state, "failed", `it has run ${runs} times`);
 });
