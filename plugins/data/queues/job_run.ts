@@ -15,7 +15,11 @@ import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { retryLaterOf } from "../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
-import { isMemoryRefusal, memoryRetryMs } from "../../shared/node/memory_shortage.ts";
+import {
+  isMemoryRefusal,
+  mayWaitForMemory,
+  memoryRetryMs,
+} from "../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/shards/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "./state/outcome.ts";
@@ -149,7 +153,7 @@ export class JobRun {
       const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
       if (this.#aborted !== undefined && !isFatal) return this.#aborted;
       const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
-      if (mayRepeat && isMemoryRefusal(error)) {
+      if (mayRepeat && isMemoryRefusal(error) && mayWaitForMemory(host, `${name}/${id}`)) {
         return { kind, reason, later: { delayMs: memoryRetryMs } };
       }
       log.say(

@@ -1,5 +1,6 @@
 /** How plugins take part in keeping a node within its memory limit. */
 import { partsOf } from "../../../core/kernel/errors.ts";
+import type { Host } from "../../../core/kernel/host.ts";
 import { type Slot, slot } from "../../../core/kernel/plugin.ts";
 import { statedReason } from "../../../core/kit/error_reason.ts";
 
@@ -13,6 +14,8 @@ export const nativeMemory: Slot<() => number> = slot("mycnet.native_memory");
 export const memoryRetryMs = 5000;
 
 const maxCauses = 10;
+const maxWaits = 10 * 60_000 / memoryRetryMs;
+const maxWaitingWork = 1000;
 
 /**
  * True if an error, or one of its causes, says that a node was too short of memory to start a call.
@@ -25,4 +28,21 @@ export function isMemoryRefusal(error: unknown): boolean {
     cause = partsOf(cause, "cause").cause;
   }
   return false;
+}
+
+/** How often each job or step has waited for memory on a node. */
+const waits = new WeakMap<Host, Map<string, number>>();
+
+/**
+ * Counts a wait for memory. Returns false once the work has waited for ten minutes on this node,
+ * since it may be the cause of the shortage.
+ */
+export function mayWaitForMemory(host: Host, work: string): boolean {
+  const counts = waits.getOrInsertComputed(host, () => new Map());
+  const count = (counts.get(work) ?? 0) + 1;
+  // The work that has waited most recently comes last.
+  counts.delete(work);
+  counts.set(work, count);
+  if (counts.size > maxWaitingWork) counts.delete(counts.keys().next().value!);
+  return count <= maxWaits;
 }

@@ -11,7 +11,11 @@ import {
 } from "../../../shared/calls/suspects.ts";
 import { retryLaterOf } from "../../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
-import { isMemoryRefusal, memoryRetryMs } from "../../../shared/node/memory_shortage.ts";
+import {
+  isMemoryRefusal,
+  mayWaitForMemory,
+  memoryRetryMs,
+} from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../values.ts";
 import { maxTime, type Progress } from "../records.ts";
@@ -122,9 +126,14 @@ function endAttempt(progress: Progress): void {
 }
 
 /** True if a task waits out a node's shortage of memory. A step with one attempt never runs twice. */
-function waitsForMemory(task: Task, { kind, error }: Failure): boolean {
+function waitsForMemory(
+  { workflow, record }: TaskOwner,
+  task: Task,
+  { kind, error }: Failure,
+): boolean {
   const mayRepeat = task.spec.kind === "transaction" || attemptsOf(task) > 1;
-  return kind === "failed" && mayRepeat && isMemoryRefusal(error);
+  if (kind !== "failed" || !mayRepeat || !isMemoryRefusal(error)) return false;
+  return mayWaitForMemory(workflow.parts.host, `${workflow.name}/${record.id}/${task.step.name}`);
 }
 
 /** Has a task run again when its `RetryLaterError` says, or when there may be memory again. */
@@ -141,7 +150,7 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const { spec, step, progress } = task;
   const isTransaction = spec.kind === "transaction";
   // A cancelled task must run out of attempts, or it could keep its run from ending.
-  const isPostponed = (kind === "postponed" || waitsForMemory(task, { kind, error })) &&
+  const isPostponed = (kind === "postponed" || waitsForMemory(owner, task, { kind, error })) &&
     !isCancelled(record, task);
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);
