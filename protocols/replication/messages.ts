@@ -1,8 +1,11 @@
 /**
- * The messages between the copies of a shard. A batch holds those of all shards of one log.
+ * The messages between the copies of a shard. A batch holds those of all shards of one log, and a
+ * host batch holds the batches of several logs.
  *
  * A batch is a version byte followed by messages. Each is a kind byte and its numbers in the order
  * of {@linkcode numberFields}, then the entries of an `append` or the chunk of a `snapshot`.
+ *
+ * A host batch has another version byte. Each log's name and batch follow, both with their lengths.
  */
 import { ByteReader, ByteWriter } from "../raft/bytes.ts";
 import type { EntryRun } from "./entries.ts";
@@ -136,7 +139,18 @@ export type ShardMessage =
   | ShardInquiry
   | ShardReport;
 
+/** The messages about the shards of one log. */
+export interface LogMessages {
+  /** The log's name, in ASCII. */
+  readonly log: string;
+  /** The messages, in order. */
+  readonly messages: readonly ShardMessage[];
+}
+
 const batchVersion = 1;
+const hostBatchVersion = 2;
+/** The longest name of a log in a host batch. */
+const maxNameLength = 127;
 
 /** The numbers of each kind of message, in wire order. A kind's byte is its position here. */
 const numberFields = {
@@ -160,7 +174,48 @@ export function shardMessageBytes(message: ShardMessage): number {
 
 /** Encodes messages as one batch. */
 export function encodeShardMessages(messages: readonly ShardMessage[]): Uint8Array<ArrayBuffer> {
-  const writer = new ByteWriter(messages.reduce((sum, it) => sum + shardMessageBytes(it), 1));
+  const writer = new ByteWriter(batchBytes(messages));
+  writeBatch(writer, messages);
+  return writer.finish();
+}
+
+/** Encodes the messages of several logs as one host batch. Release 4 cannot read it. */
+export function encodeHostBatch(logs: readonly LogMessages[]): Uint8Array<ArrayBuffer> {
+  const capacity = logs.reduce((sum, it) => sum + 5 + it.log.length + batchBytes(it.messages), 1);
+  const writer = new ByteWriter(capacity).byte(hostBatchVersion);
+  const view = new DataView(writer.finish().buffer); // The writer never outgrows its capacity.
+  for (const { log, messages } of logs) {
+    writer.byte(log.length);
+    for (let at = 0; at < log.length; at++) writer.byte(log.charCodeAt(at));
+    const start = writer.length(0).finish().length;
+    writeBatch(writer, messages);
+    view.setUint32(start - 4, writer.finish().length - start);
+  }
+  return writer.finish();
+}
+
+/**
+ * Splits a host batch into the batches of its logs, which are views of `bytes`.
+ * @throws {TypeError} naming the malformed field.
+ */
+export function splitHostBatch(bytes: Uint8Array): [log: string, batch: Uint8Array][] {
+  const reader = new ByteReader(bytes);
+  if (reader.byte("version") !== hostBatchVersion) throw new TypeError("version: unknown");
+  const batches: [string, Uint8Array][] = [];
+  while (reader.left > 0) {
+    let log = "";
+    const length = reader.byte("log", maxNameLength);
+    while (log.length < length) log += String.fromCharCode(reader.byte("log", 0x7f));
+    batches.push([log, reader.bytes(reader.length("batch"), "batch")]);
+  }
+  return batches;
+}
+
+function batchBytes(messages: readonly ShardMessage[]): number {
+  return messages.reduce((sum, it) => sum + shardMessageBytes(it), 1);
+}
+
+function writeBatch(writer: ByteWriter, messages: readonly ShardMessage[]): void {
   writer.byte(batchVersion);
   for (const message of messages) {
     writer.byte(kinds.indexOf(message.kind));
@@ -169,7 +224,6 @@ export function encodeShardMessages(messages: readonly ShardMessage[]): Uint8Arr
     if (message.kind === "append") writeEntries(writer, message);
     else if (message.kind === "snapshot") writer.length(message.chunk.length).bytes(message.chunk);
   }
-  return writer.finish();
 }
 
 /**

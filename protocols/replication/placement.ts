@@ -69,7 +69,7 @@ export type HostState = "up" | "unknown" | "stopping" | "leaving" | "away" | "go
 export interface PlacementView {
   /** This node's id. */
   readonly self: string;
-  /** The log's hosts, in the order of {@linkcode rankHosts}. */
+  /** The log's hosts, in the order of {@linkcode rankHosts} or {@linkcode rankHostsEvenly}. */
   readonly ranked: readonly ShardHost[];
   /** The number of copies that a shard should have. */
   readonly copies: number;
@@ -92,6 +92,71 @@ export function rankHosts(hosts: readonly ShardHost[], log: string, shard: numbe
   return hosts.map((host) => ({ host, score: score(own, hashText(host.node)) }))
     .sort((a, b) => b.score - a.score || (a.host.node < b.host.node ? -1 : 1))
     .map((it) => it.host);
+}
+
+/** A host's score for a shard. */
+interface Bid {
+  readonly shard: number;
+  readonly host: ShardHost;
+  readonly score: number;
+}
+
+/**
+ * Orders the hosts for each shard of a log, so that primaries and copies are spread evenly.
+ *
+ * This is rendezvous hashing with bounded loads. All shards get their first host, then their second,
+ * and so on. Each time the highest scores win, among the hosts that do not have their share yet. The
+ * other hosts follow in the order of {@linkcode rankHosts}.
+ */
+export function rankHostsEvenly(
+  hosts: readonly ShardHost[],
+  log: string,
+  shards: number,
+  copies: number,
+): ShardHost[][] {
+  const byName = hosts.toSorted((a, b) => a.node < b.node ? -1 : 1);
+  const hashes = byName.map((it) => hashText(it.node));
+  const chosen = Array.from({ length: shards }, (): ShardHost[] => []);
+  const bids = chosen.flatMap((_, shard) => {
+    const own = hashText(`${log}/${shard}`);
+    return byName.map((host, at): Bid => ({ shard, host, score: score(own, hashes[at]) }));
+  }).sort((a, b) => b.score - a.score);
+  const loads = new Map(hosts.map((it) => [it, 0]));
+  // Every host gets its share of primaries. Copies cost more to move, so theirs is only a limit.
+  const primaryShare = Math.floor(shards / hosts.length);
+  const copyShare = Math.ceil(copies * shards / hosts.length);
+  for (let rank = 0; rank < Math.min(copies, hosts.length); rank++) {
+    const candidates = chosen.map((it) => new Set(farthestHosts(hosts, it)));
+    let open = bids.filter((it) => candidates[it.shard].has(it.host));
+    const firstShare = rank === 0 ? primaryShare : copyShare;
+    for (let share = firstShare; open.length > 0; share++) {
+      for (const { shard, host } of open) {
+        if (chosen[shard].length > rank || loads.get(host)! >= share) continue;
+        chosen[shard].push(host);
+        loads.set(host, loads.get(host)! + 1);
+      }
+      open = open.filter((it) => chosen[it.shard].length === rank);
+    }
+  }
+  const rankings = chosen.map((it) => new Set(it));
+  for (const { shard, host } of bids) rankings[shard].add(host);
+  return rankings.map((it) => [...it]);
+}
+
+/** The ways in which two copies can be too close, from the widest to the narrowest. */
+const conflicts: readonly ((a: ShardHost, b: ShardHost) => boolean)[] = [
+  (a, b) => a.datacenter === b.datacenter,
+  (a, b) => a.datacenter === b.datacenter && a.rack === b.rack,
+  (a, b) => a === b,
+];
+
+/** Returns the hosts in other datacenters than the chosen ones, or else in other racks, or any others. */
+function farthestHosts(hosts: readonly ShardHost[], chosen: readonly ShardHost[]): ShardHost[] {
+  for (const conflict of conflicts) {
+    const apart = hosts.filter((host) => !chosen.some((it) => conflict(it, host)));
+    if (apart.length > 0) return apart;
+  }
+  return [];
 }
 
 /** Returns the number of members below which a shard commits nothing. */
@@ -144,11 +209,6 @@ export function wantedHosts(view: PlacementView): string[] {
 function spread(view: PlacementView, qualifies: (state: HostState) => boolean): string[] {
   const chosen: ShardHost[] = [];
   const needsNames = (view.minDatacenters ?? 1) > 1;
-  const conflicts: ((a: ShardHost, b: ShardHost) => boolean)[] = [
-    (a, b) => a.datacenter === b.datacenter,
-    (a, b) => a.datacenter === b.datacenter && a.rack === b.rack,
-    (a, b) => a === b,
-  ];
   for (const conflict of conflicts) {
     for (const host of view.ranked) {
       if (chosen.length >= view.copies) break;

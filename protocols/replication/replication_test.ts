@@ -6,14 +6,17 @@ import {
   decodeCopyWrites,
   decodeShardMessages,
   encodeCopyWrites,
+  encodeHostBatch,
   encodeShardMessages,
   isAheadOfCopy,
   nextShardMembers,
   rankHosts,
+  rankHostsEvenly,
   ShardCopy,
   ShardLeader,
   shardOfKey,
   shardProbe,
+  splitHostBatch,
   takeoverRank,
   wantedHosts,
 } from "./mod.ts";
@@ -181,6 +184,22 @@ Deno.test("decoding arbitrary bytes throws only a TypeError", () => {
   }));
 });
 
+Deno.test("a host batch keeps its logs apart, and splitting any bytes throws only a TypeError", () => {
+  const logs = [
+    { log: "cart", messages: [{ kind: "inquiry", shard: 1 }, { kind: "inquiry", shard: 2 }] },
+    { log: "Cart@17", messages: [{ kind: "loaded", shard: 3, copy: 4, step: 5 }] },
+  ];
+  const batches = splitHostBatch(encodeHostBatch(logs));
+  assert.deepEqual(batches.map(([log, it]) => ({ log, messages: decodeShardMessages(it) })), logs);
+  fc.assert(fc.property(fc.uint8Array(), (bytes) => {
+    try {
+      splitHostBatch(Uint8Array.of(2, ...bytes.map((it) => it % 3 ? 0 : it)));
+    } catch (error) {
+      assert.ok(error instanceof TypeError);
+    }
+  }));
+});
+
 Deno.test("the shard of a key never changes", () => {
   assert.deepEqual(["", "ada", "bob", "größe"].map((key) => shardOfKey(key, 1024)), [
     11,
@@ -208,6 +227,44 @@ Deno.test("a new host takes shards only for itself", () => {
     );
     assert.ok(added.every((it) => it === `n${count}`));
   }));
+});
+
+/** Returns the nodes of each shard, the primary first. */
+const placeEvenly = (hosts, log: string, shards: number) =>
+  rankHostsEvenly(hosts, log, shards, 3).map((ranked) => wantedHosts({ ...viewOf([], 0), ranked }));
+const countsOf = (hosts, nodes: string[]) =>
+  hosts.map(({ node }) => nodes.filter((it) => it === node).length);
+
+Deno.test("the hosts' numbers of primaries differ by at most one, in any order of the hosts", () => {
+  const sizes = [fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 100 })];
+  fc.assert(fc.property(...sizes, fc.string(), (count, shards, log) => {
+    const hosts = hostsOf(count, (at) => ({ rack: `r${at % 4}` }));
+    const placed = placeEvenly(hosts, log, shards);
+    const primaries = countsOf(hosts, placed.map((it) => it[0]));
+    assert.ok(Math.max(...primaries) - Math.min(...primaries) <= 1, `${primaries}`);
+    assert.deepEqual(placeEvenly(hosts.toReversed(), log, shards), placed);
+  }));
+});
+
+Deno.test("many logs spread evenly over 30 hosts, and few copies move to or from one more", () => {
+  const hosts = hostsOf(30);
+  const logs = Array.from({ length: 100 }, (_, at) => `type${at}`);
+  for (const shards of [12, 32]) {
+    const share = 3 * shards / hosts.length;
+    const before = logs.map((it) => placeEvenly(hosts, it, shards));
+    assert.ok(before.every((it) => Math.max(...countsOf(hosts, it.flat())) <= Math.ceil(share)));
+    const primaries = countsOf(hosts, before.flat().map((it) => it[0]));
+    assert.ok(Math.max(...primaries) <= 1.5 * logs.length * share / 3, `${primaries}`);
+    const after = logs.flatMap((it) => placeEvenly(hostsOf(31), it, shards));
+    const moved = before.flat().flatMap((nodes, at) =>
+      nodes.filter((it) => !after[at].includes(it))
+    );
+    assert.ok(moved.length <= 2 * logs.length * share, `${moved.length} copies moved`);
+  }
+});
+
+Deno.test("the even placement never changes, since all hosts must agree on it", () => {
+  assert.equal(placeEvenly(hostsOf(5), "cart", 4).join(" "), "n3,n0,n2 n2,n1,n4 n4,n0,n3 n1,n4,n0");
 });
 
 Deno.test("copies are in as many datacenters and racks as possible", () => {
