@@ -163,6 +163,7 @@ function bytesIn(folder: string): number {
 export async function startOurs(
   stack: AsyncDisposableStack,
   program: URL = new URL("./programs/coordination.ts", import.meta.url),
+  settings: object = {},
 ): Promise<Group<Program> & { startWorker(): Promise<Program> }> {
   const voters = freePorts(3).map((port, i) => ({
     id: `voter-${i}`,
@@ -171,10 +172,10 @@ export async function startOurs(
   const full = voters.map(({ id }) => ({ id, type: "sclerotia" as const }));
   const others = ["client", "worker"].map((id) => ({ id, type: "rhizomorph" as const }));
   const { stateDir } = stack.use(await makeCluster([...full, ...others]));
-  const node = async (id: string) =>
-    stack.use(
-      await Program.start(program, { id, stateDir, voters } satisfies GroupNode, [collectFlag]),
-    );
+  const node = async (id: string) => {
+    const argument: GroupNode = { ...settings, id, stateDir, voters };
+    return stack.use(await Program.start(program, argument, [collectFlag]));
+  };
   const start = (place: number) => node(voters[place].id);
   const running = await Promise.all(places.map(start));
   const client = await node("client");

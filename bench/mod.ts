@@ -43,6 +43,7 @@ import { runBenches } from "./lib/run.ts";
 import { benchScaling } from "./scaling.ts";
 import { benchSessionKeys } from "./session_keys.ts";
 import { benchSessionMemory } from "./session_memory.ts";
+import { benchSessionTypes } from "./session_types.ts";
 import { benchSessions } from "./sessions.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchSpores } from "./spores.ts";
@@ -63,6 +64,7 @@ if (import.meta.main) {
     benchSessions,
     benchSessionMemory,
     benchSessionKeys,
+    benchSessionTypes,
     benchBackups,
     benchQueues,
     benchQueueBulk,
