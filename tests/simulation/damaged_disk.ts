@@ -14,7 +14,7 @@ export type Damage = typeof damages[number];
 
 /** The kinds of file, by their names. */
 export const fileKinds = {
-  "shard journal": /^shards-.*\.journal$/,
+  "shard journal": /^shards-.*\.(journal|parked)$/,
   "sessions.db": /^sessions\.db$/,
   "Raft file": /^raft-\d+\.(journal|snapshot)$/,
 } as const;
@@ -128,7 +128,7 @@ export class DamagedDisk {
 
 /** Returns the names of a machine's shard journal segments. */
 export async function journalsOf(node: SimNode<Node>): Promise<string[]> {
-  return (await storeOf(node).list()).filter((it) => fileKinds["shard journal"].test(it));
+  return (await storeOf(node).list()).filter((it) => /^shards.*-(?!0{8})\d{8}\.journal$/.test(it));
 }
 
 /** Flips a bit a few writes before the end of a machine's first segment. Returns its name. */

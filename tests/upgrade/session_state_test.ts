@@ -1,5 +1,6 @@
 // Sessions, timers and a prepared transaction open after an upgrade, and after a rollback.
 import assert from "node:assert/strict";
+import { rm } from "node:fs/promises";
 import { tempFolder } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { hasSessions, previousRelease, releases } from "./releases.ts";
@@ -38,18 +39,23 @@ for (const release of releases.filter(hasSessions)) {
 }
 
 // A node replays its journals before it learns the cluster's format.
-Deno.test("the previous release refuses the files of a finalized cluster", async () => {
+Deno.test("the previous release refuses the shard journals of a finalized cluster", async () => {
   await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
   const options = optionsFor("plain");
   await Runtime.current.run("bootstrap.ts", [folder.path], options);
   await Runtime.current.run("write_sessions.ts", [folder.path], options);
+  // It would refuse this file first, but a program's own log has none.
+  const database = `${folder.path}/state/nodes/a/sessions.db`;
+  await Deno.rename(database, `${folder.path}/sessions.db`);
   await using old = previous.start("read_sessions.ts", [folder.path], options);
   await waitFor(
     "the refusal",
     () => old.stderr.join("\n"),
-    (log) => /(journal|sessions.db) has format version/.test(log),
+    (log) => /journal has format version/.test(log),
   );
   await old.kill();
+  for (const suffix of ["-wal", "-shm"]) await rm(database + suffix, { force: true });
+  await Deno.rename(`${folder.path}/sessions.db`, database);
   assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
 });

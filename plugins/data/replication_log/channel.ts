@@ -1,7 +1,9 @@
 /** One-way messages between the hosts of replication logs. They may be lost, and senders repeat them. */
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
+  encodeHostBatch,
   encodeShardMessages,
+  type LogMessages,
   type ShardMessage,
   shardMessageBytes,
 } from "@mycnet/protocols/replication";
@@ -10,7 +12,7 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 
-/** The frame type of a batch of shard messages. Its route names the log's generation. */
+/** The frame type of a batch of shard messages. Its route names the log's generation, unless it is a host batch. */
 export const batchType: number = messageTypes["shards.batch"];
 /** A batch ends with the message that takes it beyond this size, in bytes. */
 const batchBytes = 512 * 1024;
@@ -21,6 +23,8 @@ export class Channel {
   readonly #signal: AbortSignal;
   readonly #log: RateLimitedLogger;
   readonly #dialling = new Set<string>();
+  /** The messages for each node's next host batch. */
+  readonly #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
     this.#peers = peers;
@@ -68,6 +72,29 @@ export class Channel {
       }
       this.send(node, batchType, log, encodeShardMessages(messages.slice(start, end)));
     }
+  }
+
+  /** Like `sendBatch`, but shares a message with other logs. Call {@linkcode flush} afterwards. */
+  queueBatch(node: string, log: string, messages: readonly ShardMessage[]): void {
+    const bytes = messages.reduce((sum, it) => sum + shardMessageBytes(it), 0);
+    if (bytes >= batchBytes) return this.sendBatch(node, log, messages);
+    const queued = this.#queued.getOrInsertComputed(node, () => ({ logs: [], bytes: 0 }));
+    queued.logs.push({ log, messages });
+    queued.bytes += bytes;
+    if (queued.bytes < batchBytes) return;
+    this.#queued.delete(node);
+    this.#sendLogs(node, queued.logs);
+  }
+
+  /** Sends the queued messages. */
+  flush(): void {
+    for (const [node, { logs }] of this.#queued) this.#sendLogs(node, logs);
+    this.#queued.clear();
+  }
+
+  #sendLogs(node: string, logs: readonly LogMessages[]): void {
+    if (logs.length > 1) this.send(node, batchType, undefined, encodeHostBatch(logs));
+    else this.send(node, batchType, logs[0].log, encodeShardMessages(logs[0].messages));
   }
 
   /** Sends an empty request, until disposed. Its answer is undefined if it fails. */

@@ -2,6 +2,9 @@
 import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
 
+/** The cluster format from which logs share a journal and batches, and are placed evenly. */
+export const sharedFormat = 5;
+
 /** The parsed settings. Times are in ms. */
 export interface LogConfig {
   readonly copies: number;

@@ -2,9 +2,11 @@
  * Tracks which logs other nodes are hosting right now.
  *
  * A node pings only the hosts whose state a placement has asked for. Each ping and reply lists the
- * sender's working logs. A host is down once it is silent for `failureTimeout`, a dial to it has
- * failed, or it no longer lists the log. This only starts failovers; safety never depends on it.
+ * sender's working logs, or repeats the last list by its checksum. A host is down once it is silent
+ * for `failureTimeout`, a dial to it has failed, or it no longer lists the log. This only starts
+ * failovers; safety never depends on it.
  */
+import { crc32 } from "node:zlib";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import type { HostState } from "@mycnet/protocols/replication";
@@ -13,12 +15,9 @@ import type { Policy } from "../../../core/contracts/identity.ts";
 import { dialUnanswered, peerDown, type PeerLink, peerUp } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { baseFormat } from "../../shared/node/cluster_format.ts";
-import { currentRelease } from "../../shared/node/release.ts";
 import type { Channel } from "./channel.ts";
-import type { LogConfig } from "./config.ts";
-
-/** A node's report on one of its working logs. */
-export type OwnState = "up" | "stopping" | "leaving";
+import { type LogConfig, sharedFormat } from "./config.ts";
+import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
 
 /** The frame type of pings. As a request, it is the question of a stopping node. */
 export const statusType: number = messageTypes["shards.status"];
@@ -44,6 +43,8 @@ interface Tracked {
   release?: number;
   versions?: ReadonlyMap<string, number>;
   isDown: boolean;
+  /** Its last ping, if no other status has followed, and the revision of the policy at that time. */
+  lastPing?: { readonly checksum: number; readonly policy: number } | undefined;
   /** When each log was first found not to work there. */
   readonly downSince: Map<string, number>;
 }
@@ -54,12 +55,9 @@ export interface MonitorDependencies {
   readonly policy: Policy;
   readonly channel: Channel;
   readonly config: LogConfig;
-  /** Returns this node's working logs. */
-  readonly own: () => [string, OwnState][];
-  /** Returns the `version` of each log that this node hosts. */
-  readonly versions: () => [string, number][];
-  /** Called when the state of a host may have changed. */
-  readonly changed: () => void;
+  readonly hosted: ReadonlyMap<string, ReportedLog>;
+  /** Called when the state of a host may have changed: for one log, or for all. */
+  readonly changed: (log?: string) => void;
   /** See `JointStop.answer`. */
   readonly answer: () => Uint8Array;
 }
@@ -70,10 +68,13 @@ export class HostMonitor implements Disposable {
   readonly #tracked = new Map<string, Tracked>();
   readonly #owned = new DisposableStack();
   #tickMs: number;
+  readonly #status: OwnStatus;
+  #isAnnouncing = false;
 
   constructor(dependencies: MonitorDependencies) {
     this.#dependencies = dependencies;
     const { host, channel, answer } = dependencies;
+    this.#status = new OwnStatus(dependencies.hosted);
     this.#tickMs = host.now();
     this.#owned.use(
       channel.handle(statusType, (link, _name, body) => this.#receive(link, body), answer),
@@ -86,7 +87,7 @@ export class HostMonitor implements Disposable {
       else if (this.#tracked.has(peer.id)) channel.dial(peer.id);
     }));
     this.#owned.use(host.on(peerUp, ({ id }) => {
-      if (this.#tracked.has(id)) this.#send(id, true);
+      if (this.#tracked.has(id)) this.#send(id, this.#status.encode(true));
     }));
   }
 
@@ -95,7 +96,7 @@ export class HostMonitor implements Disposable {
     const it = this.#track(node, nowMs);
     const isNew = nowMs - it.askedMs > interestMs;
     it.askedMs = nowMs;
-    if (isNew) this.#send(node, true);
+    if (isNew) this.#send(node, this.#status.encode(true));
     const state = it.isDown ? undefined : it.logs === undefined ? "unknown" : it.logs.get(log);
     if (state !== undefined) {
       it.downSince.delete(log);
@@ -121,9 +122,16 @@ export class HostMonitor implements Disposable {
     if (it !== undefined) it.heardMs = this.#dependencies.host.now();
   }
 
-  /** Tells the other hosts that this node's logs have changed. */
+  /** Tells the other hosts that this node's logs have changed, once for all that change together. */
   announce(): void {
-    for (const node of this.#tracked.keys()) this.#send(node, false);
+    this.#status.changed();
+    if (this.#isAnnouncing) return;
+    this.#isAnnouncing = true;
+    queueMicrotask(() => {
+      this.#isAnnouncing = false;
+      const body = this.#status.encode(false);
+      for (const node of this.#tracked.keys()) this.#send(node, body);
+    });
   }
 
   /** Sends the pings and finds the silent hosts. */
@@ -133,11 +141,14 @@ export class HostMonitor implements Disposable {
     // A pause of this process does not count as silence of the other hosts.
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
+    let ping: Uint8Array | undefined;
     for (const [node, it] of this.#tracked) {
       it.heardMs = Math.min(nowMs, it.heardMs + stalledMs);
       if (nowMs - it.askedMs - stalledMs <= interestMs) {
-        this.#send(node, true);
-        if (nowMs - it.heardMs > config.failureTimeout) it.isDown = true;
+        ping ??= this.#status.periodicPing();
+        // Release 4 knows no checksums.
+        this.#send(node, (it.release ?? 0) >= sharedFormat ? ping : this.#status.encode(true));
+        if (nowMs - it.heardMs > config.failureTimeout) this.#setDown(node);
       } else if (nowMs - it.heardMs > config.failureTimeout) this.#tracked.delete(node);
     }
   }
@@ -163,32 +174,56 @@ export class HostMonitor implements Disposable {
     this.#dependencies.changed();
   }
 
-  #send(node: string, ping: boolean): void {
-    const { channel, own, versions } = this.#dependencies;
-    const status = { ping, release: currentRelease, logs: own(), versions: versions() };
-    channel.send(node, statusType, undefined, encode(status));
+  #send(node: string, body: Uint8Array): void {
+    this.#dependencies.channel.send(node, statusType, undefined, body);
   }
 
-  #receive({ peer }: PeerLink, body: Uint8Array): void {
-    const { host, policy, own, changed } = this.#dependencies;
-    const { ping, release, logs, versions } = statusSchema.parse(decode(body));
+  #receive(link: PeerLink, body: Uint8Array): void {
+    const node = link.peer.id;
+    if (this.#takeRepeat(node, crc32(body))) return;
+    const message = decode(body) as { checksum?: unknown; repeat?: unknown };
+    if (message.repeat === true) this.#send(node, this.#status.encode(true));
+    else if (message.checksum === undefined) this.#read(link, message, crc32(body));
+    else if (!this.#takeRepeat(node, message.checksum)) this.#send(node, encode({ repeat: true }));
+  }
+
+  /** Handles a ping that says the same as the last one. Returns false for any other checksum. */
+  #takeRepeat(node: string, checksum: unknown): boolean {
+    const { host, policy } = this.#dependencies;
+    const it = this.#tracked.get(node);
+    if (it?.lastPing === undefined || it.isDown) return false;
+    if (it.lastPing.checksum !== checksum || it.lastPing.policy !== policy.revision) return false;
+    it.heardMs = host.now();
+    // A host that this node pings hears from it anyway.
+    if (it.heardMs - it.askedMs > interestMs) this.#send(node, this.#status.encode(false));
+    return true;
+  }
+
+  /** Handles a status that may say something new. */
+  #read({ peer }: PeerLink, status: unknown, checksum: number): void {
+    const { host, policy, changed } = this.#dependencies;
+    const { ping, release, logs, versions } = statusSchema.parse(status);
     const nowMs = host.now();
-    const hosted = new Set(own().map(([name]) => name));
-    if (hosted.size === 0 && !this.#tracked.has(peer.id)) {
-      if (ping) this.#send(peer.id, false);
+    if (!this.#tracked.has(peer.id) && this.#status.isEmpty) {
+      if (ping) this.#send(peer.id, this.#status.encode(false));
       return;
     }
     const it = this.#track(peer.id, nowMs);
-    const allowed = logs.filter(([name]) => policy.refusal(peer, "serve", name) === undefined);
-    const isSame = !it.isDown && it.release === release && it.logs?.size === allowed.length &&
-      allowed.every(([name, state]) => it.logs!.get(name) === state);
+    const before = it.isDown || it.release !== release ? undefined : it.logs;
+    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "serve", name)));
     it.heardMs = nowMs;
     it.isDown = false;
     it.release = release;
     it.versions = new Map(versions);
-    it.logs = new Map(allowed);
-    // A host that this node pings hears from it anyway.
-    if (ping && (!isSame || nowMs - it.askedMs > interestMs)) this.#send(peer.id, false);
-    if (!isSame) changed();
+    it.logs = after;
+    it.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
+    const names = new Set([...before?.keys() ?? [], ...after.keys()]);
+    const differing = [...names].filter((name) => before?.get(name) !== after.get(name));
+    const isNews = before === undefined || differing.length > 0;
+    if (ping && (isNews || nowMs - it.askedMs > interestMs)) {
+      this.#send(peer.id, this.#status.encode(false));
+    }
+    if (before === undefined) changed();
+    else differing.forEach((name) => changed(name));
   }
 }

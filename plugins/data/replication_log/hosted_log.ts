@@ -5,6 +5,7 @@ import {
   type HostState,
   type PlacementView,
   rankHosts,
+  rankHostsEvenly,
   type ShardHost,
   type ShardMessage,
   type ShardRecord,
@@ -15,7 +16,6 @@ import type {
   ShardPrimary,
   ShardState,
 } from "../../../core/contracts/replication_log.ts";
-import type { Store } from "../../../core/contracts/store.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
@@ -24,14 +24,16 @@ import { Condition } from "../../../core/kit/timeout.ts";
 import { isOutdated } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import type { Channel } from "./channel.ts";
-import type { LogConfig } from "./config.ts";
-import { latestGeneration } from "./disk.ts";
+import { type LogConfig, sharedFormat } from "./config.ts";
 import { answerDrop } from "./drop_answer.ts";
-import type { HostMonitor, OwnState } from "./host_monitor.ts";
+import type { Flusher } from "./flusher.ts";
+import type { HostMonitor } from "./host_monitor.ts";
+import { latestGeneration } from "./journal/files.ts";
+import type { OwnState } from "./own_status.ts";
 import type { CompleteDefinition, PlacementContext } from "./placement_context.ts";
 import { ShardPlacer } from "./placer.ts";
 import type { LogRecords } from "./records.ts";
-import { Replicator } from "./replicator.ts";
+import { type LogStorage, Replicator } from "./replicator.ts";
 import type { Shard } from "./shard.ts";
 import { stalledAfterMs } from "./shard_health.ts";
 import { unplaced } from "./status.ts";
@@ -45,7 +47,9 @@ const handOverMs = 250;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 /** Even a shard at rest gets a step once in so many ticks. */
-const fullPlanTicks = 10;
+const fullPlanTicks = 2000;
+/** A log that sleeps gets one in so many ticks, which is enough to keep the other hosts monitored. */
+const sleepTicks = 10;
 
 /** The dependencies of {@linkcode LogHost}. */
 export interface LogHostDependencies {
@@ -55,9 +59,10 @@ export interface LogHostDependencies {
   readonly definition: CompleteDefinition;
   readonly open: (shard: number, generation: number) => ShardState | Promise<ShardState>;
   /** Undefined for a memory-only log. */
-  readonly store: Store | undefined;
+  readonly storage: LogStorage | undefined;
   readonly records: LogRecords;
   readonly channel: Channel;
+  readonly flusher: Flusher;
   readonly monitor: HostMonitor;
   /** Returns the generation to open, given the latest of which this node has a journal. */
   readonly chooseGeneration: (stored: number) => number;
@@ -76,6 +81,8 @@ export class LogHost implements HostedLog, PlacementContext {
   moveByMs: number | undefined;
   /** The generation of this node's copies, once it is chosen. */
   generation: number | undefined;
+  /** The state that the other hosts are told. */
+  announced: OwnState | undefined;
   readonly #dependencies: LogHostDependencies;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
@@ -84,11 +91,10 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly #following: Disposable;
   readonly #opening: Promise<void>;
   readonly #createdMs: number;
-  #ranked: { readonly hosts: readonly ShardHost[]; readonly byShard: ShardHost[][] } | undefined;
+  #ranked: { readonly inputs: readonly unknown[]; readonly byShard: ShardHost[][] } | undefined;
   #isOpen = false;
   #openProblem: string | undefined;
   #intent: OwnState = "up";
-  #announced: OwnState | undefined;
   #isPlanDue = false;
   /** The record of each shard at its last step. A shard without an entry needs a step. */
   readonly #stepped = new Map<number, ShardRecord | undefined>();
@@ -97,6 +103,8 @@ export class LogHost implements HostedLog, PlacementContext {
   /** The state of each host that the steps have used, since all shards last had one. */
   readonly #usedStates = new Map<string, HostState>();
   #ticks = 0;
+  /** True if the last tick left nothing to do, and nothing has asked for a step since. */
+  #isAtRest = false;
   #hasLeft = false;
   #isRegistering = false;
   #isAnsweringDrop = false;
@@ -104,7 +112,7 @@ export class LogHost implements HostedLog, PlacementContext {
 
   constructor(dependencies: LogHostDependencies) {
     this.#dependencies = dependencies;
-    const { host, definition, records, store, channel } = dependencies;
+    const { host, definition, records, storage, channel, flusher } = dependencies;
     this.host = host;
     this.definition = definition;
     this.records = records;
@@ -120,9 +128,12 @@ export class LogHost implements HostedLog, PlacementContext {
       self,
       name,
       shards,
-      store,
+      storage,
       channel,
+      flusher,
       canSend,
+      takesHostBatches: (node) =>
+        Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
       planLater,
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });
@@ -164,8 +175,7 @@ export class LogHost implements HostedLog, PlacementContext {
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
     if (this.problem !== undefined) return false;
-    const isRegistered = this.records.hosts.some((it) => it.node === this.#dependencies.self.node);
-    return !this.#isOpen || !isRegistered || this.placers.some((it) => it.isShort);
+    return !this.#isOpen || !this.#isRegistered || this.placers.some((it) => it.isShort);
   }
 
   /** The number of shards that would stop answering without this node, even after a drain. */
@@ -216,13 +226,25 @@ export class LogHost implements HostedLog, PlacementContext {
     }
   }
 
-  /** Runs the periodic work. */
-  tick(): void {
+  /**
+   * Runs the periodic work. An idle log sleeps: it only looks after its disk and the other hosts.
+   * @param hasDiskNews true if the shared journal has a new segment, or its problem has changed.
+   */
+  tick(hasDiskNews: boolean): void {
+    this.#ticks++;
+    if (this.#isAsleep && this.#ticks % sleepTicks !== 0 && !hasDiskNews) return;
     this.#reviewDrop();
     if (!this.#isOpen) return;
     this.replicator.tick();
+    const nowMs = this.host.now();
+    if (this.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
+    const isCalm = this.#ticks % fullPlanTicks !== 0 && this.#areHostsUp(nowMs);
+    if (isCalm && this.#isAsleep) return;
     this.#reviewHoldDown();
+    this.#wakeShards(isCalm);
     this.#plan(true);
+    this.#isAtRest = this.state === "up" && this.#isRegistered &&
+      this.placers.every((it) => it.isAtRest);
   }
 
   planLater(shard?: Shard): void {
@@ -249,6 +271,7 @@ export class LogHost implements HostedLog, PlacementContext {
   async leave(timeoutMs: number, returns: boolean, workMs: number = timeoutMs): Promise<void> {
     if (this.#intent === "leaving" || (returns && this.#intent === "stopping")) return;
     this.#intent = returns ? "stopping" : "leaving";
+    this.#isAtRest = false;
     const sinceMs = this.host.now();
     const waitMs = workMs - Math.min(handOverMs, workMs / 2);
     this.moveByMs = sinceMs + waitMs;
@@ -306,6 +329,17 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.#intent === "up" && this.#holdDown.reason !== undefined ? "stopping" : this.#intent;
   }
 
+  get #isAsleep(): boolean {
+    return this.#isAtRest && this.replicator.isAsleep;
+  }
+
+  /** True if the records list this node as a host, in its present place. */
+  get #isRegistered(): boolean {
+    const { node, datacenter, rack } = this.#dependencies.self;
+    const own = this.records.hosts.find((it) => it.node === node);
+    return own !== undefined && own.datacenter === datacenter && own.rack === rack;
+  }
+
   /** True if the records are known, and describe the generation of this node's copies. */
   get #isCurrent(): boolean {
     const { isLoaded, drop } = this.records;
@@ -334,12 +368,17 @@ export class LogHost implements HostedLog, PlacementContext {
     });
   }
 
+  #handleSlowDisk(nowMs: number): void {
+    if (this.#dependencies.config.copies === 1) return;
+    this.#holdDown.handleSlowDisk(nowMs);
+    this.#isAtRest = false;
+  }
+
   #reviewHoldDown(): void {
     const { self, config } = this.#dependencies;
     if (config.copies === 1) return; // No other host has the data.
     const nowMs = this.host.now();
     const before = this.#holdDown.reason;
-    if (this.replicator.takeSlowness()) this.#holdDown.handleSlowDisk(nowMs);
     const stateOf = this.#hostStates(nowMs);
     const others = () => this.records.hosts.values().filter(({ node }) => node !== self.node);
     const isNeeded = () => {
@@ -374,13 +413,13 @@ export class LogHost implements HostedLog, PlacementContext {
 
   async #open(): Promise<void> {
     const { shards } = this.replicator;
-    const { store, chooseGeneration } = this.#dependencies;
+    const { storage, chooseGeneration } = this.#dependencies;
     const states: ShardState[] = [];
     for (let hasJournal = false; !this.signal.aborted;) {
       try {
         // The journal is read without waiting for the records, which rarely name another generation.
         this.generation ??= chooseGeneration(
-          store ? await latestGeneration(store, this.definition.name) : 0,
+          storage ? await latestGeneration(storage.store, this.definition.name) : 0,
         );
         if (!hasJournal) await this.replicator.open(this.generation);
         hasJournal = true;
@@ -415,12 +454,13 @@ export class LogHost implements HostedLog, PlacementContext {
 
   #announce(): void {
     const { state } = this;
-    if (state === this.#announced) return;
-    this.#announced = state;
+    if (state === this.announced) return;
+    this.announced = state;
     this.#dependencies.monitor.announce();
   }
 
   #schedulePlan(): void {
+    this.#isAtRest = false;
     if (this.#isPlanDue) return;
     this.#isPlanDue = true;
     withoutCallContext(() => this.host.barrier().then(() => this.#plan(false)));
@@ -440,7 +480,7 @@ export class LogHost implements HostedLog, PlacementContext {
       const self = this.#dependencies.self.node;
       const works = this.state !== undefined;
       const { records } = this;
-      if (works) this.replicator.useFormat(records.format);
+      if (records.format <= currentRelease) this.replicator.useFormat(records.format);
       const isEmpty = records.get(0) === undefined;
       const inputs: unknown[] = [
         this.state,
@@ -451,7 +491,6 @@ export class LogHost implements HostedLog, PlacementContext {
       ];
       inputs.push(copies, minCopies, minDatacenters);
       if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#stepped.clear();
-      if (isTick) this.#wakeShards(nowMs);
       this.#planInputs = inputs;
       this.#rankings().forEach((ranked, shard) => {
         const record = records.get(shard);
@@ -480,14 +519,20 @@ export class LogHost implements HostedLog, PlacementContext {
    * Chooses the shards for a tick's steps. Steps for all would be most of an idle host's work, and
    * their garbage would keep V8 from shrinking the heap.
    */
-  #wakeShards(nowMs: number): void {
-    const stateOf = this.#hostStates(nowMs); // Asking also keeps these hosts monitored.
-    const isCalm = ++this.#ticks % fullPlanTicks !== 0 &&
-      this.#usedStates.entries().every(([node, was]) => was === "up" && stateOf(node) === "up");
+  #wakeShards(isCalm: boolean): void {
     if (!isCalm) this.#usedStates.clear();
-    for (const { shard, isAtRest } of this.placers) {
-      if (!isCalm || !isAtRest) this.#stepped.delete(shard.number);
+    for (const placer of this.placers) {
+      if (placer.handleTick() || !isCalm) this.#stepped.delete(placer.shard.number);
     }
+  }
+
+  /** True if every host that the steps have asked about was up, and is. Asking keeps it monitored. */
+  #areHostsUp(nowMs: number): boolean {
+    const { monitor } = this.#dependencies;
+    for (const [node, was] of this.#usedStates) {
+      if (was !== "up" || monitor.stateOf(node, this.definition.name, nowMs) !== "up") return false;
+    }
+    return true;
   }
 
   /** @param used collects the states that are asked for. It keeps any other state rather than `up`. */
@@ -512,10 +557,16 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   #rankings(): ShardHost[][] {
-    const { hosts } = this.records;
-    if (this.#ranked?.hosts !== hosts) {
-      const byShard = this.placers.map((_, shard) => rankHosts(hosts, this.definition.name, shard));
-      this.#ranked = { hosts, byShard };
+    const { hosts, format } = this.records;
+    const { copies } = this.#dependencies.config;
+    const inputs = [hosts, format, copies];
+    if (this.#ranked === undefined || inputs.some((it, at) => it !== this.#ranked!.inputs[at])) {
+      const { name, shards } = this.definition;
+      // All hosts must rank alike, or they would move shards back and forth.
+      const byShard = format >= sharedFormat
+        ? rankHostsEvenly(hosts, name, shards, copies)
+        : this.placers.map((_, shard) => rankHosts(hosts, name, shard));
+      this.#ranked = { inputs, byShard };
     }
     return this.#ranked.byShard;
   }
@@ -525,11 +576,10 @@ export class LogHost implements HostedLog, PlacementContext {
     if (this.#isRegistering) return;
     const { node, ...place } = this.#dependencies.self;
     const { records } = this;
-    const own = records.hosts.find((it) => it.node === node);
     let change: Promise<void> | undefined;
-    if (own === undefined || own.datacenter !== place.datacenter || own.rack !== place.rack) {
+    if (!this.#isRegistered) {
       if (this.#intent === "up") change = records.setHost(node, place, this.signal);
-    } else if (isTick) {
+    } else if (isTick && this.#usedStates.values().some((it) => it === "gone")) {
       // Only a working primary removes hosts, since a node that is cut off sees all others gone.
       const gone = this.placers.filter((it) => it.shard.primary && it.health.problem === undefined)
         .map(({ shard }) => this.#rankings()[shard.number][0].node)

@@ -1,5 +1,9 @@
 /** The replication logs of a node: those that it hosts, and those whose primaries it looks up. */
-import { decodeShardMessages, type ShardReport } from "@mycnet/protocols/replication";
+import {
+  decodeShardMessages,
+  type ShardReport,
+  splitHostBatch,
+} from "@mycnet/protocols/replication";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { Identity, Policy } from "../../../core/contracts/identity.ts";
 import { linkDown, type PeerLink, type Peers, peerUp } from "../../../core/contracts/peers.ts";
@@ -23,12 +27,15 @@ import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { dropLog } from "./drop.ts";
-import { HostMonitor, type OwnState } from "./host_monitor.ts";
+import { Flusher } from "./flusher.ts";
+import { HostMonitor } from "./host_monitor.ts";
 import { LogHost, type LogHostDependencies } from "./hosted_log.ts";
 import { JointStop } from "./joint_stop.ts";
+import { SharedJournal } from "./journal/shared_journal.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "./operations.ts";
 import { Reachability } from "./reachability.ts";
 import { LogRecords } from "./records.ts";
+import type { LogStorage } from "./replicator.ts";
 import { unplaced } from "./status.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
 
@@ -77,24 +84,34 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #records = new Map<string, LogRecords>();
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
   readonly #channel: Channel;
+  readonly #flusher: Flusher;
+  readonly #storage: LogStorage | undefined;
   readonly #monitor: HostMonitor;
   readonly #reachability: Reachability;
   readonly #sweeper: Sweeper;
   #isClosing = false;
+  /** The settings that placement depends on, as of the last tick. */
+  #settings = "";
+  /** The state of the shared journal at the last tick. */
+  #disk = "";
   #ticks: Disposable | undefined;
   #drain: { readonly returns: boolean } | undefined;
 
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
-    const { host, policy, peers, config } = dependencies;
+    const { host, policy, peers, config, store } = dependencies;
     const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
-    const own = () =>
-      [...this.hosted].flatMap(([name, { state }]): [string, OwnState][] =>
-        state === undefined ? [] : [[name, state]]
-      );
-    const versions = () =>
-      [...this.hosted].map(([name, it]): [string, number] => [name, it.definition.version]);
-    const changed = () => this.hosted.forEach((it) => it.planLater());
+    const flusher = this.#flusher = new Flusher(host, () => {
+      this.#storage?.shared.commit();
+      channel.flush();
+    });
+    const written = () => flusher.handleWritten();
+    const storage = store && { store, shared: new SharedJournal(host, store, written) };
+    this.#storage = storage;
+    const changed = (log?: string) => {
+      if (log === undefined) this.hosted.forEach((it) => it.planLater());
+      else this.hosted.get(log)?.planLater();
+    };
     const resend = (node: string) => this.hosted.forEach((it) => it.replicator.resend(node));
     this.jointStop = this.#owned.use(
       new JointStop({ ...dependencies, channel, hosted: this.hosted }),
@@ -105,15 +122,19 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       policy,
       channel,
       config,
-      own,
-      versions,
+      hosted: this.hosted,
       changed,
       answer,
     });
     this.#monitor = this.#owned.use(monitor);
     this.#reachability = this.#owned.use(new Reachability(host, channel, this.hosted));
     this.#sweeper = this.#owned.use(
-      new Sweeper({ ...dependencies, node: dependencies.identity.self.id, hosted: this.hosted }),
+      new Sweeper({
+        ...dependencies,
+        storage,
+        node: dependencies.identity.self.id,
+        hosted: this.hosted,
+      }),
     );
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
@@ -146,8 +167,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       const notReady = () => unplaced(this.routes(name));
       return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
     }
-    const store = durability === "disk" ? this.#dependencies.store : undefined;
-    if (durability === "disk" && store === undefined) {
+    const storage = durability === "disk" ? this.#storage : undefined;
+    if (durability === "disk" && storage === undefined) {
       throw new MycnetError("plugin_missing", `"${name}" is durable, but this node has no store`, {
         remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
       });
@@ -163,7 +184,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         return definition.version ?? 0;
       },
     };
-    return this.#start({ definition: complete, open, store });
+    return this.#start({ definition: complete, open, storage });
   }
 
   hosts(name: string): boolean {
@@ -218,10 +239,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     await Promise.all([...this.hosted.values()].map((it) => it[Symbol.asyncDispose]()));
     this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#owned.dispose();
+    await this.#storage?.shared[Symbol.asyncDispose]();
   }
 
   /** Hosts a log, and starts again whenever its records name another generation. */
-  #start(parts: Pick<LogHostDependencies, "definition" | "open" | "store">): HostedLog {
+  #start(parts: Pick<LogHostDependencies, "definition" | "open" | "storage">): HostedLog {
     const { host, config, identity: { self } } = this.#dependencies;
     const { name } = parts.definition;
     const records = this.routes(name);
@@ -235,6 +257,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         config,
         records,
         channel: this.#channel,
+        flusher: this.#flusher,
         monitor: this.#monitor,
         chooseGeneration,
         closed: () => {
@@ -273,8 +296,16 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   #tick(): void {
+    const { copies, minCopies, minDatacenters } = this.#dependencies.config;
+    const settings = `${copies} ${minCopies} ${minDatacenters}`;
+    if (settings !== this.#settings) this.hosted.forEach((it) => it.planLater());
+    this.#settings = settings;
     this.#monitor.tick(this.#tickMs);
-    for (const log of this.hosted.values()) log.tick();
+    this.#storage?.shared.tick();
+    const journal = this.#storage?.shared.journal;
+    const disk = `${journal?.segments.segment} ${journal?.problem} ${journal?.slowSpells}`;
+    for (const log of this.hosted.values()) log.tick(disk !== this.#disk);
+    this.#disk = disk;
   }
 
   #closed(name: string): void {
@@ -285,7 +316,12 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     this.#ticks = undefined;
   }
 
-  #receive({ peer }: PeerLink, route: string, body: Uint8Array): void {
+  #receive(link: PeerLink, route: string, body: Uint8Array): void {
+    if (route !== "") return this.#receiveBatch(link, route, body);
+    for (const [log, batch] of splitHostBatch(body)) this.#receiveBatch(link, log, batch);
+  }
+
+  #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): void {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
     const log = this.hosted.get(name);

@@ -70,7 +70,9 @@ export class ShardPlacer {
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
   /** The copy and term at the last step, if that found nothing to do or to wait for. */
-  #rest: { copy: number; last: number; leader: ShardLeader | undefined } | undefined;
+  #rest: { copy: number; leader: ShardLeader | undefined } | undefined;
+  /** The commit position at the last tick. */
+  #tickCommit = 0;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
@@ -88,9 +90,20 @@ export class ShardPlacer {
 
   /** True if another step would do nothing, provided that the record and the view are the same. */
   get isAtRest(): boolean {
-    const { copy, leader } = this.shard;
-    const rest = this.#rest;
-    return rest?.copy === copy.id && rest.last === copy.log.last && rest.leader === leader;
+    const { copy } = this.shard;
+    return this.#isSteady && copy.commit === copy.log.last;
+  }
+
+  get #isSteady(): boolean {
+    return this.#rest?.copy === this.shard.copy.id && this.#rest.leader === this.shard.leader;
+  }
+
+  /** Returns true if the shard needs a step at this tick. A busy one does only if its commits stall. */
+  handleTick(): boolean {
+    const { commit } = this.shard.copy;
+    const hasCommitted = commit !== this.#tickCommit;
+    this.#tickCommit = commit;
+    return hasCommitted ? !this.#isSteady : !this.isAtRest;
   }
 
   /** Adopts the stored record, if it is later than the known one. */
@@ -160,7 +173,7 @@ export class ShardPlacer {
     if (!this.canHandOver) this.moveWait.reset();
     const { copy, leader } = shard;
     this.#rest = change === undefined && this.#isComplete(nowMs)
-      ? { copy: copy.id, last: copy.log.last, leader }
+      ? { copy: copy.id, leader }
       : undefined;
     if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
     this.#isBusy = true;
@@ -183,11 +196,11 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
-  /** True if the shard answers from the hosts that should have it, and nothing is in progress. */
+  /** True if the shard answers from the hosts that should have it, and no change is in progress. */
   #isComplete(nowMs: number): boolean {
     const { shard, health } = this;
     const isWaiting = this.#isBusy || this.#waiting !== undefined ||
-      nowMs - this.#requestedMs < requestMs || shard.copy.commit < shard.copy.log.last;
+      nowMs - this.#requestedMs < requestMs;
     const mayMove = this.isShort || this.canHandOver || shard.retainBytes > 0 ||
       shard.record?.preferred !== undefined;
     return this.isAnswering && health.problem === undefined && !health.lacksCopies &&

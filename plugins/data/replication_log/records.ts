@@ -20,12 +20,11 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
+import { maxBatchRecords, RecordBatch } from "./record_batch.ts";
 import { describeShard } from "./status.ts";
 
 const table = shardsTable;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
-/** The records that one transaction deletes. By default, etcd allows 128 operations. */
-const maxDeletes = 64;
 
 const id = z.int().min(1);
 const recordSchema = z.object({
@@ -80,14 +79,19 @@ function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array | undefined): T | unde
   }
 }
 
+/** The bytes of the records in use. A host stores each record that it reads or writes. */
+const encodings = new WeakMap<ShardRecord, Uint8Array>();
+
 /** Decodes a shard's record. Returns undefined for anything else. */
 export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
-  return parse(recordSchema, bytes);
+  const record = parse(recordSchema, bytes);
+  if (record !== undefined) encodings.set(record, bytes.slice());
+  return record;
 }
 
 /** Encodes a shard's record. */
 export function encodeRecord(record: ShardRecord): Uint8Array {
-  return encode(defined({ ...record, members: record.members.map(defined) }));
+  return encodings.getOrInsertComputed(record, () => encode(defined(record)));
 }
 
 /** This node's view of one log's records. */
@@ -101,6 +105,9 @@ export class LogRecords implements LogRoutes {
   #count: number | undefined;
   #drop = neverDropped;
   #dropRevision = 0;
+  #batch: RecordBatch | undefined;
+  #lastBatch: Promise<void> | undefined;
+  #isChangeDue = false;
   #isWatched = false;
   #isLoaded = false;
   #recovery: number | undefined;
@@ -251,7 +258,9 @@ export class LogRecords implements LogRoutes {
         this.#hosts = this.#hosts.filter((it) => it.node !== node)
           .concat(place ? [{ node, ...place }] : []);
       } else if (/^\d{1,4}$/.test(rest)) {
-        this.#set(Number(rest), parse(recordSchema, value), revision, value !== undefined);
+        const shard = Number(rest);
+        if (value === undefined) this.#shards.delete(shard);
+        else if (this.#isNew(shard, revision)) this.#set(shard, decodeRecord(value), revision);
       } else if (key === dropKey(this.name)) this.#setDrop(decodeDrop(value), value ? revision : 0);
     }
     if (this.#drop.phase === "deleting") this.#shards.clear();
@@ -260,25 +269,23 @@ export class LogRecords implements LogRoutes {
   }
 
   /**
-   * Replaces a shard's record, as this node sees it now.
+   * Replaces a shard's record, as this node sees it now. Concurrent writes share a transaction.
    * @returns false if the store holds something else. @throws `no_quorum`: the outcome is unknown.
    */
   async write(shard: number, record: ShardRecord, signal: AbortSignal): Promise<boolean> {
     const key = `${this.name}/${shard}`;
     const { recovery, drop } = this;
     if (drop.phase !== undefined || signal.aborted) return false;
-    const { held, revision } = await this.#engine.commit({
-      if: [
-        { table, key, revision: this.#shards.get(shard)?.revision ?? 0 },
-        ...this.#fences,
-      ],
-      then: [{ table, key, value: encodeRecord(record) }],
-    }, { signal });
+    const { held, revision } = await this.#batchFor(key, signal).add({
+      key,
+      revision: this.#shards.get(shard)?.revision ?? 0,
+      value: encodeRecord(record),
+    });
     if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
       return false;
     }
-    this.#set(shard, record, revision, true);
-    this.#changed();
+    if (this.#isNew(shard, revision)) this.#set(shard, record, revision);
+    this.#changedSoon();
     return true;
   }
 
@@ -294,7 +301,9 @@ export class LogRecords implements LogRoutes {
     const deletes = entries.filter(({ key }) => key !== dropKey(this.name))
       .map(({ key }) => ({ table, key }));
     while (deletes.length > 0) {
-      await this.#engine.commit({ if: fences, then: deletes.splice(0, maxDeletes) }, { signal });
+      await this.#engine.commit({ if: fences, then: deletes.splice(0, maxBatchRecords) }, {
+        signal,
+      });
     }
     await this.#writeDrop({ generation }, fences, signal);
   }
@@ -326,6 +335,18 @@ export class LogRecords implements LogRoutes {
     ];
   }
 
+  #batchFor(key: string, signal: AbortSignal): RecordBatch {
+    const fences = this.#fences;
+    if (this.#batch?.accepts(key, fences, signal)) return this.#batch;
+    const batch = this.#batch = new RecordBatch(this.#engine, fences, signal);
+    // It also gathers while the last one is in flight.
+    this.#lastBatch = Promise.all([this.#lastBatch, this.#host.barrier()]).then(() => {
+      if (this.#batch === batch) this.#batch = undefined;
+      return batch.commit();
+    });
+    return batch;
+  }
+
   async #writeDrop(
     drop: DropRecord,
     fences: TableComparison[],
@@ -344,15 +365,27 @@ export class LogRecords implements LogRoutes {
     this.#dropRevision = revision;
   }
 
-  #set(shard: number, record: ShardRecord | undefined, revision: number, exists: boolean): void {
-    if (!exists) return void this.#shards.delete(shard);
-    if (revision <= (this.#shards.get(shard)?.revision ?? 0)) return;
+  #isNew(shard: number, revision: number): boolean {
+    return revision > (this.#shards.get(shard)?.revision ?? 0);
+  }
+
+  #set(shard: number, record: ShardRecord | undefined, revision: number): void {
     this.#shards.set(shard, { record, revision });
     this.#count = record?.shards ?? this.#count;
   }
 
   #changed(): void {
     for (const listener of [...this.#listeners]) listener();
+  }
+
+  /** Tells the listeners once for all writes of a batch. */
+  #changedSoon(): void {
+    if (this.#isChangeDue) return;
+    this.#isChangeDue = true;
+    queueMicrotask(() => {
+      this.#isChangeDue = false;
+      this.#changed();
+    });
   }
 
   async #follow(

@@ -32,6 +32,8 @@ export class ShardRecovery {
   readonly #reports = new Map<string, ShardReport>();
   /** The record that the reports were asked for. */
   #asked: ShardRecord | undefined;
+  /** The copy with which this node last tried to create the shard. */
+  #createdCopy: number | undefined;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
@@ -134,26 +136,16 @@ export class ShardRecovery {
 
   /** Starts a new history with this node as its only member. */
   async #restart({ self }: PlacementView, keepsCopy = false): Promise<boolean> {
-    const { host, records, replicator, signal, definition } = this.#context;
+    const { host, records, signal, definition } = this.#context;
     const shard = this.#shard;
     const stored = records.get(shard.number);
-    const isLoss = stored !== undefined && replicator.isDurable;
-    const lineage = isLoss ? lineageAfterLoss(randomId(host)) : randomId(host);
-    const id = keepsCopy ? shard.copy.id : randomId(host);
     const epoch = Math.max(stored?.epoch ?? 0, shard.copy.epoch) + 1;
-    const { log } = shard.copy;
-    if (keepsCopy) {
-      shard.copy.commitTo(log.last);
-      shard.advance();
-    } else {
-      replicator.snapshots.forget(shard);
-      await shard.discard();
-    }
-    const gap = isLoss ? epoch * historyGap : 0;
-    await shard.install(
-      { id, lineage, sequence: shard.applied + gap, epoch: log.epochAt(shard.applied)! },
-      () => !replicator.snapshots.isLoading(shard),
-    );
+    // A write that failed may still take effect. With another copy, the new shard would be lost.
+    const isRetry = stored === undefined && shard.copy.id === this.#createdCopy;
+    const { id, lineage } = isRetry
+      ? shard.copy
+      : await this.#startHistory(stored !== undefined, epoch, keepsCopy);
+    this.#createdCopy = stored === undefined ? id : undefined;
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
     const isWritten = await records.write(shard.number, {
       version: records.versionAfter(stored),
@@ -173,5 +165,32 @@ export class ShardRecovery {
       });
     }
     return isWritten;
+  }
+
+  /** Gives this node's copy a new history, and returns the ids of both. */
+  async #startHistory(
+    hadRecord: boolean,
+    epoch: number,
+    keepsCopy: boolean,
+  ): Promise<{ id: number; lineage: number }> {
+    const { host, replicator } = this.#context;
+    const shard = this.#shard;
+    const isLoss = hadRecord && replicator.isDurable;
+    const lineage = isLoss ? lineageAfterLoss(randomId(host)) : randomId(host);
+    const id = keepsCopy ? shard.copy.id : randomId(host);
+    const { log } = shard.copy;
+    if (keepsCopy) {
+      shard.copy.commitTo(log.last);
+      shard.advance();
+    } else {
+      replicator.snapshots.forget(shard);
+      await shard.discard();
+    }
+    const gap = isLoss ? epoch * historyGap : 0;
+    await shard.install(
+      { id, lineage, sequence: shard.applied + gap, epoch: log.epochAt(shard.applied)! },
+      () => !replicator.snapshots.isLoading(shard),
+    );
+    return { id, lineage };
   }
 }

@@ -1,7 +1,6 @@
 /**
  * The data path of one log on one node: entries go to the disk and to the followers, and
- * acknowledgements come back. All shards that changed in a turn of the event loop are flushed
- * together, as one journal write and one message for each other node.
+ * acknowledgements come back. flusher.ts does that for all logs together.
  */
 import {
   type CopyWrite,
@@ -12,16 +11,26 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import type { ShardState } from "../../../core/contracts/replication_log.ts";
 import type { Store } from "../../../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
-import { LogDisk } from "./disk.ts";
+import type { Flushable, Flusher } from "./flusher.ts";
+import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
+import type { SharedJournal } from "./journal/shared_journal.ts";
 import { Shard, type ShardOwner } from "./shard.ts";
 import { Snapshots } from "./snapshots.ts";
+
+/** The ticks that a shard gets after it was last active. They outlast a primary's wait for a resend. */
+const awakeTicks = 10;
+
+/** Where a node keeps its durable logs. */
+export interface LogStorage {
+  readonly store: Store;
+  readonly shared: SharedJournal;
+}
 
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies {
@@ -30,8 +39,11 @@ export interface ReplicatorDependencies {
   readonly name: string;
   readonly shards: number;
   /** Undefined for a memory-only log. */
-  readonly store: Store | undefined;
+  readonly storage: LogStorage | undefined;
   readonly channel: Channel;
+  readonly flusher: Flusher;
+  /** True if a node may be sent host batches. */
+  readonly takesHostBatches: (node: string) => boolean;
   /** True if entries may be sent to a node now. */
   readonly canSend: (node: string) => boolean;
   /** Schedules a placement step for one shard, or for all. */
@@ -41,7 +53,7 @@ export interface ReplicatorDependencies {
 }
 
 /** Stores, ships and applies the entries of all shards of a log. */
-export class Replicator implements ShardOwner, AsyncDisposable {
+export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -54,15 +66,16 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   readonly #writes = new Condition();
   /** The number of writes in flight, by shard. */
   readonly #writing: number[];
+  /** The ticks that each shard still gets. */
+  readonly #ticksLeft: number[];
+  #isAsleep = false;
   #dirty = new Set<Shard>();
-  /** Shards with entries for which the disk had no room. */
-  readonly #waitingForDisk = new Set<Shard>();
+  /** The shards of the flush in progress. */
+  #collected: Iterable<Shard> = [];
   #outbox = new Map<string, ShardMessage[]>();
-  #generation = 0;
-  #isFlushDue = false;
+  /** The name of this generation in messages. */
+  #route = "";
   #disk: LogDisk | undefined;
-  /** Why the journal could not be read to its end. */
-  #damage: unknown;
   #compacting: Promise<void> | undefined;
   #checkpointProblem: string | undefined;
   #failure: string | undefined;
@@ -73,13 +86,14 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     this.host = dependencies.host;
     this.self = dependencies.self;
     this.name = dependencies.name;
-    this.isDurable = dependencies.store !== undefined;
+    this.isDurable = dependencies.storage !== undefined;
     this.#log = new RateLimitedLogger(dependencies.host);
     this.shards = Array.from(
       { length: dependencies.shards },
       (_, number) => new Shard(this, number),
     );
     this.#writing = this.shards.map(() => 0);
+    this.#ticksLeft = this.shards.map(() => 0);
     this.snapshots = new Snapshots(this);
   }
 
@@ -93,6 +107,11 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     return this.problem !== undefined && !this.#stopped.signal.aborted;
   }
 
+  /** True if no shard has been active for a while. */
+  get isAsleep(): boolean {
+    return this.#isAsleep;
+  }
+
   /** As {@linkcode LogDisk.takeSlowness}. */
   takeSlowness(): boolean {
     return this.#disk?.takeSlowness() ?? false;
@@ -100,11 +119,8 @@ export class Replicator implements ShardOwner, AsyncDisposable {
 
   /** Reads the journal, up to any damage. @throws as {@linkcode LogDisk.open}; `invalid_argument`. */
   async open(generation: number): Promise<void> {
-    this.#generation = generation;
-    await this.#openDisk().catch((error) => {
-      if (codeOf(error) !== "corrupted") throw error;
-      this.#damage = error;
-    });
+    this.#route = generationName(this.name, generation);
+    await this.#openDisk(generation);
     for (const shard of this.shards) shard.recall();
   }
 
@@ -113,18 +129,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     for (const shard of this.shards) {
       if (shard.state === undefined) this.#attach(shard, states[shard.number]);
     }
-    if (this.#damage !== undefined) {
-      // Until the states have what was readable, only the damaged journal has it.
-      for (const shard of this.shards) await shard.checkpoint();
-      const kept = await LogDisk.keepDamaged(
-        this.#dependencies.store!,
-        this.name,
-        this.#generation,
-      );
-      await this.#openDisk();
-      const line = "The journal of a replication log is damaged, and its copies are rebuilt.";
-      this.host.log.error(line, { log: this.name, kept, ...errorFields(this.#damage) });
-    }
+    await this.#disk?.start();
     for (const shard of this.shards) this.flushLater(shard);
   }
 
@@ -148,14 +153,13 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   }
 
   flushLater(shard: Shard): void {
-    this.#dirty.add(shard);
-    // New entries must wait for the next fdatasync anyway, so they gather until this one is done.
-    if (!this.#disk?.isBusy) this.#scheduleFlush();
+    this.#wake(shard);
+    this.#markDirty(shard);
   }
 
   send(node: string, message: ShardMessage): void {
     this.#queue(node, message);
-    this.#scheduleFlush();
+    this.#dependencies.flusher.flushSoon(this);
   }
 
   async written(shard: Shard): Promise<void> {
@@ -167,6 +171,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   /** Handles a message from another host. */
   receive(node: string, shard: Shard, message: ShardMessage): void {
     if (this.#stopped.signal.aborted) return;
+    this.#wake(shard);
     switch (message.kind) {
       case "append": {
         if (message.epoch > shard.copy.epoch) shard.resign(`"${node}" took over`);
@@ -203,14 +208,42 @@ export class Replicator implements ShardOwner, AsyncDisposable {
 
   /** Repeats lost messages, and looks after the disk. */
   tick(): void {
-    for (const shard of this.shards) {
-      (shard.leader ?? shard.copy).handleTick();
-      if (shard.leader !== undefined || shard.copy.hasWrite) this.flushLater(shard);
-    }
-    if (this.#dirty.size > 0) this.#scheduleFlush(); // Even if the disk has stalled.
+    if (!this.#isAsleep) this.#tickShards();
     this.#disk?.tick();
     this.#checkDisk();
     this.#compact();
+  }
+
+  collect(): void {
+    if (this.#stopped.signal.aborted) return;
+    const shards = this.#dirty;
+    this.#dirty = new Set();
+    this.#collected = shards;
+    try {
+      for (const shard of shards) shard.term?.appendReserved();
+    } catch (error) {
+      return this.#fail("the state of a shard could not encode an entry", error);
+    }
+    if (this.#disk !== undefined) this.#write(this.#disk, shards);
+    const { channel, canSend, takesHostBatches } = this.#dependencies;
+    for (const shard of shards) {
+      if (this.#disk === undefined) shard.copy.skipWrites();
+      shard.term?.seal();
+      shard.leader?.takeAppends(canSend, this.#queue);
+      const ack = shard.copy.takeAck();
+      if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
+    }
+    if (this.#outbox.size === 0) return;
+    const outbox = this.#outbox;
+    this.#outbox = new Map();
+    for (const [node, messages] of outbox) {
+      if (takesHostBatches(node)) channel.queueBatch(node, this.#route, messages);
+      else channel.sendBatch(node, this.#route, messages);
+    }
+  }
+
+  apply(): void {
+    for (const shard of this.#collected) this.#advance(shard);
   }
 
   /** Ends all terms. The checkpoint only shortens the next start: the journal has everything. */
@@ -224,10 +257,11 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     await this.#disk?.[Symbol.asyncDispose]();
   }
 
-  async #openDisk(): Promise<void> {
-    const { host, store, name, shards } = this.#dependencies;
-    if (store === undefined) return;
-    this.#disk = await LogDisk.open(host, store, name, this.#generation, {
+  async #openDisk(generation: number): Promise<void> {
+    const { host, storage, name, shards, flusher } = this.#dependencies;
+    if (storage === undefined) return;
+    const contents: DiskContents = {
+      shards,
       replay: (write) => {
         if (write.shard < shards) return this.shards[write.shard].copy.replay(write);
         const message = `"${name}" is defined with ${shards} shards, but was stored with more`;
@@ -235,55 +269,56 @@ export class Replicator implements ShardOwner, AsyncDisposable {
           remedy: "Restore the previous value of shards. It cannot change.",
         });
       },
-      summary: () => this.shards.map((it) => it.copy.summary(it.applied)),
-    });
+      summary: () => this.shards.values().map((it) => it.copy.summary(it.applied)),
+      checkpoint: async () => {
+        const results = await Promise.allSettled(this.shards.map((it) => it.checkpoint()));
+        for (const it of results) if (it.status === "rejected") throw it.reason;
+      },
+      written: () => flusher.handleWritten(),
+    };
+    this.#disk = await LogDisk.open({ ...storage, host, log: name, generation, contents });
   }
 
   #attach(shard: Shard, state: ShardState): void {
     shard.attach(state);
-    if (this.#damage === undefined) return;
+    const isDamaged = this.#disk?.damage !== undefined;
     // Entries that the only member has stored are committed, although it has not noted that yet.
-    if (shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
+    if (isDamaged && shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
     this.#advance(shard);
-    shard.disown();
+    if (isDamaged) shard.disown();
   }
 
-  #scheduleFlush(): void {
-    if (this.#isFlushDue) return;
-    this.#isFlushDue = true;
-    withoutCallContext(() => this.host.barrier().then(this.#flush));
+  #wake(shard: Shard): void {
+    this.#ticksLeft[shard.number] = awakeTicks;
+    this.#isAsleep = false;
+  }
+
+  #markDirty(shard: Shard): void {
+    const { flusher } = this.#dependencies;
+    this.#dirty.add(shard);
+    // New entries must wait for the next fdatasync anyway, so they gather until this one is done.
+    if (this.#disk?.isBusy) flusher.flushAfterWrite(this);
+    else flusher.flushSoon(this);
+  }
+
+  #tickShards(): void {
+    this.#isAsleep = true;
+    for (const shard of this.shards) {
+      if (this.#ticksLeft[shard.number] === 0) continue;
+      this.#ticksLeft[shard.number]--;
+      this.#isAsleep = false;
+      const { leader, copy } = shard;
+      (leader ?? copy).handleTick();
+      if (copy.hasWrite || leader?.hasAppends) this.flushLater(shard);
+    }
+    // Even if the disk has stalled.
+    if (this.#dirty.size > 0) this.#dependencies.flusher.flushSoon(this);
   }
 
   readonly #queue = (node: string, message: ShardMessage): void => {
     const messages = this.#outbox.get(node);
     if (messages === undefined) this.#outbox.set(node, [message]);
     else messages.push(message);
-  };
-
-  readonly #flush = (): void => {
-    this.#isFlushDue = false;
-    if (this.#stopped.signal.aborted) return;
-    const shards = this.#dirty;
-    this.#dirty = new Set();
-    for (const shard of shards) shard.term?.appendReserved();
-    if (this.#disk !== undefined) this.#write(this.#disk, shards);
-    for (const shard of shards) {
-      if (this.#disk === undefined) shard.copy.skipWrites();
-      shard.term?.seal();
-      shard.leader?.takeAppends(this.#dependencies.canSend, this.#queue);
-      const ack = shard.copy.takeAck();
-      if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
-    }
-    const outbox = this.#outbox;
-    this.#outbox = new Map();
-    for (const [node, messages] of outbox) {
-      this.#dependencies.channel.sendBatch(
-        node,
-        generationName(this.name, this.#generation),
-        messages,
-      );
-    }
-    for (const shard of shards) this.#advance(shard);
   };
 
   #write(disk: LogDisk, shards: Iterable<Shard>): void {
@@ -296,8 +331,9 @@ export class Replicator implements ShardOwner, AsyncDisposable {
         writes.push(write);
         this.#writing[shard.number]++;
       }
-      if (shard.copy.hasWrite) this.#waitingForDisk.add(shard);
+      if (shard.copy.hasWrite) this.#dirty.add(shard);
     }
+    if (this.#dirty.size > 0) this.#dependencies.flusher.flushAfterWrite(this);
     if (writes.length === 0) return;
     disk.write(writes).then(() => this.#handleWritten(writes), (error) => {
       this.#fail("its journal cannot be written", error);
@@ -308,11 +344,10 @@ export class Replicator implements ShardOwner, AsyncDisposable {
     for (const { shard } of writes) {
       this.#writing[shard]--;
       this.shards[shard].copy.handleWritten();
+      this.#wake(this.shards[shard]);
       this.#dirty.add(this.shards[shard]);
     }
-    for (const shard of this.#waitingForDisk) this.#dirty.add(shard);
-    this.#waitingForDisk.clear();
-    this.#scheduleFlush();
+    this.#dependencies.flusher.flushSoon(this);
     this.#writes.changed();
     this.#checkDisk();
     if (this.#checkpointProblem === undefined) this.#compact();
@@ -357,11 +392,7 @@ export class Replicator implements ShardOwner, AsyncDisposable {
   #compact(): void {
     const disk = this.#disk;
     if (!disk?.wantsCheckpoint || this.#compacting || this.#stopped.signal.aborted) return;
-    const checkpoints = async () => {
-      const results = await Promise.allSettled(this.shards.map((it) => it.checkpoint()));
-      for (const it of results) if (it.status === "rejected") throw it.reason;
-    };
-    this.#compacting = disk.compact(checkpoints).then(() => {
+    this.#compacting = disk.compact().then(() => {
       this.#checkpointProblem = undefined;
     }, (error) => {
       this.#checkpointProblem = `its state cannot be stored: ${textOf(error)}`;
@@ -379,6 +410,8 @@ export class Replicator implements ShardOwner, AsyncDisposable {
       ...errorFields(error),
     });
     this.#stop(what);
+    // It makes no more checkpoints, and must not hold up the journal of the other logs.
+    this.#disk?.[Symbol.asyncDispose]().catch(() => {});
     this.planLater();
   }
 

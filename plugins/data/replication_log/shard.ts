@@ -193,7 +193,9 @@ export class Shard {
     const { copy, leader } = this;
     const { log } = copy;
     leader?.advance();
-    const last = Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
+    // A new shard applies nothing yet, so that its first backups have no checkpoint to store.
+    const isNew = leader?.start === 1 && !this.mayLead;
+    const last = isNew ? 0 : Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
     while (this.#applied < last) {
       const entry = log.entryAt(++this.#applied);
       if (entry.length > 0) this.state.apply(entry, this.#applied);
@@ -246,13 +248,19 @@ export class Shard {
   }
 
   /** Stores the state, so that the journal may drop what it has applied. */
-  checkpoint(): Promise<void> {
-    return this.#turns.take(async () => {
+  async checkpoint(): Promise<void> {
+    // Not in turn: a copy that is being replaced waits for the journal, which may wait for this.
+    if (!this.#needsCheckpoint) return;
+    await this.#turns.take(async () => {
+      if (!this.#needsCheckpoint) return;
       const sequence = this.#applied;
-      if (this.copy.id === 0 || sequence === this.#checkpointed) return;
       await this.state.checkpoint(sequence);
       this.#checkpointed = sequence;
     });
+  }
+
+  get #needsCheckpoint(): boolean {
+    return this.copy.id !== 0 && this.#applied !== this.#checkpointed;
   }
 
   /** Deletes the copy: first from the journal, so that a crash never leaves half a state in use. */

@@ -6,12 +6,12 @@
  */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import type { Store } from "../../../core/contracts/store.ts";
 import { backgroundSlackMs, errorFields, type Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { type JournalFile, journalFiles } from "./disk.ts";
+import { type JournalFile, journalFiles, journalName } from "./journal/files.ts";
 import { decodeDrop, decodeRecord, dropKey } from "./records.ts";
+import type { LogStorage } from "./replicator.ts";
 
 /** The time that the program gets to host its logs, and the pause after a failure, in ms. */
 const delayMs = 5000;
@@ -24,7 +24,7 @@ export interface SweeperDependencies {
   readonly host: Host;
   readonly node: string;
   readonly coordination: Coordination;
-  readonly store: Store | undefined;
+  readonly storage: LogStorage | undefined;
   readonly hosted: ReadonlyMap<string, { readonly generation: number | undefined }>;
 }
 
@@ -54,14 +54,14 @@ export class Sweeper implements Disposable {
 
   /** Looks for unused journals soon. Call it when a log has been closed. */
   restart(): void {
-    const { host, store } = this.#dependencies;
-    if (store === undefined || this.#isStopped) return;
+    const { host, storage } = this.#dependencies;
+    if (storage === undefined || this.#isStopped) return;
     this.#pass?.dispose();
     const pass = this.#pass = new DisposableStack();
     pass.defer(() => this.#ledShards.clear());
     const { signal } = pass.adopt(new AbortController(), (it) => it.abort());
     const run = () =>
-      this.#watch(store, signal).then(() => pass.dispose(), (error) => {
+      this.#watch(storage, signal).then(() => pass.dispose(), (error) => {
         if (signal.aborted) return;
         this.#log.say("warn", "Could not delete dropped shards; retrying.", errorFields(error));
         this.restart();
@@ -74,7 +74,7 @@ export class Sweeper implements Disposable {
     this.#pass?.dispose();
   }
 
-  async #watch(store: Store, signal: AbortSignal): Promise<void> {
+  async #watch({ store, shared }: LogStorage, signal: AbortSignal): Promise<void> {
     const { host, coordination, hosted, node } = this.#dependencies;
     const isUsed = (file: JournalFile) =>
       hosted.entries().some(([log, it]) => file.isOf(log) && file.generation === it.generation);
@@ -89,17 +89,20 @@ export class Sweeper implements Disposable {
         else this.#ledShards.delete(key);
         if (key !== dropKey(log)) continue;
         const { generation } = decodeDrop(value);
-        const files = [...unused].filter((it) => it.isOf(log) && it.generation < generation);
+        const isOld = (it: JournalFile) => it.isOf(log) && it.generation < generation;
+        const files = [...unused].filter(isOld);
         // A host of an old generation is about to close it, which starts another pass.
         const isOpen = (hosted.get(log)?.generation ?? generation) < generation;
         if (files.length === 0 || isOpen) continue;
         this.oldest.set(log, generation);
         for (const erase of this.erasers) await erase(log, generation);
-        for (const file of files) {
+        await shared.erase(files.map((it) => journalName(log, it.generation)));
+        // The log may have been parked since the files were listed.
+        for (const file of (await journalFiles(store)).filter(isOld)) {
           signal.throwIfAborted();
           await store.remove(file.name);
-          unused.delete(file);
         }
+        for (const file of files) unused.delete(file);
         host.log.info("Deleted this node's copies of a dropped session type or log.", { log });
       }
       if (unused.size === 0) return;

@@ -53,6 +53,8 @@ export interface JournalOptions {
   readonly remedy: string;
   /** The usual length of a segment in bytes. Default 4 MiB. */
   readonly segmentBytes?: number;
+  /** Returns a length for the next segment, which counts if it is above the usual one. */
+  nextSegmentBytes?(): number;
   /** Encrypts and decrypts records. With it, no plain record may start like an encrypted one. */
   readonly cipher?: RecordCipher;
   /**
@@ -92,6 +94,8 @@ export class Journal implements AsyncDisposable {
   /** True while the next segment cannot be reserved. */
   #lacksRoom = false;
   #beginning = false;
+  /** True if the next group starts a segment, whatever room is left. */
+  #isSegmentEnded = false;
   /** The error that stopped the journal from accepting records. */
   #ended: MycnetError | undefined;
 
@@ -127,6 +131,11 @@ export class Journal implements AsyncDisposable {
     return Math.max(1, this.#segment);
   }
 
+  /** The oldest segment that has not been dropped. */
+  get firstSegment(): number {
+    return this.#first;
+  }
+
   /** True while the disk has no room for the next segment. Up to half a segment may be left. */
   get lacksRoom(): boolean {
     return this.#lacksRoom;
@@ -136,6 +145,43 @@ export class Journal implements AsyncDisposable {
   retryRoom(): void {
     if (!this.#lacksRoom || this.#beginning || this.#closing.signal.aborted) return;
     this.#nextSegment = this.#nextSegment?.then((file) => file ?? this.#reserveNext());
+  }
+
+  /** Reserves the first segment, unless there is one. @throws `unavailable` if the disk is full. */
+  async checkRoom(): Promise<void> {
+    if (this.#file === undefined || this.#lacksRoom) await this.#reserveAhead();
+  }
+
+  /**
+   * Has the next record start a segment, so that all earlier ones can be dropped.
+   * @throws `unavailable` if the disk is full.
+   */
+  async endSegment(): Promise<void> {
+    await this.#reserveAhead();
+    await this.synced();
+    this.#isSegmentEnded = true;
+  }
+
+  /**
+   * Replays the confirmed records again, while later ones are appended. Do not `drop` meanwhile.
+   * @throws `corrupted` after the records that are still readable.
+   */
+  async reread(replay: JournalOptions["replay"]): Promise<void> {
+    const { cipher, remedy } = this.#options;
+    const end = this.#group;
+    const last = this.#summarized;
+    const reader = new Reader(this.#first);
+    for (let segment = this.#first; segment <= last; segment++) {
+      const bytes = await this.#store.read(this.#nameOf(segment)) ?? new Uint8Array();
+      const place = this.#store.locate(this.#nameOf(segment));
+      const problem = reader.read(bytes, segment, (records) => {
+        for (const it of records) replay(cipher?.decode(recordLabel, it, place) ?? it, segment);
+      });
+      // A group that is being written may look damaged.
+      if ((reader.next ?? 0) >= end) return;
+      if (problem === undefined && segment < last) continue;
+      throw new MycnetError("corrupted", `${place} has lost records`, { remedy });
+    }
   }
 
   /**
@@ -199,6 +245,10 @@ export class Journal implements AsyncDisposable {
     return `${this.#options.name}-${String(segment).padStart(8, "0")}.journal`;
   }
 
+  get #nextSegmentBytes(): number {
+    return Math.max(this.#segmentBytes, this.#options.nextSegmentBytes?.() ?? 0);
+  }
+
   #encode(record: Uint8Array): Uint8Array {
     return this.#options.cipher?.encode(recordLabel, record) ?? record;
   }
@@ -214,7 +264,8 @@ export class Journal implements AsyncDisposable {
 
   async #write(writer: GroupWriter): Promise<void> {
     try {
-      const begins = this.#file === undefined || this.#at + writer.length > this.#file.size;
+      const begins = this.#isSegmentEnded || this.#at + writer.length > (this.#file?.size ?? 0);
+      this.#isSegmentEnded = false;
       if (begins) writer.add(this.#encode(this.#options.summary())); // Now, while it covers these.
       const group = writer.finish(this.#identity, this.#group);
       if (begins) await this.#begin(group.length);
@@ -236,7 +287,7 @@ export class Journal implements AsyncDisposable {
     this.#nextSegment = undefined;
     if (file === undefined || file.size < bytes) {
       await file?.[Symbol.asyncDispose]();
-      file = await this.#reserveWhenPossible(Math.max(bytes, this.#segmentBytes));
+      file = await this.#reserveWhenPossible(Math.max(bytes, this.#nextSegmentBytes));
     }
     await this.#file?.[Symbol.asyncDispose]();
     this.#file = file;
@@ -268,10 +319,24 @@ export class Journal implements AsyncDisposable {
    * segment is needed.
    */
   async #reserveNext(): Promise<ReservedFile | undefined> {
-    const file = await this.#store.reserve(this.#nameOf(this.#segment + 1), this.#segmentBytes)
+    const file = await this.#store.reserve(this.#nameOf(this.#segment + 1), this.#nextSegmentBytes)
       .catch(() => undefined);
     this.#lacksRoom = file === undefined;
     return file;
+  }
+
+  async #reserveAhead(): Promise<void> {
+    if (this.#closing.signal.aborted) throw this.#closed;
+    if (!this.#beginning) {
+      this.retryRoom();
+      this.#nextSegment ??= this.#reserveNext();
+      await this.#nextSegment;
+    }
+    if (!this.#lacksRoom) return;
+    const place = this.#store.locate(this.#nameOf(this.#segment + 1));
+    throw new MycnetError("unavailable", `${place} cannot be created`, {
+      remedy: "Check whether the disk is full or read-only.",
+    });
   }
 
   /** Replays the existing segments, and positions the journal after the last complete group. */

@@ -209,7 +209,7 @@ scenario("a repair survives crashes", { ...once, seeds: 3 }, async (sim) => {
   const [host] = world.cluster.hosts;
   const isRepairing = () => /"mycnet.queues" is being repaired/.test(world.cluster.reasons);
   for (let crashes = 0; crashes < 2; crashes++) {
-    await sim.run(sim.random.float() * 10);
+    await sim.run(sim.random.float() * 4);
     assert.ok(isRepairing());
     host.crash({ loseUnsynced: true });
     await host.start();

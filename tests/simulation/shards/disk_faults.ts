@@ -1,9 +1,10 @@
 // A random run in which one disk at a time is damaged, while some or all hosts restart.
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
+import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { type SimNode, type Simulation } from "../../../simulation.ts";
-import { damages, type FileKind, fileKinds } from "../damaged_disk.ts";
-import { DiskWorld, keys } from "./disk_fixture.ts";
+import { damages, type FileKind, fileKinds, journalsOf } from "../damaged_disk.ts";
+import { DiskWorld, type DiskWorldOptions, keys } from "./disk_fixture.ts";
 import { watchHealth } from "../liveness.ts";
 
 export const options = {
@@ -69,11 +70,56 @@ async function damageRound(world: DiskWorld, kinds: readonly FileKind[]): Promis
   await restarts;
 }
 
-export async function diskFaults(sim: Simulation, kinds = allKinds): Promise<void> {
-  using world = await DiskWorld.start(
-    sim,
-    ...sim.random.pick([["abc"], ["abc"], ["abcd"], ["abc", 2]]),
-  );
+/** Finalizes the upgrade, and interrupts the hosts' move to the new formats. */
+async function finalizeRound(world: DiskWorld, kinds: readonly FileKind[]): Promise<void> {
+  const { sim, hosts, sim: { random } } = world;
+  const interrupt = async (host: SimNode<Node>, isDamaged: boolean) => {
+    await sim.run(random.float() * random.pick([30, 150]));
+    const fault = isDamaged ? "crash" : random.pick(["none", "crash", "full", "full and crash"]);
+    sim.note(`fault: ${fault} ${host.name} during the move`);
+    host.disk.full = fault.includes("full");
+    if (host.disk.full) await sim.run(random.float() * 2000);
+    if (fault.includes("crash")) host.crash({ loseUnsynced: random.chance(0.8) });
+    host.disk.full = false;
+    if (isDamaged) await world.disks.get(host)!.damage([random.pick(kinds)], random.pick(damages));
+    if (fault.includes("crash")) await host.start();
+  };
+  const victim = random.chance(0.5) ? random.pick(hosts) : undefined;
+  await world.underLoad(async () => {
+    await sim.run(random.float() * 1000);
+    if (victim !== undefined) await world.disks.get(victim)!.backUp();
+    await world.setFormat(currentRelease);
+    await Promise.all(hosts.map((it) => interrupt(it, it === victim)));
+    await sim.run(2000);
+  });
+}
+
+/** Like `diskFaults` with several types, in a cluster whose upgrade is finalized between the rounds. */
+export async function upgradeFaults(sim: Simulation): Promise<void> {
+  using world = await startWorld(sim, { hasSeveralTypes: true, format: 4 });
+  using _watch = watchHealth(sim, world.nodes, world.copies);
+  for (const round of [damageRound, finalizeRound, damageRound]) {
+    // Raft cannot tell an old file from a current one while a voter is absent.
+    await round(world, round === finalizeRound ? ["shard journal", "sessions.db"] : allKinds);
+    await world.heal();
+    await world.assertIntact();
+  }
+  for (const host of world.hosts) {
+    assert.deepEqual((await journalsOf(host)).filter((it) => !/^shards-\d/.test(it)), []);
+  }
+}
+
+function startWorld(sim: Simulation, options: DiskWorldOptions): Promise<DiskWorld> {
+  const [names, copies] = sim.random.pick([["abc"], ["abc"], ["abcd"], ["abc", 2]]);
+  return DiskWorld.start(sim, names, copies, options);
+}
+
+export async function diskFaults(
+  sim: Simulation,
+  kinds = allKinds,
+  options: DiskWorldOptions = { hasSeveralTypes: true },
+): Promise<void> {
+  using world = await startWorld(sim, options);
   using _watch = watchHealth(sim, world.nodes, world.copies);
   for (let round = 0; round < 2; round++) {
     await damageRound(world, kinds);

@@ -5,11 +5,12 @@ import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { codeOf, defineSession, type Node } from "../../../mod.ts";
+import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { DamagedDisk } from "../damaged_disk.ts";
 import { assertHeals } from "../liveness.ts";
 
-export const account = defineSession("account", {
+const parts = {
   version: 1,
   shards: 3,
   state: z.object({ entries: z.array(z.int()) }),
@@ -18,7 +19,17 @@ export const account = defineSession("account", {
     bookLater: { input: z.object({ id: z.int(), ms: z.number() }), output: z.void() },
     entries: { input: z.void(), output: z.array(z.int()) },
   },
-});
+} as const;
+export const account = defineSession("account", parts);
+/** The types of a world that has several. Hosts take their time to host the last one. */
+const severalTypes = [account, defineSession("savings", parts), defineSession("loan", parts)];
+
+export interface DiskWorldOptions {
+  /** Spreads the keys over three session types. */
+  readonly hasSeveralTypes?: boolean;
+  /** The format with which the cluster starts. Default: that of this release. */
+  readonly format?: number;
+}
 
 export const keys = Array.from({ length: 8 }, (_, at) => `k${at}`);
 const table = "acknowledged";
@@ -38,11 +49,19 @@ export class DiskWorld implements Disposable {
   caller!: SimNode<Node>;
   readonly #folder = makeTempDirSync({ prefix: "mycnet-disks-" });
   readonly #changes: Change[] = [];
+  #isHosting = true;
 
-  constructor(readonly sim: Simulation, readonly copies: number) {}
+  constructor(readonly sim: Simulation, readonly copies: number, readonly types = [account]) {}
 
-  static async start(sim: Simulation, names: string, copies = 3): Promise<DiskWorld> {
-    const world = new DiskWorld(sim, Math.min(copies, names.length));
+  static async start(
+    sim: Simulation,
+    names: string,
+    copies = 3,
+    { hasSeveralTypes, format }: DiskWorldOptions = {},
+  ): Promise<DiskWorld> {
+    const types = hasSeveralTypes ? severalTypes : [account];
+    const world = new DiskWorld(sim, Math.min(copies, names.length), types);
+    world.#isHosting = format === undefined;
     const seeds = [...names.slice(0, 3)].map((it) => `${it}:7000`);
     const plugins = {
       "static": { seeds },
@@ -51,7 +70,14 @@ export class DiskWorld implements Disposable {
     };
     for (const name of names) await world.#addHost(name, simulatedNode({ plugins }));
     world.caller = await sim.node("u", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
-    await world.session(keys[0]).entries(undefined, { timeout: "60s" });
+    if (format !== undefined) {
+      await world.setFormat(format);
+      world.#isHosting = true;
+      for (const { value } of world.hosts) for (const type of types) hostType(value, type);
+    }
+    for (const key of keys.slice(0, types.length)) {
+      await world.session(key).entries(undefined, { timeout: "60s" });
+    }
     await world.heal();
     return world;
   }
@@ -64,12 +90,21 @@ export class DiskWorld implements Disposable {
     return this.#changes.filter((it) => it.outcome === "acknowledged").length;
   }
 
+  typeOf(key: string) {
+    return this.types[Math.max(0, keys.indexOf(key)) % this.types.length];
+  }
+
   session(key: string) {
-    return this.caller.value.session(account, key);
+    return this.caller.value.session(this.typeOf(key), key);
+  }
+
+  setFormat(format: number): Promise<unknown> {
+    const then = [{ ...formatRecord, value: encodeFormat(format) }];
+    return this.hosts[0].value.get(coordination).commit({ then }, { timeout: "60s" });
   }
 
   ownerOf(key: string): SimNode<Node> {
-    const routes = this.caller.value.get(replicationLog).routes("account");
+    const routes = this.caller.value.get(replicationLog).routes(this.typeOf(key).name);
     return this.hosts.find(({ name }) => name === routes.owner(routes.shardOf(key)!))!;
   }
 
@@ -91,16 +126,16 @@ export class DiskWorld implements Disposable {
     const id = this.#changes.push(change) - 1;
     const options = { timeout: 3000 };
     try {
-      if (kind === "call") await node.session(account, from).book(id, options);
+      if (kind === "call") await node.session(this.typeOf(from), from).book(id, options);
       else if (kind === "timer") {
         const ms = this.sim.random.float() * 3000;
-        await node.session(account, from).bookLater({ id, ms }, options);
+        await node.session(this.typeOf(from), from).bookLater({ id, ms }, options);
       } else if (kind === "store") {
         const then = [{ table, key: `${id}`, value: Uint8Array.of(1) }];
         await node.get(coordination).commit({ then }, options);
       } else {
         await node.transaction(async (tx) => {
-          for (const key of [from, to]) await tx.session(account, key).book(id);
+          for (const key of [from, to]) await tx.session(this.typeOf(key), key).book(id);
         }, options);
       }
       change.outcome = "acknowledged";
@@ -170,21 +205,32 @@ export class DiskWorld implements Disposable {
     return isComplete;
   }
 
+  #hostLate(node: Node, type: typeof account, { node: machine }: DamagedDisk): void {
+    if (machine.state === "running" && machine.value === node) hostType(node, type);
+  }
+
   async #addHost(name: string, start: ReturnType<typeof simulatedNode>): Promise<void> {
     const disk = new DamagedDisk(this.sim, join(this.#folder, name));
     disk.node = await this.sim.node(name, async (host, context) => {
       const node = await start(host, context);
       disk.mount(node);
-      node.host(account, {
-        create: () => ({ entries: [] }),
-        book: (id, { state }) => void state.entries.push(id),
-        bookLater: ({ id, ms }, { setTimer }) =>
-          setTimer(`${id}`, { method: "book", input: id, after: Math.ceil(ms) + 1 }),
-        entries: (_, { state }) => state.entries,
-      });
+      for (const type of this.#isHosting ? this.types : []) {
+        if (type !== severalTypes.at(-1)) hostType(node, type);
+        else host.after(1 + this.sim.random.float() * 1000, () => this.#hostLate(node, type, disk));
+      }
       return node;
     });
     this.hosts.push(disk.node);
     this.disks.set(disk.node, disk);
   }
+}
+
+function hostType(node: Node, type: typeof account): void {
+  node.host(type, {
+    create: () => ({ entries: [] }),
+    book: (id, { state }) => void state.entries.push(id),
+    bookLater: ({ id, ms }, { setTimer }) =>
+      setTimer(`${id}`, { method: "book", input: id, after: Math.ceil(ms) + 1 }),
+    entries: (_, { state }) => state.entries,
+  });
 }

@@ -14,5 +14,6 @@ export function isBackground(type: number, { route }: MessageFields): boolean {
     return route === "mycnet.coordination/renew" || route === "mycnet.coordination/status";
   }
   if (type === messageTypes["consensus.message"]) return route === "coordination/idle";
+  if (type === messageTypes["shards.status"]) return true;
   return type === sporeGossip || type === messageTypes["node.removals"];
 }

@@ -1,0 +1,92 @@
+/**
+ * The files that belong to one generation of a log. They also tell where its writes are:
+ *
+ * | files                                   | the writes are in                       |
+ * | --------------------------------------- | --------------------------------------- |
+ * | `<name>-00000001.journal`, no marker    | these segments, as in release 4         |
+ * | otherwise `<name>.parked`               | that file                               |
+ * | otherwise                               | the shared journal                      |
+ *
+ * The marker is `<name>-00000000.journal`. Release 4 takes it for a first segment, and refuses its
+ * version. It also shows that this node has a copy, without the shared journal being read.
+ */
+import { hashText } from "@mycnet/protocols/balancing";
+import type { Store } from "../../../../core/contracts/store.ts";
+import { GroupWriter } from "../../../shared/journal/group.ts";
+import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_files.ts";
+import { formatVersions } from "../../../shared/storage/formats.ts";
+
+/** The name of the journal that all logs of a host share. */
+export const sharedName = "shards";
+
+/** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
+export function journalName(log: string, generation: number): string {
+  const suffix = generation === 0 ? "" : `.g${generation}`;
+  return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}${suffix}`;
+}
+
+/** Returns the file that says that a log has moved to the shared journal. */
+export function markerFile(name: string): string {
+  return `${name}-00000000.journal`;
+}
+
+/** Returns the file that holds a log's writes while the log is outside the shared journal. */
+export function parkedFile(name: string): string {
+  return `${name}.parked`;
+}
+
+/** Durably creates a log's marker. After a failure it may exist. */
+export function writeMarker(store: Store, name: string): Promise<void> {
+  const group = new GroupWriter().add(Uint8Array.of(formatVersions["shard journal"]));
+  return store.write(markerFile(name), group.finish(0n, 0));
+}
+
+/** Matches the segments of a journal, but not a marker. */
+export function segmentPattern(name: string): RegExp {
+  return new RegExp(`^${name.replaceAll(".", "\\.")}-(?!0{8})\\d{8}\\.journal$`);
+}
+
+/** Picks the files of a log's own journal. */
+export function ownJournalFiles(files: readonly string[], name: string): string[] {
+  const pattern = segmentPattern(name);
+  const others = [`${name}.last`, `${name}.lock`];
+  return files.filter((it) => pattern.test(it) || others.includes(it));
+}
+
+/**
+ * Moves a damaged journal away, and returns where to. The oldest segment goes first, so a crash
+ * leaves no start of the journal that looks like all of it.
+ */
+export function keepDamagedJournal(store: Store, name: string): Promise<string[]> {
+  return keepDamaged(store, segmentPattern(name));
+}
+
+/** Removes what was kept of a damaged journal. */
+export async function removeDamagedJournal(store: Store, name: string): Promise<void> {
+  const pattern = segmentPattern(damagedPrefix + name);
+  for (const file of await store.list()) if (pattern.test(file)) await store.remove(file);
+}
+
+/** A file of some log. Its name does not tell the capitals of the log's name. */
+export interface JournalFile {
+  readonly name: string;
+  readonly generation: number;
+  isOf(log: string): boolean;
+}
+
+/** Lists the files of all logs, including those that were kept as damaged. */
+export async function journalFiles(store: Store): Promise<JournalFile[]> {
+  const pattern =
+    /^(?:damaged-)?(shards-.+?)(?:\.g(\d+))?(?:-\d{8}\.journal|\.last|\.lock|\.parked)$/;
+  return (await store.list()).flatMap((name) => {
+    const [, base, generation = 0] = pattern.exec(name) ?? [];
+    const isOf = (log: string) => base === journalName(log, 0);
+    return base === undefined ? [] : { name, generation: Number(generation), isOf };
+  });
+}
+
+/** Returns the latest generation of a log that has a file here, or 0. */
+export async function latestGeneration(store: Store, log: string): Promise<number> {
+  const files = (await journalFiles(store)).filter((it) => it.isOf(log));
+  return Math.max(0, ...files.map((it) => it.generation));
+}

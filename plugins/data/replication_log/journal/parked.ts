@@ -1,0 +1,54 @@
+/**
+ * A file with all writes of a log that is not open, so that the shared journal can drop them. It has one
+ * group with one record, and is replaced atomically.
+ */
+import type { CopyWrite } from "@mycnet/protocols/replication";
+import type { Store } from "../../../../core/contracts/store.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
+import { recordLabel } from "../../../shared/journal/reencode.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
+import { parkedFile } from "./files.ts";
+import { decodeSections, encodeSections } from "./sections.ts";
+
+/** What a node has stored of a log. */
+export interface StoredLog {
+  readonly writes: readonly CopyWrite[];
+  /** Set if later writes may have been lost. */
+  readonly damage?: unknown;
+}
+
+/** Parks a log, unless it is parked: the shared journal may then have only the last of its writes. */
+export async function park(host: Host, store: Store, name: string, log: StoredLog): Promise<void> {
+  const file = parkedFile(name);
+  // An attempt that failed may have left the file, but not durably.
+  if (await store.read(file, { offset: 0, length: 1 }) !== undefined) return await store.sync(file);
+  const kind = log.damage === undefined ? "start" : "salvage";
+  const sections = [{ kind, name, writes: log.writes } as const];
+  const record = encodeSections(formatVersions["shard journal"], sections);
+  const group = new GroupWriter().add(RecordCipher.of(host).encode(recordLabel, record));
+  await store.write(file, group.finish(0n, 0));
+}
+
+/** Reads a log, if it is parked. @throws `state_key_missing`, `format_too_new`. */
+export async function readParked(
+  host: Host,
+  store: Store,
+  name: string,
+): Promise<StoredLog | undefined> {
+  const bytes = await store.read(parkedFile(name));
+  if (bytes === undefined) return undefined;
+  const place = store.locate(parkedFile(name));
+  const stored = decodeGroup(bytes, new DataView(bytes.buffer, bytes.byteOffset), 0)?.records?.[0];
+  if (stored === undefined) {
+    return { writes: [], damage: new MycnetError("corrupted", `${place} is corrupted`) };
+  }
+  const record = RecordCipher.of(host).decode(recordLabel, stored, place);
+  checkFormat("shard journal", place, record[0]);
+  const [{ kind, writes }] = decodeSections(record);
+  if (kind !== "salvage") return { writes };
+  const why = `${place} has only what was readable of a damaged journal`;
+  return { writes, damage: new MycnetError("corrupted", why) };
+}

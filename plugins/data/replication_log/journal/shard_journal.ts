@@ -1,0 +1,160 @@
+/** A journal of shards' writes, of one log or of all: its version, its backlog and its disk's speed. */
+import type { Store } from "../../../../core/contracts/store.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { Journal, type JournalOptions, maxWaitingBytes } from "../../../shared/journal/journal.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
+
+/**
+ * The journal's version for each earlier cluster format. All versions have one layout. A higher one
+ * keeps out an older release, which would replay the journal before it learns the cluster's format.
+ */
+const earlierVersions: Readonly<Record<number, number>> = { 3: 1, 4: 2 };
+/** A checkpoint is due once this many segments are full. */
+export const checkpointSegments = 4;
+/** A write that takes longer counts as a stalled disk, in ms. */
+const stalledMs = 10_000;
+/** A disk is slow once it has spent `stalledMs` on consecutive writes that each took this long, in ms. */
+const slowWriteMs = 1000;
+/** Time beyond this since the last tick is a pause of the process, not the disk's delay, in ms. */
+const maxTickGapMs = 600;
+
+/** Options of {@linkcode ShardJournal.open}. */
+export interface ShardJournalOptions
+  extends Pick<JournalOptions, "name" | "replay" | "nextSegmentBytes"> {
+  /** The lowest version of its records. */
+  readonly version: number;
+  summary(version: number): Uint8Array;
+  /** Called whenever an append has ended. */
+  written(): void;
+}
+
+/** Appends records whose first byte is their version, and measures the disk. */
+export class ShardJournal implements AsyncDisposable {
+  /** The files. Append only through this class. */
+  readonly segments: Journal;
+  /** How often the disk has been slow for a while. */
+  slowSpells = 0;
+  readonly #host: Host;
+  readonly #onWritten: () => void;
+  /** The version of new records, which never falls. The journal's summaries use it too. */
+  readonly #written: { version: number };
+  /** When each record in flight was appended, by `#runningMs`. */
+  readonly #startedMs: number[] = [];
+  #waitingBytes = 0;
+  /** The duration of the latest run of slow writes, in ms. */
+  #slowMs = 0;
+  #finishedMs = 0;
+  #tickMs: number;
+  #runningAtTickMs = 0;
+
+  private constructor(
+    host: Host,
+    segments: Journal,
+    written: { version: number },
+    onWritten: () => void,
+  ) {
+    this.segments = segments;
+    this.#host = host;
+    this.#written = written;
+    this.#onWritten = onWritten;
+    this.#tickMs = host.now();
+  }
+
+  /** Opens a journal and replays it. @throws as {@linkcode Journal.open}; `format_too_new`. */
+  static async open(host: Host, store: Store, options: ShardJournalOptions): Promise<ShardJournal> {
+    const place = store.locate(`${options.name}-*.journal`);
+    const written = { version: options.version };
+    const segments = await Journal.open(store, host, {
+      ...options,
+      cipher: RecordCipher.of(host),
+      checksTail: true,
+      remedy: "The node copies its shards from the other hosts.",
+      replay(record, segment) {
+        checkFormat("shard journal", place, record[0]);
+        written.version = Math.max(written.version, record[0]);
+        options.replay(record, segment);
+      },
+      summary: () => options.summary(written.version),
+    });
+    return new ShardJournal(host, segments, written, options.written);
+  }
+
+  /** The first byte of new records. */
+  get version(): number {
+    return this.#written.version;
+  }
+
+  /** Why the disk takes no more entries for now, if it does not. */
+  get problem(): string | undefined {
+    if (this.segments.lacksRoom) return "its disk is full or not writable";
+    const isStalled = this.#startedMs.length > 0 &&
+      this.#runningMs - this.#startedMs[0] > stalledMs;
+    return isStalled ? `its disk has not finished a write for ${stalledMs / 1000} s` : undefined;
+  }
+
+  /** True while a write is in flight. */
+  get isBusy(): boolean {
+    return this.#startedMs.length > 0;
+  }
+
+  /** The bytes that may still be added while earlier writes are in flight. */
+  get room(): number {
+    return maxWaitingBytes / 4 - this.#waitingBytes;
+  }
+
+  /** True if enough segments are full, from this one on. On a full disk, one is enough. */
+  isCheckpointDue(from: number, enough: number = checkpointSegments): boolean {
+    return this.segments.segment - from >= (this.segments.lacksRoom ? 1 : enough);
+  }
+
+  /** Resolves once the record is durable. Appends complete in order. A failure is final. */
+  async append(record: Uint8Array): Promise<void> {
+    this.segments.append(record);
+    const bytes = record.length;
+    this.#waitingBytes += bytes;
+    this.#startedMs.push(this.#runningMs);
+    try {
+      await this.segments.synced();
+    } finally {
+      this.#waitingBytes -= bytes;
+      this.#measure(this.#startedMs.shift()!);
+      this.#onWritten();
+    }
+  }
+
+  /** Raises the journal's version if the cluster's format calls for it. */
+  async useFormat(format: number): Promise<void> {
+    const version = earlierVersions[format] ?? formatVersions["shard journal"];
+    if (version <= this.#written.version) return;
+    this.#written.version = version;
+    await this.append(Uint8Array.of(version));
+  }
+
+  /** Call this a few times a second. It also checks whether a full disk has room again. */
+  tick(): void {
+    this.#runningAtTickMs = this.#runningMs;
+    this.#tickMs = this.#host.now();
+    this.segments.retryRoom();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.segments[Symbol.asyncDispose]();
+  }
+
+  #measure(startedMs: number): void {
+    const nowMs = this.#runningMs;
+    // Records that were in flight together count once.
+    const addedMs = nowMs - Math.max(startedMs, this.#finishedMs);
+    this.#slowMs = nowMs - startedMs < slowWriteMs ? 0 : this.#slowMs + addedMs;
+    this.#finishedMs = nowMs;
+    if (this.#slowMs < stalledMs) return;
+    this.#slowMs = 0;
+    this.slowSpells++;
+  }
+
+  /** A clock that stops while this process is paused. */
+  get #runningMs(): number {
+    return this.#runningAtTickMs + Math.min(maxTickGapMs, this.#host.now() - this.#tickMs);
+  }
+}

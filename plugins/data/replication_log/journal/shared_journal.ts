@@ -1,0 +1,389 @@
+/**
+ * The journal that all logs of a host share, so that their writes share each fdatasync.
+ *
+ * An open log is a *member*. Every segment starts with a summary of each member, so after a checkpoint
+ * a member needs no older segment, however long it has been idle. A log that is not open can make
+ * neither. It is *parked* instead: its writes go to a file of their own, until it joins again.
+ *
+ * If the journal is damaged, every log is parked with what was readable, and a new journal starts.
+ * Each log then repairs itself when it is next opened, which may be much later.
+ */
+import { type CopyWrite, copyWriteBytes } from "@mycnet/protocols/replication";
+import type { Store } from "../../../../core/contracts/store.ts";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { keepDamagedJournal, removeDamagedJournal, segmentPattern, sharedName } from "./files.ts";
+import { park, readParked, type StoredLog } from "./parked.ts";
+import { decodeSections, encodeSections, type Section } from "./sections.ts";
+import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
+
+/** The journal's version in the release that introduced it. */
+const firstVersion = 3;
+/** Segments grow with the shards, so that summaries and checkpoints stay a small part of the work. */
+const segmentBytesPerShard = 4096;
+const maxSegmentBytes = 32 * 1024 * 1024;
+/** The summary of a log that joins is written in records of about this size. */
+const pieceBytes = 4 * 1024 * 1024;
+/** A closed log is parked later than members make checkpoints, since it may be about to open. */
+const parkSegments = 2 * checkpointSegments;
+/** How long the writes of closed logs stay in memory after they were read, in ms. */
+const cacheMs = 10_000;
+
+/** An open log, as its journal sees it. */
+export interface JournalMember {
+  readonly shards: number;
+  /** Yields a write for each shard that stands for all earlier ones, given a later checkpoint. */
+  summary(): Iterable<CopyWrite>;
+  /** Durably stores the state of every shard. */
+  checkpoint(): Promise<void>;
+}
+
+interface Membership {
+  readonly member: JournalMember;
+  /** The oldest segment that the log needs. */
+  neededFrom: number;
+}
+
+/** A log that has writes in the journal, but is not a member. */
+interface ClosedLog {
+  readonly neededFrom: number;
+  /** False once a segment lacks its summary, or it may have been parked. */
+  canResume: boolean;
+}
+
+/** A log's writes, as far as the journal has been read. */
+interface ReadLog extends StoredLog {
+  writes: CopyWrite[];
+  damage?: unknown;
+  /** The last segment with its summary or its start. */
+  summarizedIn: number;
+}
+
+/** The shared journal. It creates no file until a log joins, and is open only while it is used. */
+export class SharedJournal implements AsyncDisposable {
+  /** Undefined while it is closed. */
+  journal: ShardJournal | undefined;
+  readonly #host: Host;
+  readonly #store: Store;
+  readonly #written: () => void;
+  readonly #log: RateLimitedLogger;
+  /** Runs all that opens, reads or removes files, one at a time. */
+  readonly #turns = new SerialQueue(4096, "operations are waiting for the journal of the shards");
+  readonly #members = new Map<string, Membership>();
+  readonly #closed = new Map<string, ClosedLog>();
+  /** Lets logs that open together share one reading of the journal. */
+  #cache = new Map<string, ReadLog>();
+  #cachedMs = 0;
+  /** The writes of this flush. */
+  #batch: (PromiseWithResolvers<void> & { readonly sections: Section[] }) | undefined;
+  #batchBytes = 0;
+  #users = 0;
+  #isTrimDue = false;
+  #isDisposed = false;
+
+  /** @param written is called whenever a write has ended. */
+  constructor(host: Host, store: Store, written: () => void) {
+    this.#host = host;
+    this.#store = store;
+    this.#written = written;
+    this.#log = new RateLimitedLogger(host);
+  }
+
+  /** The bytes that members may still add while earlier writes are in flight. */
+  get room(): number {
+    return this.journal!.room - this.#batchBytes;
+  }
+
+  /** Keeps the journal from closing until disposed. Call it before anything else. */
+  use(): AsyncDisposable {
+    this.#users++;
+    return {
+      [Symbol.asyncDispose]: async () => {
+        this.#users--;
+        if (this.#users === 0) await this.#close();
+      },
+    };
+  }
+
+  /** Returns the writes of a log that is not a member, if it has any. @throws as `ShardJournal.open`. */
+  read(name: string): Promise<StoredLog | undefined> {
+    return this.#turns.take(async () => {
+      await this.#openExisting();
+      const parked = await readParked(this.#host, this.#store, name);
+      if (parked !== undefined) this.#closed.delete(name);
+      return parked ?? (this.#closed.has(name) ? await this.#readClosed(name) : undefined);
+    });
+  }
+
+  /** Makes a log a member again, if it can simply go on from what {@linkcode read} has returned. */
+  resume(name: string, member: JournalMember): boolean {
+    const closed = this.#closed.get(name);
+    if (!closed?.canResume) return false;
+    this.#closed.delete(name);
+    this.#cache.delete(name);
+    this.#members.set(name, { member, neededFrom: closed.neededFrom });
+    return true;
+  }
+
+  /**
+   * Makes a log a member, starting from its summary, which is durable once this resolves. Earlier
+   * writes of the log are parked. Remove that file after a checkpoint, and write nothing until then.
+   * @throws `unavailable` if the disk is full. After any failure, call {@linkcode leave}.
+   */
+  async join(name: string, member: JournalMember, signal: AbortSignal): Promise<void> {
+    const journal = await this.#turns.take(async () => {
+      signal.throwIfAborted();
+      const journal = await this.#open();
+      await journal.segments.checkRoom();
+      if (this.#closed.has(name)) await this.#park(name);
+      return journal;
+    });
+    signal.throwIfAborted();
+    this.#members.set(name, { member, neededFrom: journal.segments.segment });
+    let piece = { kind: "start" as Section["kind"], name, writes: [] as CopyWrite[] };
+    let bytes = 0;
+    for (const write of member.summary()) {
+      piece.writes.push(write);
+      bytes += copyWriteBytes(write);
+      if (bytes < pieceBytes) continue;
+      await journal.append(encodeSections(journal.version, [piece]));
+      signal.throwIfAborted();
+      piece = { kind: "writes", name, writes: [] };
+      bytes = 0;
+    }
+    await journal.append(encodeSections(journal.version, [piece]));
+  }
+
+  /** True from the moment at which a log must pass all its writes to this journal. */
+  isMember(name: string): boolean {
+    return this.#members.has(name);
+  }
+
+  /** Ends a log's membership. Its writes are kept. */
+  leave(name: string): void {
+    const membership = this.#members.get(name);
+    if (membership === undefined) return;
+    this.#members.delete(name);
+    this.#cache.delete(name);
+    this.#closed.set(name, { neededFrom: membership.neededFrom, canResume: true });
+  }
+
+  /** Adds a member's writes to the next {@linkcode commit}. Resolves once they are durable. */
+  write(name: string, writes: readonly CopyWrite[]): Promise<void> {
+    this.#batch ??= { ...Promise.withResolvers<void>(), sections: [] };
+    this.#batch.sections.push({ kind: "writes", name, writes });
+    for (const write of writes) this.#batchBytes += copyWriteBytes(write);
+    return this.#batch.promise;
+  }
+
+  /** Appends the added writes as one record. Call it in the same turn, so no summary overtakes them. */
+  commit(): void {
+    const batch = this.#batch;
+    if (batch === undefined) return;
+    this.#batch = undefined;
+    this.#batchBytes = 0;
+    const journal = this.journal!;
+    journal.append(encodeSections(journal.version, batch.sections))
+      .then(batch.resolve, batch.reject);
+  }
+
+  /** True if a member needs so many full segments that it should make a checkpoint. */
+  isCheckpointDue(name: string, enough?: number): boolean {
+    const membership = this.#members.get(name);
+    return membership !== undefined && this.journal!.isCheckpointDue(membership.neededFrom, enough);
+  }
+
+  /** Has a member make a checkpoint. The segments that no log needs then are removed soon. */
+  async compact(name: string): Promise<void> {
+    const membership = this.#members.get(name);
+    if (membership === undefined) return;
+    const { segment } = this.journal!.segments;
+    await membership.member.checkpoint();
+    membership.neededFrom = Math.max(membership.neededFrom, segment);
+    this.#trimSoon();
+  }
+
+  /** Removes all writes of dropped logs from the disk, by replacing every segment. */
+  async erase(names: readonly string[]): Promise<void> {
+    await using _use = this.use();
+    const journal = await this.#turns.take(async () => {
+      await this.#openExisting();
+      for (const name of names) this.#closed.delete(name);
+      return this.journal;
+    });
+    if (journal === undefined) return;
+    await journal.segments.endSegment();
+    await journal.append(Uint8Array.of(journal.version));
+    const { segment } = journal.segments;
+    await Promise.all([...this.#members.keys()].map((it) => this.compact(it)));
+    await this.#turns.take(async () => {
+      await this.#parkAll((it) => it.neededFrom < segment);
+      await this.#dropUnneeded();
+      await removeDamagedJournal(this.#store, sharedName);
+    });
+    if (journal.segments.firstSegment >= segment) return;
+    throw new MycnetError("conflict", "a log has opened that still needs the older segments");
+  }
+
+  /** Call this a few times a second. */
+  tick(): void {
+    const { journal } = this;
+    if (journal === undefined) return;
+    journal.tick();
+    if (this.#cache.size > 0 && this.#host.now() - this.#cachedMs > cacheMs) this.#cache.clear();
+    if (journal.isCheckpointDue(journal.segments.firstSegment)) this.#trimSoon();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    this.#isDisposed = true;
+    return this.#close();
+  }
+
+  async #close(): Promise<void> {
+    // Not in turn, because an earlier turn may be waiting for disk space until this.
+    const { journal } = this;
+    const closing = journal?.[Symbol.asyncDispose]();
+    await this.#turns.take(async () => {
+      await (this.journal === journal ? closing : this.journal?.[Symbol.asyncDispose]());
+      this.journal = undefined;
+      this.#closed.clear();
+      this.#cache.clear();
+    });
+  }
+
+  async #openExisting(): Promise<void> {
+    if (this.journal !== undefined) return;
+    const pattern = segmentPattern(sharedName);
+    if ((await this.#store.list()).some((it) => pattern.test(it))) await this.#open();
+  }
+
+  async #open(): Promise<ShardJournal> {
+    if (this.#isDisposed) throw new MycnetError("closed", "this node is stopping or reloading");
+    if (this.journal !== undefined) return this.journal;
+    const logs = new Map<string, ReadLog>();
+    const journal = await this.#openFiles(logs).catch(async (error) => {
+      if (codeOf(error) !== "corrupted") throw error;
+      await this.#salvage(logs, error);
+      logs.clear();
+      return await this.#openFiles(logs);
+    });
+    const { firstSegment, segment } = journal.segments;
+    for (const [name, { summarizedIn }] of logs) {
+      this.#closed.set(name, { neededFrom: firstSegment, canResume: summarizedIn === segment });
+    }
+    this.#setCache(logs);
+    return this.journal = journal;
+  }
+
+  #openFiles(logs: Map<string, ReadLog>): Promise<ShardJournal> {
+    return ShardJournal.open(this.#host, this.#store, {
+      name: sharedName,
+      version: firstVersion,
+      replay: (record, segment) => collect(logs, decodeSections(record), segment),
+      summary: (version) => this.#summarize(version),
+      nextSegmentBytes: () => {
+        const shards = this.#members.values().reduce((sum, it) => sum + it.member.shards, 0);
+        return Math.min(maxSegmentBytes, shards * segmentBytesPerShard);
+      },
+      written: this.#written,
+    });
+  }
+
+  async #salvage(logs: ReadonlyMap<string, ReadLog>, damage: unknown): Promise<void> {
+    for (const [name, { writes }] of logs) {
+      await park(this.#host, this.#store, name, { writes, damage });
+    }
+    const kept = await keepDamagedJournal(this.#store, sharedName);
+    const line = "The journal of this node's shards is damaged, and their copies are rebuilt.";
+    this.#host.log.error(line, { kept, ...errorFields(damage) });
+  }
+
+  #summarize(version: number): Uint8Array {
+    for (const closed of this.#closed.values()) closed.canResume = false;
+    const sections = Array.from(
+      this.#members,
+      ([name, { member }]): Section => ({ kind: "summary", name, writes: [...member.summary()] }),
+    );
+    return encodeSections(version, sections);
+  }
+
+  async #readClosed(name: string): Promise<StoredLog> {
+    const cached = this.#cache.get(name);
+    if (cached !== undefined) return cached;
+    const { segments } = this.journal!;
+    const logs = new Map(this.#closed.keys().map((it) => [it, emptyLog()]));
+    const closed = new Map(this.#closed);
+    await segments.synced(); // The last writes of a log may still be on their way.
+    try {
+      await segments.reread((record, segment) => {
+        collect(logs, decodeSections(record).filter((it) => logs.has(it.name)), segment);
+      });
+    } catch (error) {
+      if (codeOf(error) !== "corrupted") throw error;
+      for (const log of logs.values()) log.damage = error;
+      for (const it of closed.values()) it.canResume = false;
+    }
+    // A log that has resumed meanwhile has later writes.
+    this.#setCache(new Map([...logs].filter(([it]) => this.#closed.get(it) === closed.get(it))));
+    return logs.get(name)!;
+  }
+
+  #setCache(logs: Map<string, ReadLog>): void {
+    this.#cache = logs;
+    this.#cachedMs = this.#host.now();
+  }
+
+  async #park(name: string): Promise<void> {
+    this.#closed.get(name)!.canResume = false;
+    await park(this.#host, this.#store, name, await this.#readClosed(name));
+    this.#closed.delete(name);
+    this.#cache.delete(name);
+  }
+
+  async #parkAll(isDue: (closed: ClosedLog) => boolean): Promise<void> {
+    for (const [name, closed] of this.#closed) if (isDue(closed)) await this.#park(name);
+  }
+
+  #trimSoon(): void {
+    if (this.#isTrimDue) return;
+    this.#isTrimDue = true;
+    this.#turns.take(() => this.#trim()).catch((error) => {
+      if (codeOf(error) === "closed") return;
+      const line = "Could not shorten the journal of this node's shards; retrying.";
+      this.#log.say("warn", line, errorFields(error));
+    });
+  }
+
+  async #trim(): Promise<void> {
+    this.#isTrimDue = false;
+    const { journal } = this;
+    if (journal === undefined) return;
+    await this.#dropUnneeded();
+    // Parking would wait for a write that has no room, and hold up the removals that make room.
+    if (journal.segments.lacksRoom && journal.isBusy) return;
+    await this.#parkAll((it) => journal.isCheckpointDue(it.neededFrom, parkSegments));
+    await this.#dropUnneeded();
+  }
+
+  #dropUnneeded(): Promise<void> {
+    const { segments } = this.journal!;
+    const needed = [...this.#members.values(), ...this.#closed.values()].map((it) => it.neededFrom);
+    return segments.drop(Math.min(segments.segment, ...needed));
+  }
+}
+
+function emptyLog(): ReadLog {
+  return { writes: [], summarizedIn: 0 };
+}
+
+/** Adds the sections of a record to their logs. */
+function collect(logs: Map<string, ReadLog>, sections: readonly Section[], segment: number): void {
+  for (const { kind, name, writes } of sections) {
+    const log = logs.getOrInsertComputed(name, emptyLog);
+    if (kind === "start") log.writes = [];
+    if (kind !== "writes") log.summarizedIn = segment;
+    for (const write of writes) log.writes.push(write);
+  }
+}

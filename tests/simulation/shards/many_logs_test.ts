@@ -1,0 +1,162 @@
+// What further logs cost a host: writes, messages, transactions and idle work.
+import assert from "node:assert/strict";
+import { messageTypes } from "@mycnet/protocols/frame";
+import { rankHosts } from "@mycnet/protocols/replication";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { policy } from "../../../core/contracts/identity.ts";
+import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { isBackground } from "../../../plugins/cluster/peers/links/background.ts";
+import { batchType, Channel } from "../../../plugins/data/replication_log/channel.ts";
+import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
+import { RecordBatch } from "../../../plugins/data/replication_log/record_batch.ts";
+import { Replicator } from "../../../plugins/data/replication_log/replicator.ts";
+import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
+import { Journal } from "../../../plugins/shared/journal/journal.ts";
+import { scenario } from "../harness.ts";
+import { options } from "./disk_faults.ts";
+import { ManyLogs } from "./many_logs.ts";
+
+const once = { ...options, seeds: 1 };
+const logs = Array.from({ length: 10 }, (_, at) => `log${at}`);
+
+/** Records the arguments of a method's calls, until disposed. */
+function spy({ prototype }, method: string) {
+  const original = prototype[method];
+  const calls = [];
+  prototype[method] = function (...args) {
+    calls.push(args);
+    return original.apply(this, args);
+  };
+  return { calls, [Symbol.dispose]: () => void (prototype[method] = original) };
+}
+
+/** Appends to every shard of every log at once, and counts the journal records and the batches. */
+async function costOfAppends(world: ManyLogs) {
+  await world.sim.run(5000);
+  using appends = spy(Journal, "append");
+  using sends = spy(Channel, "send");
+  await Promise.all(logs.flatMap((log) => [0, 1, 2].map((shard) => world.append(log, shard))));
+  const routes = sends.calls.filter(([, type]) => type === batchType).map(([, , route]) => route);
+  return { records: appends.calls.length, routes };
+}
+
+scenario("logs share writes and messages once the upgrade is finalized", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs, shards: 3, format: 4 });
+  const before = await costOfAppends(world);
+  assert.deepEqual(new Set(before.routes), new Set(logs));
+  await world.setFormat(5);
+  await world.heal();
+  const { records, routes } = await costOfAppends(world);
+  assert.ok(records <= 9 && routes.length <= 18, `${records} records, ${routes.length} batches`);
+  await world.assertIntact();
+});
+
+scenario("the policy applies to each log of a batch", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: logs.slice(0, 2), shards: 3 });
+  const rules = world.nodes.z.value.get(policy);
+  const refusal = rules.refusal.bind(rules);
+  rules.refusal = (peer, act, name) => name === "log0" ? "no" : refusal(peer, act, name);
+  const refused = [0, 1, 2].map((shard) => world.append("log0", shard));
+  await Promise.all([0, 1, 2].map((shard) => world.append("log1", shard)));
+  assert.equal(await Promise.race([...refused, sim.run(500).then(() => "waiting")]), "waiting");
+  rules.refusal = refusal;
+  await Promise.all(refused);
+});
+
+scenario("a failover changes many placements in each transaction", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 150 });
+  using commits = spy(GroupClient, "commit");
+  world.nodes.x.crash();
+  await sim.run(5000);
+  const placements = commits.calls.map(([it]) => it).filter((it) =>
+    it.then[0].table === shardsTable
+  );
+  assert.equal(placements.flatMap((it) => it.then).length, 150);
+  assert.ok(placements.length <= 6, `${placements.length} transactions`);
+  assert.ok(placements.every((it) => it.if.length <= 128), "etcd would refuse a transaction");
+});
+
+scenario("a write that loses a race fails no other of its batch", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs: [] });
+  const engine = world.nodes.v.value.get(coordination);
+  const fences = [{ table: "mycnet.format", key: "none", revision: 0 }];
+  const batch = new RecordBatch(engine, fences, new AbortController().signal);
+  const results = [0, 7, 0].map((revision, at) =>
+    batch.add({ key: `log/${at}`, revision, value: Uint8Array.of(at) })
+  );
+  await batch.commit();
+  assert.deepEqual((await Promise.all(results)).map((it) => it.held), [true, false, true]);
+});
+
+scenario(
+  "a new shard survives a write of its record that only seems to fail",
+  once,
+  async (sim) => {
+    const world = await ManyLogs.start(sim, { hosts: "x", logs: [] });
+    const { commit } = GroupClient.prototype;
+    using _restore = { [Symbol.dispose]: () => void (GroupClient.prototype.commit = commit) };
+    let late;
+    GroupClient.prototype.commit = async function (transaction, options) {
+      if (transaction.then[0].key !== "log/0") return await commit.call(this, transaction, options);
+      if (late === undefined) {
+        late = transaction;
+        throw new MycnetError("no_quorum", "timed out");
+      }
+      await commit.call(this, late, options);
+      return await commit.call(this, transaction, options);
+    };
+    world.host("log");
+    await world.heal();
+  },
+);
+
+scenario(
+  "hosts place shards as release 4 does until finalization, then evenly",
+  once,
+  async (sim) => {
+    const hosts = [..."pqrstu"].map((node) => ({ node }));
+    const world = await ManyLogs.start(sim, {
+      hosts: "pqrstu",
+      logs: ["log"],
+      shards: 6,
+      format: 4,
+    });
+    const routes = world.nodes.v.value.get(replicationLog).routes("log");
+    const owners = () => hosts.map((_, shard) => routes.owner(shard));
+    await sim.run(5000);
+    assert.deepEqual(owners(), hosts.map((_, shard) => rankHosts(hosts, "log", shard)[0].node));
+    assert.ok(new Set(owners()).size < 6);
+    await world.setFormat(5);
+    await world.heal();
+    assert.equal(new Set(owners()).size, 6);
+  },
+);
+
+scenario("idle logs sleep, and wake for a failure or a new setting", once, async (sim) => {
+  assert.ok(isBackground(messageTypes["shards.status"], {}));
+  const longNames = logs.map((it) => it.padEnd(40, "s"));
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: longNames });
+  await sim.run(10_000);
+  {
+    using steps = spy(ShardPlacer, "step");
+    using flushes = spy(Replicator, "collect");
+    using sends = spy(Channel, "send");
+    await sim.run(30_000);
+    assert.ok(sends.calls.every(([, , , body]) => body.length < 20), "a ping lists all logs");
+    assert.deepEqual([steps.calls.length, flushes.calls.length], [0, 0]);
+  }
+  const copies = async () => {
+    const status = await world.nodes.v.value.get(replicationLog).status();
+    return new Set(status.flatMap((it) => it.shards).map((it) => it.copies.length));
+  };
+  world.nodes.x.pause(5000);
+  await sim.run(2200);
+  assert.deepEqual(await copies(), new Set([2]));
+  await sim.run(20_000);
+  assert.deepEqual(await copies(), new Set([3]));
+  const plugins = { "replication-log": { copies: 2 } };
+  for (const name of "xyz") await world.nodes[name].value.reconfigure({ plugins });
+  await sim.run(2000);
+  assert.deepEqual(await copies(), new Set([2]));
+});
