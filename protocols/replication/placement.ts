@@ -94,6 +94,9 @@ export function rankHosts(hosts: readonly ShardHost[], log: string, shard: numbe
     .map((it) => it.host);
 }
 
+/** The number of ranks that are spread evenly. All hosts must agree on it. */
+const evenRanks = 5;
+
 /** A host's score for a shard. */
 interface Bid {
   readonly shard: number;
@@ -106,13 +109,14 @@ interface Bid {
  *
  * This is rendezvous hashing with bounded loads. All shards get their first host, then their second,
  * and so on. Each time the highest scores win, among the hosts that do not have their share yet. The
- * other hosts follow in the order of {@linkcode rankHosts}.
+ * hosts after the fifth follow in the order of {@linkcode rankHosts}.
+ *
+ * The order depends on no setting, since hosts that rank differently hand shards back and forth.
  */
 export function rankHostsEvenly(
   hosts: readonly ShardHost[],
   log: string,
   shards: number,
-  copies: number,
 ): ShardHost[][] {
   const byName = hosts.toSorted((a, b) => a.node < b.node ? -1 : 1);
   const hashes = byName.map((it) => hashText(it.node));
@@ -124,8 +128,8 @@ export function rankHostsEvenly(
   const loads = new Map(hosts.map((it) => [it, 0]));
   // Every host gets its share of primaries. Copies cost more to move, so theirs is only a limit.
   const primaryShare = Math.floor(shards / hosts.length);
-  const copyShare = Math.ceil(copies * shards / hosts.length);
-  for (let rank = 0; rank < Math.min(copies, hosts.length); rank++) {
+  for (let rank = 0; rank < Math.min(evenRanks, hosts.length); rank++) {
+    const copyShare = Math.ceil((rank + 1) * shards / hosts.length);
     const candidates = chosen.map((it) => new Set(farthestHosts(hosts, it)));
     let open = bids.filter((it) => candidates[it.shard].has(it.host));
     const firstShare = rank === 0 ? primaryShare : copyShare;

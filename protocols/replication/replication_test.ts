@@ -231,7 +231,7 @@ Deno.test("a new host takes shards only for itself", () => {
 
 /** Returns the nodes of each shard, the primary first. */
 const placeEvenly = (hosts, log: string, shards: number) =>
-  rankHostsEvenly(hosts, log, shards, 3).map((ranked) => wantedHosts({ ...viewOf([], 0), ranked }));
+  rankHostsEvenly(hosts, log, shards).map((ranked) => wantedHosts({ ...viewOf([], 0), ranked }));
 const countsOf = (hosts, nodes: string[]) =>
   hosts.map(({ node }) => nodes.filter((it) => it === node).length);
 

@@ -558,13 +558,12 @@ export class LogHost implements HostedLog, PlacementContext {
 
   #rankings(): ShardHost[][] {
     const { hosts, format } = this.records;
-    const { copies } = this.#dependencies.config;
-    const inputs = [hosts, format, copies];
+    const inputs = [hosts, format];
     if (this.#ranked === undefined || inputs.some((it, at) => it !== this.#ranked!.inputs[at])) {
       const { name, shards } = this.definition;
       // All hosts must rank alike, or they would move shards back and forth.
       const byShard = format >= sharedFormat
-        ? rankHostsEvenly(hosts, name, shards, copies)
+        ? rankHostsEvenly(hosts, name, shards)
         : this.placers.map((_, shard) => rankHosts(hosts, name, shard));
       this.#ranked = { inputs, byShard };
     }

@@ -13,6 +13,8 @@ export interface ManyLogsOptions {
   readonly logs: readonly string[];
   readonly shards?: number;
   readonly format?: number;
+  /** The setting of each host, if they differ. Such a cluster is not expected to heal. */
+  readonly copies?: Record<string, number>;
 }
 
 export class ManyLogs {
@@ -21,6 +23,8 @@ export class ManyLogs {
   readonly unstorable = new Set<string>();
   /** The logs that a node hosts when it starts. */
   readonly wanted = new Set<string>();
+  /** The logs whose checkpoints do not return. */
+  readonly hanging = new Set<string>();
   readonly #hosted = new Map();
   /** The values and the checkpoint of each copy, by `node/log/shard`. */
   readonly #values = new Map<string, string[]>();
@@ -36,7 +40,7 @@ export class ManyLogs {
     for (const name of `v${options.hosts}`) await world.#add(name);
     if (options.format !== undefined) await world.setFormat(options.format);
     for (const log of options.logs) world.host(log);
-    await world.heal();
+    await (options.copies ? sim.run(20_000) : world.heal());
     return world;
   }
 
@@ -47,7 +51,7 @@ export class ManyLogs {
 
   host(log: string): void {
     this.wanted.add(log);
-    for (const name of this.options.hosts) this.#hostOn(this.nodes[name].value, name, log);
+    for (const name of this.options.hosts) this.hostOn(this.nodes[name].value, name, log);
   }
 
   async unhost(log: string): Promise<void> {
@@ -64,7 +68,7 @@ export class ManyLogs {
   /** Appends a new value, padded to `bytes`, and waits for its commit. */
   async append(log: string, shard = 0, bytes = 0): Promise<void> {
     const value = `value ${++this.#next} of ${log}`;
-    const { primary } = this.#primaryOf(log, shard);
+    const { primary } = this.primaryOf(log, shard);
     primary.append(new TextEncoder().encode(value.padEnd(bytes)));
     await primary.committed();
     this.#acknowledged.getOrInsert(`${log}/${shard}`, []).push(value);
@@ -84,7 +88,7 @@ export class ManyLogs {
     for (const [id, acknowledged] of this.#acknowledged) {
       const [log, shard] = id.split("/");
       if (!this.wanted.has(log)) continue;
-      const { name, primary } = this.#primaryOf(log, Number(shard));
+      const { name, primary } = this.primaryOf(log, Number(shard));
       await primary.committed();
       const values = this.#values.get(`${name}/${id}`)!;
       assert.deepEqual(values.filter((it) => acknowledged.includes(it)), acknowledged);
@@ -102,7 +106,7 @@ export class ManyLogs {
     return (await this.files(name)).filter((it) => read(it).includes(text));
   }
 
-  #primaryOf(log: string, shard: number) {
+  primaryOf(log: string, shard: number) {
     for (const name of this.options.hosts) {
       const primary = this.#hosted.get(`${name}/${log}`).primary(shard);
       if (primary && this.nodes[name].state === "running") return { name, primary };
@@ -118,17 +122,19 @@ export class ManyLogs {
         "static": { seeds: isVoter ? [] : ["v:7000"] },
         "file": {},
         "raft": { bootstrap: isVoter },
-        "replication-log": { copies: Math.min(3, this.options.hosts.length) },
+        "replication-log": {
+          copies: this.options.copies?.[name] ?? Math.min(3, this.options.hosts.length),
+        },
       },
     });
     this.nodes[name] = await this.sim.node(name, async (host, context) => {
       const node = await start(host, context);
-      for (const log of isVoter ? [] : this.wanted) this.#hostOn(node, name, log);
+      for (const log of isVoter ? [] : this.wanted) this.hostOn(node, name, log);
       return node;
     });
   }
 
-  #hostOn(node: Node, name: string, log: string): void {
+  hostOn(node: Node, name: string, log: string): void {
     const definition = { name: log, shards: this.options.shards ?? 2 };
     const open = (shard: number) => this.#state(`${name}/${log}/${shard}`, log);
     this.#hosted.set(`${name}/${log}`, node.get(replicationLog).host(definition, open));
@@ -143,6 +149,7 @@ export class ManyLogs {
       checkpoint: async (sequence: number) => {
         const checkpoint = { sequence, values: [...values] };
         await this.sim.run(3);
+        while (this.hanging.has(log)) await this.sim.run(500);
         if (this.unstorable.has(log)) throw new Error("no checkpoint today");
         this.#stored.set(id, checkpoint);
       },

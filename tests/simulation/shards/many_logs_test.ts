@@ -160,3 +160,15 @@ scenario("idle logs sleep, and wake for a failure or a new setting", once, async
   await sim.run(2000);
   assert.deepEqual(await copies(), new Set([2]));
 });
+
+scenario("shards rest while the hosts have different values of copies", once, async (sim) => {
+  const copies = { a: 3, b: 3, c: 3, d: 3, e: 2 };
+  const world = await ManyLogs.start(sim, { hosts: "abcde", logs: ["cart"], shards: 32, copies });
+  const routes = world.nodes.v.value.get(replicationLog).routes("cart");
+  const epochs = () => Array.from({ length: 32 }, (_, at) => routes.term(at)!.epoch);
+  world.nodes.b.crash();
+  await sim.run(5000);
+  const before = epochs();
+  await sim.run(10_000);
+  assert.deepEqual(epochs(), before);
+});
