@@ -2,14 +2,15 @@
  * Deletes this node's copies of dropped logs, and finds the logs that wait for this node's code.
  *
  * It watches the coordination store only while the node has a journal that it does not use. The
- * journal is deleted after the states, so a sweep that a crash interrupts is repeated.
+ * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
+ * files go before its writes in the shared journal, whose removal needs room on the disk.
  */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import { backgroundSlackMs, errorFields, type Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { type JournalFile, journalFiles, journalName } from "./journal/files.ts";
+import { type JournalFile, journalFiles, journalName, markerFile } from "./journal/files.ts";
 import { decodeDrop, decodeRecord, dropKey } from "./records.ts";
 import type { LogStorage } from "./replicator.ts";
 
@@ -26,6 +27,13 @@ export interface SweeperDependencies {
   readonly coordination: Coordination;
   readonly storage: LogStorage | undefined;
   readonly hosted: ReadonlyMap<string, { readonly generation: number | undefined }>;
+}
+
+/** The generations of a log before this one are dropped. */
+interface DroppedLog {
+  readonly log: string;
+  readonly generation: number;
+  readonly files: readonly JournalFile[];
 }
 
 /** The garbage collector of old generations. */
@@ -74,14 +82,15 @@ export class Sweeper implements Disposable {
     this.#pass?.dispose();
   }
 
-  async #watch({ store, shared }: LogStorage, signal: AbortSignal): Promise<void> {
-    const { host, coordination, hosted, node } = this.#dependencies;
+  async #watch(storage: LogStorage, signal: AbortSignal): Promise<void> {
+    const { coordination, hosted, node } = this.#dependencies;
     const isUsed = (file: JournalFile) =>
       hosted.entries().some(([log, it]) => file.isOf(log) && file.generation === it.generation);
-    const unused = new Set((await journalFiles(store)).filter((it) => !isUsed(it)));
+    const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
     if (unused.size === 0) return;
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
       if (kind === "view") this.#ledShards.clear();
+      const dropped: DroppedLog[] = [];
       for (const { key, value } of entries) {
         const [log] = key.split("/");
         const record = value && unused.values().some((it) => it.isOf(log)) && decodeRecord(value);
@@ -95,17 +104,43 @@ export class Sweeper implements Disposable {
         const isOpen = (hosted.get(log)?.generation ?? generation) < generation;
         if (files.length === 0 || isOpen) continue;
         this.oldest.set(log, generation);
-        for (const erase of this.erasers) await erase(log, generation);
-        await shared.erase(files.map((it) => journalName(log, it.generation)));
-        // The log may have been parked since the files were listed.
-        for (const file of (await journalFiles(store)).filter(isOld)) {
-          signal.throwIfAborted();
-          await store.remove(file.name);
-        }
-        for (const file of files) unused.delete(file);
-        host.log.info("Deleted this node's copies of a dropped session type or log.", { log });
+        dropped.push({ log, generation, files });
       }
+      if (dropped.length > 0) await this.#sweep(storage, dropped, signal);
+      for (const file of dropped.flatMap((it) => it.files)) unused.delete(file);
       if (unused.size === 0) return;
+    }
+  }
+
+  async #sweep(
+    { store, shared }: LogStorage,
+    dropped: readonly DroppedLog[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const remove = async (file: JournalFile) => {
+      signal.throwIfAborted();
+      await store.remove(file.name);
+    };
+    const names = new Set<string>();
+    for (const { log, generation, files } of dropped) {
+      for (const erase of this.erasers) await erase(log, generation);
+      for (const file of files) {
+        const name = journalName(log, file.generation);
+        names.add(name);
+        if (file.name !== markerFile(name)) await remove(file);
+      }
+    }
+    await shared.erase([...names]);
+    // A log may have been parked since the files were listed.
+    const files = await journalFiles(store);
+    for (const { log, generation } of dropped) {
+      for (const file of files) {
+        if (file.isOf(log) && file.generation < generation) await remove(file);
+      }
+      this.#dependencies.host.log.info(
+        "Deleted this node's copies of a dropped session type or log.",
+        { log },
+      );
     }
   }
 }

@@ -29,10 +29,18 @@ import { GroupCommit } from "../storage/group_commit.ts";
 import type { RecordCipher } from "../storage/record_cipher.ts";
 import { checkGroupFormat, decodeGroup, type Group, GroupWriter, sectorBytes } from "./group.ts";
 import { recordLabel, reencodeSegment } from "./reencode.ts";
-import { appendingStores, isBlank, isTailDamaged } from "./tail.ts";
+import {
+  appendingStores,
+  decodeSegmentLength,
+  encodeSegmentLength,
+  isBlank,
+  isTailDamaged,
+} from "./tail.ts";
 
 /** The usual length of a segment. A group that is longer gets one of its own. */
 const defaultSegmentBytes = 4 * 1024 * 1024;
+/** A segment of variable length is this many times as long as the latest summary, or longer. */
+const summariesPerSegment = 3;
 /** The maximum number of bytes queued for the disk. */
 export const maxWaitingBytes: number = 64 * 1024 * 1024;
 /** The retry interval while the disk is full, in ms. */
@@ -53,7 +61,11 @@ export interface JournalOptions {
   readonly remedy: string;
   /** The usual length of a segment in bytes. Default 4 MiB. */
   readonly segmentBytes?: number;
-  /** Returns a length for the next segment, which counts if it is above the usual one. */
+  /**
+   * Returns a length for the next segment, which counts if it is above the usual one. With this option
+   * segments also grow with the summary, and their first group ends with a record of their length. So
+   * a journal must always have had it, or never.
+   */
   nextSegmentBytes?(): number;
   /** Encrypts and decrypts records. With it, no plain record may start like an encrypted one. */
   readonly cipher?: RecordCipher;
@@ -81,6 +93,10 @@ export class Journal implements AsyncDisposable {
   #waitingBytes = 0;
   /** The oldest existing segment. */
   #first = 1;
+  /** Earlier segments may be gone, even if their removal has failed. */
+  #firstKept = 1;
+  /** The length of the latest summary. */
+  #summaryBytes = 0;
   /** The current segment and the offset of the next group. No file before the first group. */
   #file: ReservedFile | undefined;
   #segment = 0;
@@ -141,6 +157,11 @@ export class Journal implements AsyncDisposable {
     return this.#lacksRoom;
   }
 
+  /** The bytes that can still be appended without another segment. */
+  get freeBytes(): number {
+    return Math.max(0, (this.#file?.size ?? 0) - this.#at - this.#waitingBytes);
+  }
+
   /** Tries again to reserve the next segment, if that has failed. */
   retryRoom(): void {
     if (!this.#lacksRoom || this.#beginning || this.#closing.signal.aborted) return;
@@ -167,15 +188,16 @@ export class Journal implements AsyncDisposable {
    * @throws `corrupted` after the records that are still readable.
    */
   async reread(replay: JournalOptions["replay"]): Promise<void> {
-    const { cipher, remedy } = this.#options;
+    const { remedy } = this.#options;
     const end = this.#group;
     const last = this.#summarized;
-    const reader = new Reader(this.#first);
-    for (let segment = this.#first; segment <= last; segment++) {
+    const first = Math.max(this.#first, this.#firstKept);
+    const reader = new Reader(first);
+    for (let segment = first; segment <= last; segment++) {
       const bytes = await this.#store.read(this.#nameOf(segment)) ?? new Uint8Array();
       const place = this.#store.locate(this.#nameOf(segment));
-      const problem = reader.read(bytes, segment, (records) => {
-        for (const it of records) replay(cipher?.decode(recordLabel, it, place) ?? it, segment);
+      const problem = reader.read(bytes, segment, (records, at) => {
+        for (const it of this.#decode(records, at, place).records) replay(it, segment);
       });
       // A group that is being written may look damaged.
       if ((reader.next ?? 0) >= end) return;
@@ -218,6 +240,7 @@ export class Journal implements AsyncDisposable {
    */
   async drop(before: number): Promise<void> {
     const end = Math.min(before, this.#summarized);
+    this.#firstKept = Math.max(this.#firstKept, end);
     // Oldest first: a gap would look like damage.
     for (let segment = this.#first; segment < end; segment++) {
       await this.#store.remove(this.#nameOf(segment));
@@ -245,8 +268,23 @@ export class Journal implements AsyncDisposable {
     return `${this.#options.name}-${String(segment).padStart(8, "0")}.journal`;
   }
 
+  get #hasVariableSegments(): boolean {
+    return this.#options.nextSegmentBytes !== undefined;
+  }
+
   get #nextSegmentBytes(): number {
-    return Math.max(this.#segmentBytes, this.#options.nextSegmentBytes?.() ?? 0);
+    const wanted = this.#options.nextSegmentBytes?.();
+    if (wanted === undefined) return this.#segmentBytes;
+    return Math.max(this.#segmentBytes, wanted, summariesPerSegment * this.#summaryBytes);
+  }
+
+  /** Decrypts the records of the group at an offset, and takes out the segment's length. */
+  #decode(stored: readonly Uint8Array[], at: number, place: string): DecodedGroup {
+    const { cipher } = this.#options;
+    const records = stored.map((it) => cipher?.decode(recordLabel, it, place) ?? it);
+    if (at > 0 || !this.#hasVariableSegments) return { records };
+    const segmentBytes = decodeSegmentLength(records.pop()!);
+    return { records, segmentBytes };
   }
 
   #encode(record: Uint8Array): Uint8Array {
@@ -266,9 +304,8 @@ export class Journal implements AsyncDisposable {
     try {
       const begins = this.#isSegmentEnded || this.#at + writer.length > (this.#file?.size ?? 0);
       this.#isSegmentEnded = false;
-      if (begins) writer.add(this.#encode(this.#options.summary())); // Now, while it covers these.
+      if (begins) await this.#beginWithSummary(writer);
       const group = writer.finish(this.#identity, this.#group);
-      if (begins) await this.#begin(group.length);
       await this.#file!.write(this.#at, group);
       this.#at += group.length;
       this.#group++;
@@ -280,6 +317,16 @@ export class Journal implements AsyncDisposable {
     }
   }
 
+  /** Makes the collected records the first group of the next segment. */
+  async #beginWithSummary(writer: GroupWriter): Promise<void> {
+    const summary = this.#options.summary(); // Now, while it covers these records.
+    this.#summaryBytes = summary.length;
+    writer.add(this.#encode(summary));
+    if (!this.#hasVariableSegments) return await this.#begin(writer.length);
+    await this.#begin(writer.length + sectorBytes);
+    writer.add(this.#encode(encodeSegmentLength(this.#file!.size)));
+  }
+
   /** Switches to the next segment, with space for a group of `bytes`. */
   async #begin(bytes: number): Promise<void> {
     this.#beginning = true;
@@ -287,7 +334,7 @@ export class Journal implements AsyncDisposable {
     this.#nextSegment = undefined;
     if (file === undefined || file.size < bytes) {
       await file?.[Symbol.asyncDispose]();
-      file = await this.#reserveWhenPossible(Math.max(bytes, this.#nextSegmentBytes));
+      file = await this.#reserveWhenPossible(bytes);
     }
     await this.#file?.[Symbol.asyncDispose]();
     this.#file = file;
@@ -296,11 +343,24 @@ export class Journal implements AsyncDisposable {
     this.#beginning = this.#lacksRoom = false;
   }
 
+  /** Reserves the next segment for at least `bytes`. On a short disk it gets no extra length. */
+  async #reserve(bytes: number): Promise<ReservedFile> {
+    const name = this.#nameOf(this.#segment + 1);
+    const needed = Math.max(bytes, this.#segmentBytes);
+    const wanted = Math.max(needed, this.#nextSegmentBytes);
+    try {
+      return await this.#store.reserve(name, wanted);
+    } catch (error) {
+      if (wanted === needed || codeOf(error) !== "unavailable") throw error;
+      return await this.#store.reserve(name, needed);
+    }
+  }
+
   /** Reserves the next segment as soon as there is room for it. */
   async #reserveWhenPossible(bytes: number): Promise<ReservedFile> {
     for (let told = false;; told = true) {
       try {
-        return await this.#store.reserve(this.#nameOf(this.#segment + 1), bytes);
+        return await this.#reserve(bytes);
       } catch (error) {
         if (codeOf(error) !== "unavailable") throw error;
         this.#lacksRoom = true;
@@ -319,8 +379,7 @@ export class Journal implements AsyncDisposable {
    * segment is needed.
    */
   async #reserveNext(): Promise<ReservedFile | undefined> {
-    const file = await this.#store.reserve(this.#nameOf(this.#segment + 1), this.#nextSegmentBytes)
-      .catch(() => undefined);
+    const file = await this.#reserve(0).catch(() => undefined);
     this.#lacksRoom = file === undefined;
     return file;
   }
@@ -356,12 +415,13 @@ export class Journal implements AsyncDisposable {
       const place = this.#store.locate(this.#nameOf(segment));
       checkGroupFormat(place, bytes);
       const offsets: number[] = [];
-      const problem = reader.read(bytes, segment, (records, at) => {
+      let reservedBytes = this.#segmentBytes;
+      const problem = reader.read(bytes, segment, (stored, at) => {
         offsets.push(at);
-        for (const record of records) {
-          if (cipher?.isCurrent(record) === false) outdated.set(segment, offsets);
-          this.#options.replay(cipher?.decode(recordLabel, record, place) ?? record, segment);
-        }
+        if (stored.some((it) => cipher?.isCurrent(it) === false)) outdated.set(segment, offsets);
+        const { records, segmentBytes } = this.#decode(stored, at, place);
+        reservedBytes = segmentBytes ?? reservedBytes;
+        for (const record of records) this.#options.replay(record, segment);
       });
       if (reader.segment === segment && reader.continuesIn(bytes)) {
         checkGroupFormat(place, bytes.subarray(reader.at));
@@ -371,7 +431,7 @@ export class Journal implements AsyncDisposable {
         const why = `${path} is corrupted at byte ${problem.at}, although later records are intact`;
         throw new MycnetError("corrupted", why, { remedy: this.#options.remedy });
       }
-      if (checksTail) this.#checkTail(reader, segment, bytes);
+      if (checksTail) this.#checkTail(reader, segment, bytes, reservedBytes);
       if (reader.segment === segment) last = bytes;
       else if ((checksTail || cipher?.encrypts) && !isBlank(bytes)) torn.push(segment);
     }
@@ -414,9 +474,9 @@ export class Journal implements AsyncDisposable {
   }
 
   /** Checks what follows the groups of a segment that `reader` has just read. @throws `corrupted`. */
-  #checkTail(reader: Reader, segment: number, bytes: Uint8Array): void {
+  #checkTail(reader: Reader, segment: number, bytes: Uint8Array, reservedBytes: number): void {
     const at = reader.segment === segment ? reader.at : 0;
-    const isShort = bytes.length < Math.max(this.#segmentBytes, at) && !isBlank(bytes);
+    const isShort = bytes.length < Math.max(reservedBytes, at) && !isBlank(bytes);
     if (!isShort && !isTailDamaged(bytes, { at, identity: reader.identity, next: reader.next })) {
       return;
     }
@@ -424,6 +484,13 @@ export class Journal implements AsyncDisposable {
     const why = `${this.#store.locate(this.#nameOf(segment))} is ${what}`;
     throw new MycnetError("corrupted", why, { remedy: this.#options.remedy });
   }
+}
+
+/** The plain records of a group. */
+interface DecodedGroup {
+  readonly records: readonly Uint8Array[];
+  /** The length with which the segment was reserved, if this group has it. */
+  readonly segmentBytes?: number;
 }
 
 /** A position in a journal. */

@@ -241,3 +241,25 @@ Deno.test("a journal is open once at a time, and what waits for the disk has a b
     assert.throws(() => journal.append(new Uint8Array(1)), (e) => codeOf(e) === "overloaded");
   });
 });
+
+Deno.test("a removal that fails after the file is gone is not taken for damage", async () => {
+  await simulate({ runs: 1, seed: 1 }, async (sim) => {
+    const { node, open } = await withStore(sim);
+    const counter = await open();
+    await using journal = counter.journal;
+    while (journal.segment < 3) {
+      counter.append(1000);
+      await counter.sync();
+    }
+    const stores = Object.getPrototypeOf(node.value.kernel.get(store));
+    const { remove } = stores;
+    stores.remove = async function (name: string) {
+      await remove.call(this, name);
+      throw new Error("the directory cannot be synced");
+    };
+    await assert.rejects(journal.drop(3).finally(() => stores.remove = remove), /synced/);
+    await journal.reread(() => {});
+    await journal.drop(3);
+    assert.equal(journal.firstSegment, 3);
+  });
+});

@@ -49,3 +49,15 @@ export function isTailDamaged(bytes: Uint8Array, { at, identity, next }: Tail): 
   }
   return true;
 }
+
+/** Encodes the length of a segment as a record. It starts with a zero, unlike an encrypted one. */
+export function encodeSegmentLength(bytes: number): Uint8Array {
+  const record = new Uint8Array(8);
+  new DataView(record.buffer).setBigUint64(0, BigInt(bytes));
+  return record;
+}
+
+/** Decodes the result of {@linkcode encodeSegmentLength}. */
+export function decodeSegmentLength(record: Uint8Array): number {
+  return Number(new DataView(record.buffer, record.byteOffset, record.length).getBigUint64(0));
+}

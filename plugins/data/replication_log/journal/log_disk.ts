@@ -23,16 +23,15 @@ import {
   segmentPattern,
   writeMarker,
 } from "./files.ts";
-import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
-import type { JournalMember, SharedJournal } from "./shared_journal.ts";
+import { isParked } from "./parked.ts";
+import { ShardJournal } from "./shard_journal.ts";
+import { evictSegments, type JournalMember, type SharedJournal } from "./shared_journal.ts";
 
 /** The pause after a step of the move has failed, in ms. */
 const retryMs = 1000;
-/** A log whose checkpoints fail leaves the shared journal once it holds up this many segments. */
-const evictSegments = 3 * checkpointSegments;
 
 /** The callbacks through which a {@linkcode LogDisk} reaches the shards. */
-export interface DiskContents extends JournalMember {
+export interface DiskContents extends Omit<JournalMember, "evict"> {
   /** Gets each stored write, in order. */
   replay(write: CopyWrite): void;
   /** Called when the disk may have room for more writes. */
@@ -56,6 +55,7 @@ export class LogDisk implements AsyncDisposable {
   readonly #dependencies: LogDiskDependencies;
   readonly #name: string;
   readonly #shared: SharedJournal;
+  readonly #member: JournalMember;
   readonly #log: RateLimitedLogger;
   readonly #use: AsyncDisposable;
   readonly #stopped = new AbortController();
@@ -69,6 +69,8 @@ export class LogDisk implements AsyncDisposable {
   #hasMoved = false;
   /** True from an eviction until the next checkpoint. */
   #isEvicted = false;
+  /** Set while a join waits for its checkpoint. It ends that wait. */
+  #joinWait: AbortController | undefined;
   #isStarted = false;
   /** The cluster's format, once it is known. */
   #format: number | undefined;
@@ -83,6 +85,7 @@ export class LogDisk implements AsyncDisposable {
     this.#dependencies = dependencies;
     this.#name = journalName(dependencies.log, dependencies.generation);
     this.#shared = dependencies.shared;
+    this.#member = { ...dependencies.contents, evict: () => this.#evict() };
     this.#log = new RateLimitedLogger(dependencies.host);
     this.#use = dependencies.shared.use();
   }
@@ -107,7 +110,9 @@ export class LogDisk implements AsyncDisposable {
       // Until the states have what was readable, only the damaged journal has it.
       await contents.checkpoint();
       kept = await keepDamagedJournal(store, this.#name);
-    } else if (this.#own === undefined) this.#isJoined = this.#shared.resume(this.#name, contents);
+    } else if (this.#own === undefined) {
+      this.#isJoined = this.#shared.resume(this.#name, this.#member);
+    }
     if (this.damage !== undefined) {
       const line = "The journal of a replication log is damaged, and its copies are rebuilt.";
       host.log.error(line, { log, kept, ...errorFields(this.damage) });
@@ -177,7 +182,8 @@ export class LogDisk implements AsyncDisposable {
       if (this.#shared.isMember(this.#name)) await this.#shared.compact(this.#name);
       else await this.#dependencies.contents.checkpoint();
     } catch (error) {
-      this.#evictIfLate();
+      if (this.#shared.isCheckpointDue(this.#name, evictSegments)) this.#evict();
+      if (this.#isEvicted) this.#settleProblem = undefined; // The caller reports the exact cause.
       throw error;
     }
     this.#isEvicted = false;
@@ -297,11 +303,14 @@ export class LogDisk implements AsyncDisposable {
   async #join(): Promise<void> {
     const { store, contents } = this.#dependencies;
     const { signal } = this.#stopped;
-    const parked = parkedFile(this.#name);
+    const isContinued = this.#own === undefined && this.damage === undefined;
     try {
-      await orAborted(this.#shared.join(this.#name, contents, signal), signal);
-      await contents.checkpoint();
-      if (await store.read(parked, { offset: 0, length: 1 })) await store.remove(parked);
+      const joining = this.#shared.join(this.#name, this.#member, { isContinued, signal });
+      const isWhole = await orAborted(joining, signal);
+      if (!isWhole) {
+        await this.#checkpointUnlessEvicted();
+        if (await isParked(store, this.#name)) await store.remove(parkedFile(this.#name));
+      }
     } catch (error) {
       this.#shared.leave(this.#name);
       throw error;
@@ -310,11 +319,26 @@ export class LogDisk implements AsyncDisposable {
     contents.written();
   }
 
+  async #checkpointUnlessEvicted(): Promise<void> {
+    this.#joinWait = new AbortController();
+    const { signal } = this.#joinWait;
+    try {
+      await orAborted(this.#dependencies.contents.checkpoint(), signal);
+      signal.throwIfAborted();
+    } finally {
+      this.#joinWait = undefined;
+    }
+  }
+
   /** Keeps a state that cannot be stored from filling the disk with the writes of other logs. */
-  #evictIfLate(): void {
+  #evict(): void {
     // On a full disk the journal does not grow, and the log may still be needed for reads.
-    if (this.#settling !== undefined || this.#sharedJournal?.problem !== undefined) return;
-    if (!this.#shared.isCheckpointDue(this.#name, evictSegments)) return;
+    if (this.#sharedJournal?.problem !== undefined) return;
+    // The other steps of a move wait only for the disk.
+    if (this.#settling !== undefined && this.#joinWait === undefined) return;
+    const reason = "a checkpoint is overdue";
+    this.#joinWait?.abort(new MycnetError("timeout", reason));
+    this.#settleProblem = `its state cannot be stored: ${reason}`;
     this.#shared.leave(this.#name);
     this.#isEvicted = true;
     this.#isJoined = false;

@@ -20,11 +20,22 @@ export interface StoredLog {
   readonly damage?: unknown;
 }
 
+/** True if a log has a parked file. */
+export async function isParked(store: Store, name: string): Promise<boolean> {
+  return await store.read(parkedFile(name), { offset: 0, length: 1 }) !== undefined;
+}
+
 /** Parks a log, unless it is parked: the shared journal may then have only the last of its writes. */
-export async function park(host: Host, store: Store, name: string, log: StoredLog): Promise<void> {
+export async function park(
+  host: Host,
+  store: Store,
+  name: string,
+  read: () => StoredLog | Promise<StoredLog>,
+): Promise<void> {
   const file = parkedFile(name);
   // An attempt that failed may have left the file, but not durably.
-  if (await store.read(file, { offset: 0, length: 1 }) !== undefined) return await store.sync(file);
+  if (await isParked(store, name)) return await store.sync(file);
+  const log = await read();
   const kind = log.damage === undefined ? "start" : "salvage";
   const sections = [{ kind, name, writes: log.writes } as const];
   const record = encodeSections(formatVersions["shard journal"], sections);

@@ -3,7 +3,8 @@
  *
  * An open log is a *member*. Every segment starts with a summary of each member, so after a checkpoint
  * a member needs no older segment, however long it has been idle. A log that is not open can make
- * neither. It is *parked* instead: its writes go to a file of their own, until it joins again.
+ * neither. With the next segment it is *parked* instead: its writes go to a file of their own, until it
+ * joins again. A member whose checkpoint is overdue is *evicted*, and then parked too.
  *
  * If the journal is damaged, every log is parked with what was readable, and a new journal starts.
  * Each log then repairs itself when it is next opened, which may be much later.
@@ -14,8 +15,9 @@ import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { orAborted } from "../../../../core/kit/timeout.ts";
 import { keepDamagedJournal, removeDamagedJournal, segmentPattern, sharedName } from "./files.ts";
-import { park, readParked, type StoredLog } from "./parked.ts";
+import { isParked, park, readParked, type StoredLog } from "./parked.ts";
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 
@@ -26,8 +28,12 @@ const segmentBytesPerShard = 4096;
 const maxSegmentBytes = 32 * 1024 * 1024;
 /** The summary of a log that joins is written in records of about this size. */
 const pieceBytes = 4 * 1024 * 1024;
-/** A closed log is parked later than members make checkpoints, since it may be about to open. */
-const parkSegments = 2 * checkpointSegments;
+/** A member is evicted once it holds up this many segments, if its checkpoint fails or is overdue. */
+export const evictSegments: number = 3 * checkpointSegments;
+/** A checkpoint is overdue after this long, in ms. Under load, segments alone fill too fast to tell. */
+const overdueMs = 10_000;
+/** How long a drop waits for the next segment, and then for the checkpoints, in ms. */
+const eraseWaitMs = 30_000;
 /** How long the writes of closed logs stay in memory after they were read, in ms. */
 const cacheMs = 10_000;
 
@@ -38,12 +44,25 @@ export interface JournalMember {
   summary(): Iterable<CopyWrite>;
   /** Durably stores the state of every shard. */
   checkpoint(): Promise<void>;
+  /** Asks the log to leave the journal until it has made a checkpoint. */
+  evict(): void;
+}
+
+/** Options of {@linkcode SharedJournal.join}. */
+export interface JoinOptions {
+  /** True if the log has gone on from what `read` has returned, and that was whole. */
+  readonly isContinued: boolean;
+  readonly signal: AbortSignal;
 }
 
 interface Membership {
   readonly member: JournalMember;
   /** The oldest segment that the log needs. */
   neededFrom: number;
+  /** False while the log joins. */
+  isSummarized: boolean;
+  /** Since when a checkpoint has been due. */
+  dueSinceMs?: number | undefined;
 }
 
 /** A log that has writes in the journal, but is not a member. */
@@ -51,6 +70,8 @@ interface ClosedLog {
   readonly neededFrom: number;
   /** False once a segment lacks its summary, or it may have been parked. */
   canResume: boolean;
+  /** Resolves once its last writes have ended. */
+  readonly written?: Promise<void> | undefined;
 }
 
 /** A log's writes, as far as the journal has been read. */
@@ -123,37 +144,42 @@ export class SharedJournal implements AsyncDisposable {
     if (!closed?.canResume) return false;
     this.#closed.delete(name);
     this.#cache.delete(name);
-    this.#members.set(name, { member, neededFrom: closed.neededFrom });
+    this.#members.set(name, { member, neededFrom: closed.neededFrom, isSummarized: true });
     return true;
   }
 
   /**
-   * Makes a log a member, starting from its summary, which is durable once this resolves. Earlier
-   * writes of the log are parked. Remove that file after a checkpoint, and write nothing until then.
+   * Makes a log a member with a summary, which is durable once this resolves.
+   * @returns true if the journal has the log's earlier writes too. Otherwise they may be parked. Remove
+   * that file after a checkpoint, and write nothing until then.
    * @throws `unavailable` if the disk is full. After any failure, call {@linkcode leave}.
    */
-  async join(name: string, member: JournalMember, signal: AbortSignal): Promise<void> {
-    const journal = await this.#turns.take(async () => {
+  async join(name: string, member: JournalMember, options: JoinOptions): Promise<boolean> {
+    const { isContinued, signal } = options;
+    const { journal, membership, isWhole } = await this.#turns.take(async () => {
       signal.throwIfAborted();
       const journal = await this.#open();
-      await journal.segments.checkRoom();
-      if (this.#closed.has(name)) await this.#park(name);
-      return journal;
-    });
-    signal.throwIfAborted();
-    this.#members.set(name, { member, neededFrom: journal.segments.segment });
-    let piece = { kind: "start" as Section["kind"], name, writes: [] as CopyWrite[] };
-    let bytes = 0;
-    for (const write of member.summary()) {
-      piece.writes.push(write);
-      bytes += copyWriteBytes(write);
-      if (bytes < pieceBytes) continue;
-      await journal.append(encodeSections(journal.version, [piece]));
+      const { segments } = journal;
+      // The rest of the segment lets a log start a term on a full disk, so that it can be read.
+      const fits = isContinued && summaryBytes(member) < segments.freeBytes;
+      if (!fits) await segments.checkRoom();
+      const closed = this.#closed.get(name);
+      const isWhole = closed !== undefined && isContinued && !await isParked(this.#store, name);
+      if (closed !== undefined && !isWhole) await this.#park(name);
       signal.throwIfAborted();
-      piece = { kind: "writes", name, writes: [] };
-      bytes = 0;
+      const neededFrom = isWhole ? closed.neededFrom : segments.segment;
+      const membership: Membership = { member, neededFrom, isSummarized: false };
+      this.#closed.delete(name);
+      this.#cache.delete(name);
+      this.#members.set(name, membership);
+      return { journal, membership, isWhole };
+    });
+    for (const section of summarySections(name, member, isWhole)) {
+      signal.throwIfAborted();
+      await journal.append(encodeSections(journal.version, [section]));
     }
-    await journal.append(encodeSections(journal.version, [piece]));
+    membership.isSummarized = true;
+    return isWhole;
   }
 
   /** True from the moment at which a log must pass all its writes to this journal. */
@@ -167,7 +193,9 @@ export class SharedJournal implements AsyncDisposable {
     if (membership === undefined) return;
     this.#members.delete(name);
     this.#cache.delete(name);
-    this.#closed.set(name, { neededFrom: membership.neededFrom, canResume: true });
+    const { neededFrom, isSummarized } = membership;
+    const written = this.journal?.segments.synced().catch(() => {}); // The writers get the error.
+    this.#closed.set(name, { neededFrom, canResume: isSummarized, written });
   }
 
   /** Adds a member's writes to the next {@linkcode commit}. Resolves once they are durable. */
@@ -199,9 +227,10 @@ export class SharedJournal implements AsyncDisposable {
   async compact(name: string): Promise<void> {
     const membership = this.#members.get(name);
     if (membership === undefined) return;
-    const { segment } = this.journal!.segments;
+    const segment = membership.isSummarized ? this.journal!.segments.segment : 0;
     await membership.member.checkpoint();
     membership.neededFrom = Math.max(membership.neededFrom, segment);
+    membership.dueSinceMs = undefined;
     this.#trimSoon();
   }
 
@@ -211,20 +240,22 @@ export class SharedJournal implements AsyncDisposable {
     const journal = await this.#turns.take(async () => {
       await this.#openExisting();
       for (const name of names) this.#closed.delete(name);
+      // First all that needs no room, since the disk may be full.
+      await removeDamagedJournal(this.#store, sharedName);
+      if (this.journal !== undefined) await this.#dropUnneeded();
       return this.journal;
     });
     if (journal === undefined) return;
-    await journal.segments.endSegment();
-    await journal.append(Uint8Array.of(journal.version));
+    await this.#limitWait(journal.segments.endSegment());
+    await this.#limitWait(journal.append(Uint8Array.of(journal.version)));
     const { segment } = journal.segments;
-    await Promise.all([...this.#members.keys()].map((it) => this.compact(it)));
+    await Promise.all([...this.#members.keys()].map((it) => this.#compactOrEvict(it)));
     await this.#turns.take(async () => {
       await this.#parkAll((it) => it.neededFrom < segment);
       await this.#dropUnneeded();
-      await removeDamagedJournal(this.#store, sharedName);
     });
     if (journal.segments.firstSegment >= segment) return;
-    throw new MycnetError("conflict", "a log has opened that still needs the older segments");
+    throw new MycnetError("conflict", "a log still needs the older segments");
   }
 
   /** Call this a few times a second. */
@@ -233,7 +264,9 @@ export class SharedJournal implements AsyncDisposable {
     if (journal === undefined) return;
     journal.tick();
     if (this.#cache.size > 0 && this.#host.now() - this.#cachedMs > cacheMs) this.#cache.clear();
-    if (journal.isCheckpointDue(journal.segments.firstSegment)) this.#trimSoon();
+    const isLong = journal.isCheckpointDue(journal.segments.firstSegment);
+    if (isLong) this.#evictOverdue(journal);
+    if (isLong || this.#closed.values().some((it) => !it.canResume)) this.#trimSoon();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -251,6 +284,34 @@ export class SharedJournal implements AsyncDisposable {
       this.#closed.clear();
       this.#cache.clear();
     });
+  }
+
+  async #limitWait(work: Promise<void>): Promise<void> {
+    const late = new AbortController();
+    const message = `the journal of the shards has waited for ${eraseWaitMs / 1000} s`;
+    using _timer = this.#host.after(
+      eraseWaitMs,
+      () => late.abort(new MycnetError("timeout", message)),
+    );
+    await orAborted(work, late.signal);
+  }
+
+  async #compactOrEvict(name: string): Promise<void> {
+    try {
+      await this.#limitWait(this.compact(name));
+    } catch {
+      this.#members.get(name)?.member.evict(); // The log tries again, and reports the error.
+    }
+  }
+
+  #evictOverdue(journal: ShardJournal): void {
+    const nowMs = this.#host.now();
+    for (const membership of this.#members.values()) {
+      if (!journal.isCheckpointDue(membership.neededFrom)) continue;
+      membership.dueSinceMs ??= nowMs;
+      if (nowMs - membership.dueSinceMs < overdueMs) continue;
+      if (journal.isCheckpointDue(membership.neededFrom, evictSegments)) membership.member.evict();
+    }
   }
 
   async #openExisting(): Promise<void> {
@@ -293,7 +354,7 @@ export class SharedJournal implements AsyncDisposable {
 
   async #salvage(logs: ReadonlyMap<string, ReadLog>, damage: unknown): Promise<void> {
     for (const [name, { writes }] of logs) {
-      await park(this.#host, this.#store, name, { writes, damage });
+      await park(this.#host, this.#store, name, () => ({ writes, damage }));
     }
     const kept = await keepDamagedJournal(this.#store, sharedName);
     const line = "The journal of this node's shards is damaged, and their copies are rebuilt.";
@@ -315,7 +376,7 @@ export class SharedJournal implements AsyncDisposable {
     const { segments } = this.journal!;
     const logs = new Map(this.#closed.keys().map((it) => [it, emptyLog()]));
     const closed = new Map(this.#closed);
-    await segments.synced(); // The last writes of a log may still be on their way.
+    await Promise.all(closed.values().map((it) => it.written));
     try {
       await segments.reread((record, segment) => {
         collect(logs, decodeSections(record).filter((it) => logs.has(it.name)), segment);
@@ -337,7 +398,7 @@ export class SharedJournal implements AsyncDisposable {
 
   async #park(name: string): Promise<void> {
     this.#closed.get(name)!.canResume = false;
-    await park(this.#host, this.#store, name, await this.#readClosed(name));
+    await park(this.#host, this.#store, name, () => this.#readClosed(name));
     this.#closed.delete(name);
     this.#cache.delete(name);
   }
@@ -363,7 +424,10 @@ export class SharedJournal implements AsyncDisposable {
     await this.#dropUnneeded();
     // Parking would wait for a write that has no room, and hold up the removals that make room.
     if (journal.segments.lacksRoom && journal.isBusy) return;
-    await this.#parkAll((it) => journal.isCheckpointDue(it.neededFrom, parkSegments));
+    // Early, while the disk has room for the file.
+    await this.#parkAll((it) =>
+      !it.canResume || journal.isCheckpointDue(it.neededFrom, evictSegments)
+    );
     await this.#dropUnneeded();
   }
 
@@ -372,6 +436,36 @@ export class SharedJournal implements AsyncDisposable {
     const needed = [...this.#members.values(), ...this.#closed.values()].map((it) => it.neededFrom);
     return segments.drop(Math.min(segments.segment, ...needed));
   }
+}
+
+function summaryBytes(member: JournalMember): number {
+  let bytes = 0;
+  for (const write of member.summary()) bytes += copyWriteBytes(write);
+  return bytes;
+}
+
+/**
+ * Splits the summary of a log that joins. If it follows the earlier writes, only the last section
+ * counts as a summary, because a crash may cut off the rest.
+ */
+function* summarySections(
+  name: string,
+  member: JournalMember,
+  follows: boolean,
+): Generator<Section> {
+  let kind: Section["kind"] = follows ? "writes" : "start";
+  let writes: CopyWrite[] = [];
+  let bytes = 0;
+  for (const write of member.summary()) {
+    writes.push(write);
+    bytes += copyWriteBytes(write);
+    if (bytes < pieceBytes) continue;
+    yield { kind, name, writes };
+    kind = "writes";
+    writes = [];
+    bytes = 0;
+  }
+  yield { kind: follows ? "summary" : kind, name, writes };
 }
 
 function emptyLog(): ReadLog {
