@@ -26,6 +26,7 @@ import { currentRelease } from "../../shared/node/release.ts";
 import type { Channel } from "./channel.ts";
 import { type LogConfig, sharedFormat } from "./config.ts";
 import { answerDrop } from "./drop_answer.ts";
+import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flusher } from "./flusher.ts";
 import type { HostMonitor } from "./host_monitor.ts";
 import { latestGeneration } from "./journal/files.ts";
@@ -63,6 +64,7 @@ export interface LogHostDependencies {
   readonly records: LogRecords;
   readonly channel: Channel;
   readonly flusher: Flusher;
+  readonly budgets: EntryBudgets;
   readonly monitor: HostMonitor;
   /** Returns the generation to open, given the latest of which this node has a journal. */
   readonly chooseGeneration: (stored: number) => number;
@@ -131,6 +133,7 @@ export class LogHost implements HostedLog, PlacementContext {
       storage,
       channel,
       flusher,
+      budgets: dependencies.budgets,
       canSend,
       takesHostBatches: (node) =>
         Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,

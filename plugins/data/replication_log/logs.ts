@@ -27,6 +27,7 @@ import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { dropLog } from "./drop.ts";
+import { type EntryBudgets, entryBudgets } from "./entry_budget.ts";
 import { Flusher } from "./flusher.ts";
 import { HostMonitor } from "./host_monitor.ts";
 import { LogHost, type LogHostDependencies } from "./hosted_log.ts";
@@ -68,6 +69,8 @@ export interface LogsDependencies {
   /** See `runningWork`. */
   readonly work: Iterable<() => boolean>;
   readonly store: Store | undefined;
+  /** See `Settings.memoryLimitBytes`. */
+  readonly memoryLimitBytes: number | undefined;
 }
 
 /** The `replication-log` plugin's capability. It has no periodic work until it is used. */
@@ -85,6 +88,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
   readonly #channel: Channel;
   readonly #flusher: Flusher;
+  readonly #budgets: EntryBudgets;
   readonly #storage: LogStorage | undefined;
   readonly #monitor: HostMonitor;
   readonly #reachability: Reachability;
@@ -105,6 +109,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       this.#storage?.shared.commit();
       channel.flush();
     });
+    this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
     const written = () => flusher.handleWritten();
     const storage = store && { store, shared: new SharedJournal(host, store, written) };
     this.#storage = storage;
@@ -258,6 +263,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         records,
         channel: this.#channel,
         flusher: this.#flusher,
+        budgets: this.#budgets,
         monitor: this.#monitor,
         chooseGeneration,
         closed: () => {

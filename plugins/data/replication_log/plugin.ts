@@ -10,6 +10,7 @@ import { identity, policy } from "../../../core/contracts/identity.ts";
 import {
   drainHooks,
   restartBlockers,
+  settings,
   stayHooks,
   stopBlockers,
 } from "../../../core/contracts/node.ts";
@@ -29,12 +30,21 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
   name: "replication-log",
   summary: "Replicates sharded logs to backups, which take over if a primary fails.",
   provides: replicationLog,
-  needs: { identity, policy, peers, coordination, store: maybe(store), work: live(runningWork) },
+  needs: {
+    identity,
+    policy,
+    peers,
+    coordination,
+    store: maybe(store),
+    settings: maybe(settings),
+    work: live(runningWork),
+  },
   config,
   setup(scope): ReplicationLog {
     const { host, needs, own, contribute } = scope;
     const config = liveConfig(scope);
-    const logs = own(new Logs({ ...needs, host, config }));
+    const memoryLimitBytes = needs.settings?.memoryLimitBytes;
+    const logs = own(new Logs({ ...needs, host, config, memoryLimitBytes }));
     contribute(drainHooks, logs.drain);
     contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
     contribute(restartBlockers, () => logBlocker(logs));

@@ -17,6 +17,7 @@ import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
+import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flushable, Flusher } from "./flusher.ts";
 import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
 import type { SharedJournal } from "./journal/shared_journal.ts";
@@ -42,6 +43,7 @@ export interface ReplicatorDependencies {
   readonly storage: LogStorage | undefined;
   readonly channel: Channel;
   readonly flusher: Flusher;
+  readonly budgets: EntryBudgets;
   /** True if a node may be sent host batches. */
   readonly takesHostBatches: (node: string) => boolean;
   /** True if entries may be sent to a node now. */
@@ -58,6 +60,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly self: string;
   readonly name: string;
   readonly isDurable: boolean;
+  readonly budgets: EntryBudgets;
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly #dependencies: ReplicatorDependencies;
@@ -87,6 +90,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.self = dependencies.self;
     this.name = dependencies.name;
     this.isDurable = dependencies.storage !== undefined;
+    this.budgets = dependencies.budgets;
     this.#log = new RateLimitedLogger(dependencies.host);
     this.shards = Array.from(
       { length: dependencies.shards },
@@ -417,6 +421,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #stop(reason: string): void {
     this.#stopped.abort(new MycnetError("closed", reason));
-    for (const shard of this.shards) shard.resign(reason);
+    for (const shard of this.shards) {
+      shard.resign(reason);
+      shard.releaseBudgets();
+    }
   }
 }

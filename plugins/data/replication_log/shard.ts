@@ -12,6 +12,7 @@ import type { ShardPrimary, ShardState } from "../../../core/contracts/replicati
 import type { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
+import { BudgetShare, type EntryBudgets } from "./entry_budget.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
 import { Term } from "./term.ts";
 
@@ -21,6 +22,7 @@ export interface ShardOwner {
   readonly self: string;
   readonly name: string;
   readonly isDurable: boolean;
+  readonly budgets: EntryBudgets;
   /** Schedules a flush of the shard. */
   flushLater(shard: Shard): void;
   /** Schedules a placement step for the shard. */
@@ -58,8 +60,6 @@ export class Shard {
   mayLead = false;
   /** Why the primary refuses appends, if it does. */
   refusal: MycnetError | undefined;
-  /** The bytes of applied entries that are kept for a host that may return. */
-  retainBytes = 0;
   /** The sequence number of the snapshot that each learner is loading. */
   readonly snapshots: Map<string, number> = new Map();
   /** The bytes sent of each follower's latest snapshot. */
@@ -67,6 +67,9 @@ export class Shard {
   readonly #owner: ShardOwner;
   /** Runs `checkpoint`, `clear` and `load` one at a time. */
   readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");
+  readonly #absentShare: BudgetShare;
+  readonly #learnerShare: BudgetShare;
+  #retainBytes = 0;
   #state: ShardState | undefined;
   #applied = 0;
   #checkpointed = 0;
@@ -78,6 +81,19 @@ export class Shard {
     this.number = number;
     this.label = `shard ${number} of "${owner.name}"`;
     this.copy = new ShardCopy(number);
+    this.#absentShare = new BudgetShare(owner.budgets.absent);
+    this.#learnerShare = new BudgetShare(owner.budgets.learners);
+  }
+
+  /** The most bytes of applied entries that are kept for a host that may return. */
+  get retainBytes(): number {
+    return this.#retainBytes;
+  }
+
+  set retainBytes(bytes: number) {
+    // An idle shard too must give its entries up, for other shards to keep theirs.
+    if (bytes < this.#retainBytes) this.#owner.flushLater(this);
+    this.#retainBytes = bytes;
   }
 
   /** The application's state. It is set before the shard handles anything. */
@@ -200,19 +216,8 @@ export class Shard {
       const entry = log.entryAt(++this.#applied);
       if (entry.length > 0) this.state.apply(entry, this.#applied);
     }
-    let needed = this.#applied;
-    if (leader !== undefined) {
-      this.#term!.settle(this.#applied);
-      for (const follower of leader.followers) {
-        const { node, matched, needsSnapshot } = follower;
-        const position = needsSnapshot ? this.snapshots.get(node) ?? needed : matched || log.base;
-        const excess = log.bytesBetween(position, this.#applied) - learnerBytes;
-        // Entries that are smaller than the snapshot are cheaper to send than another one.
-        if (excess > 0 && excess > this.#creditOf(follower)) continue;
-        needed = Math.min(needed, position);
-      }
-    }
-    log.trim(needed, this.retainBytes);
+    if (leader !== undefined) this.#term!.settle(this.#applied);
+    this.#trim();
     const mayLead = this.mayLead && !this.#term?.isEnding;
     if (!this.#isLeading && mayLead && leader !== undefined && this.#applied >= leader.start) {
       this.#isLeading = true;
@@ -220,6 +225,30 @@ export class Shard {
       this.#owner.planLater(this);
       this.#reportTakeover(this.#term?.previous);
     }
+  }
+
+  /** Returns the shard's part of the node's budgets, when its log stops. */
+  releaseBudgets(): void {
+    this.#absentShare.hold(0);
+    this.#learnerShare.hold(0);
+  }
+
+  /** Releases the applied entries that no other host needs, or for which there is no memory. */
+  #trim(): void {
+    const { log } = this.copy;
+    let needed = this.#applied;
+    for (const follower of this.leader?.followers ?? []) {
+      const { node, matched, needsSnapshot } = follower;
+      const position = needsSnapshot ? this.snapshots.get(node) ?? needed : matched || log.base;
+      const bytes = log.bytesBetween(position, this.#applied);
+      if (bytes > this.#learnerShare.maxBytes) continue;
+      // Entries that are smaller than the snapshot are cheaper to send than another one.
+      if (bytes > learnerBytes && bytes > learnerBytes + this.#creditOf(follower)) continue;
+      needed = Math.min(needed, position);
+    }
+    log.trim(needed, Math.min(this.#retainBytes, this.#absentShare.maxBytes));
+    this.#absentShare.hold(log.bytesBetween(log.base, needed));
+    this.#learnerShare.hold(log.bytesBetween(needed, this.#applied));
   }
 
   #creditOf(follower: FollowerProgress): number {

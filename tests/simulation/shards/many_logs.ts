@@ -13,6 +13,7 @@ export interface ManyLogsOptions {
   readonly logs: readonly string[];
   readonly shards?: number;
   readonly format?: number;
+  readonly memoryLimit?: string;
   /** The setting of each host, if they differ. Such a cluster is not expected to heal. */
   readonly copies?: Record<string, number>;
 }
@@ -117,7 +118,7 @@ export class ManyLogs {
   async #add(name: string): Promise<void> {
     const isVoter = name === "v";
     const start = simulatedNode({
-      node: { type: isVoter ? "sclerotia" : "rhizomorph" },
+      node: { type: isVoter ? "sclerotia" : "rhizomorph", memoryLimit: this.options.memoryLimit },
       plugins: {
         "static": { seeds: isVoter ? [] : ["v:7000"] },
         "file": {},

@@ -11,6 +11,7 @@ import { batchType, Channel } from "../../../plugins/data/replication_log/channe
 import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
 import { RecordBatch } from "../../../plugins/data/replication_log/record_batch.ts";
 import { Replicator } from "../../../plugins/data/replication_log/replicator.ts";
+import type { Shard } from "../../../plugins/data/replication_log/shard.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
 import { scenario } from "../harness.ts";
@@ -172,3 +173,33 @@ scenario("shards rest while the hosts have different values of copies", once, as
   await sim.run(10_000);
   assert.deepEqual(epochs(), before);
 });
+
+scenario(
+  "all logs together keep a 16th of the memory limit for an absent host",
+  once,
+  async (sim) => {
+    const busy = logs.slice(0, 3);
+    const world = await ManyLogs.start(sim, {
+      hosts: "xyz",
+      logs: busy,
+      shards: 1,
+      memoryLimit: "192Mi",
+    });
+    using flushes = spy(Replicator, "flushLater");
+    const keptMiB = () => {
+      const shards = new Set<Shard>(flushes.calls.map(([shard]) => shard));
+      const sizes = [...shards].map(({ copy: { log } }) => log.bytesBetween(log.base, log.last));
+      return sizes.reduce((sum, it) => sum + it, 0) / 2 ** 20;
+    };
+    world.nodes.z.crash();
+    await sim.run(5000);
+    for (const log of busy) await world.fill(log, 1.5);
+    await sim.run(1000);
+    // Of two hosts, which have 18 MB each.
+    assert.ok(keptMiB() > 20 && keptMiB() <= 24, `${keptMiB()} MiB`);
+    await world.nodes.z.start();
+    await world.assertIntact();
+    await sim.run(5000);
+    assert.equal(keptMiB(), 0);
+  },
+);

@@ -1,0 +1,43 @@
+/** Bounds the applied entries that all shards of a node keep in memory for other hosts. */
+
+/** One shard's part of an {@linkcode EntryBudget}. */
+export class BudgetShare {
+  readonly #budget: EntryBudget;
+  #bytes = 0;
+
+  constructor(budget: EntryBudget) {
+    this.#budget = budget;
+  }
+
+  /** The most that the shard may hold: what it has, and what no other shard has. */
+  get maxBytes(): number {
+    return Math.max(0, this.#bytes + this.#budget.freeBytes);
+  }
+
+  /** Notes how much the shard holds now. */
+  hold(bytes: number): void {
+    this.#budget.freeBytes += this.#bytes - bytes;
+    this.#bytes = bytes;
+  }
+}
+
+/** Memory that shards take as they need it, so that an idle log leaves all to the busy ones. */
+export interface EntryBudget {
+  freeBytes: number;
+}
+
+/** The budgets of a node. */
+export interface EntryBudgets {
+  /** For hosts that are expected back. */
+  readonly absent: EntryBudget;
+  /** For hosts that are getting a copy. */
+  readonly learners: EntryBudget;
+}
+
+/** Returns the budgets for a node's memory limit. */
+export function entryBudgets(memoryLimitBytes: number = Infinity): EntryBudgets {
+  return {
+    absent: { freeBytes: Math.floor(memoryLimitBytes / 16) },
+    learners: { freeBytes: Math.floor(memoryLimitBytes / 8) },
+  };
+}
