@@ -19,11 +19,9 @@ import {
   keepDamagedJournal,
   markerFile,
   ownJournalFiles,
-  parkedFile,
   segmentPattern,
   writeMarker,
 } from "./files.ts";
-import { isParked } from "./parked.ts";
 import { ShardJournal } from "./shard_journal.ts";
 import { evictSegments, type JournalMember, type SharedJournal } from "./shared_journal.ts";
 
@@ -301,7 +299,6 @@ export class LogDisk implements AsyncDisposable {
   }
 
   async #join(): Promise<void> {
-    const { store, contents } = this.#dependencies;
     const { signal } = this.#stopped;
     const isContinued = this.#own === undefined && this.damage === undefined;
     try {
@@ -309,14 +306,14 @@ export class LogDisk implements AsyncDisposable {
       const isWhole = await orAborted(joining, signal);
       if (!isWhole) {
         await this.#checkpointUnlessEvicted();
-        if (await isParked(store, this.#name)) await store.remove(parkedFile(this.#name));
+        await this.#shared.unpark(this.#name);
       }
     } catch (error) {
       this.#shared.leave(this.#name);
       throw error;
     }
     this.#isJoined = true;
-    contents.written();
+    this.#dependencies.contents.written();
   }
 
   async #checkpointUnlessEvicted(): Promise<void> {

@@ -16,7 +16,13 @@ import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { orAborted } from "../../../../core/kit/timeout.ts";
-import { keepDamagedJournal, removeDamagedJournal, segmentPattern, sharedName } from "./files.ts";
+import {
+  keepDamagedJournal,
+  parkedFile,
+  removeDamagedJournal,
+  segmentPattern,
+  sharedName,
+} from "./files.ts";
 import { isParked, park, readParked, type StoredLog } from "./parked.ts";
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
@@ -94,6 +100,8 @@ export class SharedJournal implements AsyncDisposable {
   readonly #turns = new SerialQueue(4096, "operations are waiting for the journal of the shards");
   readonly #members = new Map<string, Membership>();
   readonly #closed = new Map<string, ClosedLog>();
+  /** The logs whose parked file may return after a crash, since its removal has failed. */
+  readonly #unparking = new Set<string>();
   /** Lets logs that open together share one reading of the journal. */
   #cache = new Map<string, ReadLog>();
   #cachedMs = 0;
@@ -141,7 +149,7 @@ export class SharedJournal implements AsyncDisposable {
   /** Makes a log a member again, if it can simply go on from what {@linkcode read} has returned. */
   resume(name: string, member: JournalMember): boolean {
     const closed = this.#closed.get(name);
-    if (!closed?.canResume) return false;
+    if (!closed?.canResume || this.#unparking.has(name)) return false;
     this.#closed.delete(name);
     this.#cache.delete(name);
     this.#members.set(name, { member, neededFrom: closed.neededFrom, isSummarized: true });
@@ -150,8 +158,8 @@ export class SharedJournal implements AsyncDisposable {
 
   /**
    * Makes a log a member with a summary, which is durable once this resolves.
-   * @returns true if the journal has the log's earlier writes too. Otherwise they may be parked. Remove
-   * that file after a checkpoint, and write nothing until then.
+   * @returns true if the journal has the log's earlier writes too. Otherwise they may be parked. Call
+   * {@linkcode unpark} after a checkpoint, and write nothing until then.
    * @throws `unavailable` if the disk is full. After any failure, call {@linkcode leave}.
    */
   async join(name: string, member: JournalMember, options: JoinOptions): Promise<boolean> {
@@ -164,7 +172,8 @@ export class SharedJournal implements AsyncDisposable {
       const fits = isContinued && summaryBytes(member) < segments.freeBytes;
       if (!fits) await segments.checkRoom();
       const closed = this.#closed.get(name);
-      const isWhole = closed !== undefined && isContinued && !await isParked(this.#store, name);
+      const mayBeParked = this.#unparking.has(name) || await isParked(this.#store, name);
+      const isWhole = closed !== undefined && isContinued && !mayBeParked;
       if (closed !== undefined && !isWhole) await this.#park(name);
       signal.throwIfAborted();
       const neededFrom = isWhole ? closed.neededFrom : segments.segment;
@@ -180,6 +189,14 @@ export class SharedJournal implements AsyncDisposable {
     }
     membership.isSummarized = true;
     return isWhole;
+  }
+
+  /** Removes the parked file of a member, if it has one. */
+  async unpark(name: string): Promise<void> {
+    if (!await isParked(this.#store, name)) return;
+    this.#unparking.add(name);
+    await this.#store.remove(parkedFile(name));
+    this.#unparking.delete(name);
   }
 
   /** True from the moment at which a log must pass all its writes to this journal. */
