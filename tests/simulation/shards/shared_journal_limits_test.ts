@@ -88,7 +88,7 @@ scenario("drops free a full disk", once, async (sim) => {
     await world.fill(log, 0.5);
     await world.unhost(log);
   }
-  await world.fill("busy", 2);
+  await world.fill("busy", 9);
   x.disk.full = true;
   world.fill("busy", 2).catch(() => {});
   await sim.run(5000);
