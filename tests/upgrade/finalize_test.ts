@@ -166,6 +166,10 @@ async function upgradeAndFinalize(release: Release): Promise<void> {
   assert.doesNotMatch(await nodes.mycnet("a", "status"), /not finalized/);
 
   // A new node of the older release, and one that is rolled back in spite of the finalization.
+  // It cannot open a converted sessions.db at all, so this is a host that had none yet.
+  await nodes.stop("c");
+  const sessions = `${cluster.stateDir}/nodes/c/sessions.db`;
+  await Deno.rename(sessions, `${sessions}.kept`);
   await Promise.all([nodes.start("d", old), nodes.start("c", old)]);
   await nodes.call("d");
   await nodes.call("c");
@@ -183,6 +187,8 @@ async function upgradeAndFinalize(release: Release): Promise<void> {
     nodes.supervise("d", Runtime.current),
   ]);
   await nodes.awaitCopies("a", "abd");
+  await nodes.stop("c");
+  await Deno.rename(`${sessions}.kept`, sessions);
   await nodes.start("c", Runtime.current);
   await nodes.call("c");
 }
