@@ -45,6 +45,7 @@ import { benchSessionKeys } from "./session_keys.ts";
 import { benchSessionMemory } from "./session_memory.ts";
 import { benchSessionTypes } from "./session_types.ts";
 import { benchSessions } from "./sessions.ts";
+import { benchShardCopy } from "./shard_copy.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchSpores } from "./spores.ts";
 import { benchSporesLive } from "./spores_live.ts";
@@ -64,6 +65,7 @@ if (import.meta.main) {
     benchSessions,
     benchSessionMemory,
     benchSessionKeys,
+    benchShardCopy,
     benchSessionTypes,
     benchBackups,
     benchQueues,

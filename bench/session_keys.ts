@@ -1,14 +1,14 @@
 /**
  * Sessions that do not fit into memory: updates among many keys, beside few keys and PostgreSQL,
- * with a slow disk, and a new copy of a large shard.
+ * and with a slow disk.
  *
  *     deno run -A bench/session_keys.ts [--seconds 3] [--json]
  *
- * For each of `--seconds`, there are a third of a million sessions, and the large shard has two
- * thirds of a gigabyte, up to 2 GB. It needs Linux, a C compiler, and a TMPDIR on a real disk that
- * nothing else writes.
+ * There are a third of a million sessions for each of `--seconds`. It needs Linux, a C compiler, and
+ * a TMPDIR on a real disk that nothing else writes.
  */
 import { fileURLToPath } from "node:url";
+import { mebibyte } from "../core/kit/byte_size.ts";
 import { startOurs } from "./coordination.ts";
 import { need } from "./lib/comparison.ts";
 import { cpuOf } from "./lib/cpu.ts";
@@ -24,9 +24,7 @@ type Cluster = Awaited<ReturnType<typeof startOurs>>;
 
 const program = new URL("./programs/session_keys.ts", import.meta.url);
 const small: Layout = { shards: 32, stateBytes: 200 };
-const large: Layout = { shards: 1, stateBytes: 8000 };
 const fewKeys = 10_000;
-const mebibyte = 1024 * 1024;
 
 function row(what: string, ours: number, baseline?: number, target = ""): Row {
   return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
@@ -36,12 +34,8 @@ function row(what: string, ours: number, baseline?: number, target = ""): Row {
 function diskBytes(folder: string): number {
   const { dev } = Deno.statSync(folder);
   const device = `${dev >> 8 & 0xfff}:${dev & 0xff | dev >> 12 & 0xfff00}`;
-  return 512 *
-    Number(
-      Deno.readTextFileSync(`/sys/dev/block/${device}/stat`).trim().split(
-        /\s+/,
-      )[6],
-    );
+  const fields = Deno.readTextFileSync(`/sys/dev/block/${device}/stat`).trim().split(/\s+/);
+  return 512 * Number(fields[6]);
 }
 
 async function fill({ client }: Cluster, from: number, to: number, step: number): Promise<void> {
@@ -102,11 +96,11 @@ async function measureKeys(keys: number, ms: number) {
   await fill(cluster, fewKeys, keys, 100_000);
   const many = await updates(cluster, ms);
   const peak = await peakMiB(cluster);
-  const fast = await cachedP99(cluster, 16, ms / 2);
+  const fast = await cachedP99(cluster, 16, ms / 3);
   await restartWithSlowReads(cluster);
-  await cachedP99(cluster, 16, ms / 2); // Warms up the new processes.
-  const alone = await cachedP99(cluster, 0, ms / 2);
-  const slow = await cachedP99(cluster, 16, ms / 2);
+  await cachedP99(cluster, 16, ms / 3); // Warms up the new processes.
+  const alone = await cachedP99(cluster, 0, ms / 3);
+  const slow = await cachedP99(cluster, 16, ms / 3);
   const rows = [
     row("updates/s, to 10,000 keys", many.perSecond, few.perSecond, "0.7"),
     row("disk bytes for each, per host", many.diskBytes, few.diskBytes, "2,500 bytes"),
@@ -129,29 +123,6 @@ async function measurePostgres(keys: number, ms: number, options: BenchOptions) 
   return (await peer.ask<Round>("load", { what: "update", inFlight: 256, ms })).perSecond;
 }
 
-/** Two hosts have a shard, and a third joins them while 256 callers update it. */
-async function measureCopy(bytes: number): Promise<Row[]> {
-  await using stack = new AsyncDisposableStack();
-  const cluster = await startOurs(stack, program);
-  const { client, voters } = cluster;
-  const run = async () =>
-    (await client.ask<Round[]>("loads", [{ what: "any", inFlight: 256, ms: 5000 }]))[0];
-  await Promise.all(voters.slice(0, 2).map((it) => it.ask("host", large)));
-  await client.ask("use", large);
-  await fill(cluster, 0, Math.ceil(bytes / large.stateBytes), 10_000);
-  const before = await run();
-  const sinceMs = performance.now();
-  await voters[2].ask("host", large);
-  let calls = 0;
-  while (await client.ask<number>("copies") < 3) calls += (await run()).calls;
-  const seconds = (performance.now() - sinceMs) / 1000;
-  return [
-    row(`s for a new copy of a shard of ${(bytes / 1e9).toFixed(1)} GB under full load`, seconds),
-    row("updates/s meanwhile, to before", calls / seconds, before.perSecond),
-    row("peak MiB of a host of that shard", await peakMiB(cluster)),
-  ];
-}
-
 /** Measures sessions that do not fit into memory. */
 export async function benchSessionKeys(options: BenchOptions): Promise<Report> {
   const keys = Math.max(fewKeys, Math.round(options.seconds * 1e6 / 3));
@@ -160,7 +131,6 @@ export async function benchSessionKeys(options: BenchOptions): Promise<Report> {
   const postgres = await measurePostgres(keys, ms, options);
   rows.push(
     row("updates/s, to PostgreSQL with a synchronous standby", perSecond, postgres, "2"),
-    ...await measureCopy(Math.min(2e9, options.seconds * 2e9 / 3)),
   );
   return {
     bench: "session keys",

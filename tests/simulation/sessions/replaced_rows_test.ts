@@ -46,7 +46,7 @@ scenario("a new type does not get the rows of a dropped one", once, async (sim) 
   assert.deepEqual(await all(fresh, (it) => it.add(1, patient)), keys.map(() => 2));
 });
 
-scenario("a host that is copied anew after a crash has the new rows", once, async (sim) => {
+scenario("a host that is copied again after a crash has the new rows", once, async (sim) => {
   const type = typeOf("doc");
   const plugins = { static: { seeds: ["a:7000"] }, raft: true };
   const nodes = [];
