@@ -92,17 +92,17 @@ export class MemoryGuard implements Disposable {
 
   metrics(): MetricFamily[] {
     return [{
-      name: "mycnet_memory_limit_bytes",
+      name: "mycnet_process_memory_limit_bytes",
       help: "The memory that the node may use.",
       type: "gauge",
       read: () => this.limitBytes === Infinity ? [] : [{ labels: {}, value: this.limitBytes }],
     }, {
-      name: "mycnet_memory_short",
+      name: "mycnet_process_memory_short",
       help: "1 while the node refuses new work because it is close to its memory limit.",
       type: "gauge",
       read: () => [{ labels: {}, value: Number(this.isShort(this.#host.now())) }],
     }, {
-      name: "mycnet_memory_refused_calls_total",
+      name: "mycnet_process_memory_refused_calls_total",
       help: "Calls that were refused because the node was close to its memory limit.",
       type: "counter",
       read: () => [{ labels: {}, value: this.refused }],

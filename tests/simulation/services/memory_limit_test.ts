@@ -117,13 +117,13 @@ scenario("a node that is short of memory says so, and recovers by itself", once,
   assert.equal(await client.who(undefined, { priority: "critical" }), "a");
   assert.equal(node.health().status, "degraded");
   assert.match(node.health().reasons.join(), /memory is short \(370 of 400 MiB in use\)/);
-  assert.equal(cluster.metric("mycnet_memory_short"), 1);
-  assert.equal(cluster.metric("mycnet_memory_limit_bytes"), 400 * mebibyte);
-  assert.ok(cluster.metric("mycnet_memory_refused_calls_total") > 0);
+  assert.equal(cluster.metric("mycnet_process_memory_short"), 1);
+  assert.equal(cluster.metric("mycnet_process_memory_limit_bytes"), 400 * mebibyte);
+  assert.ok(cluster.metric("mycnet_process_memory_refused_calls_total") > 0);
 
   Object.assign(cluster.memories[0], { liveMiB: 100, garbageMiB: 270 });
   await sim.run(1500);
-  assert.equal(cluster.metric("mycnet_memory_short"), 0);
+  assert.equal(cluster.metric("mycnet_process_memory_short"), 0);
   assert.equal(await client.who(), "a");
 });
 
@@ -170,7 +170,11 @@ scenario("the threshold never rises to the limit", once, async (sim) => {
   for (const keptMiB of [264, 284, 294, 302]) {
     cluster.memories[0].keptMiB = keptMiB;
     await sim.run(20_000);
-    assert.equal(cluster.metric("mycnet_memory_short"), Number(keptMiB > 290), `${keptMiB}`);
+    assert.equal(
+      cluster.metric("mycnet_process_memory_short"),
+      Number(keptMiB > 290),
+      `${keptMiB}`,
+    );
   }
 });
 
