@@ -6,6 +6,7 @@ import { cp } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { started, tempFolder } from "../../harness/processes.ts";
+import { storedRows } from "../../harness/session_rows.ts";
 import {
   cleanClone,
   configure,
@@ -160,7 +161,7 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       assert.equal(await shell.run([...denoOf(plain), "run", "-A", "count.ts"], plain), count);
     }
     using database = new DatabaseSync(join(plain, ".mycnet/nodes/a/sessions.db"));
-    assert.ok(database.prepare("SELECT 1 FROM rows").get());
+    assert.ok((await storedRows(database)).length > 0);
   });
 
   await t.step("under Node, definitions work and createNode() fails with one line", async () => {
