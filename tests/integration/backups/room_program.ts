@@ -26,7 +26,7 @@ async function mycnet(...args: string[]): Promise<string> {
   return `${new TextDecoder().decode(stdout)}${new TextDecoder().decode(stderr)}exit ${code}`;
 }
 
-/** A row of 1,100 bytes takes four times that on disk, and this one next to nothing in the file. */
+/** Its rows of 1,100 bytes take next to nothing in the file. */
 async function writeBackup(name: string, count: number): Promise<string> {
   await using source = await createNode({ log() {} });
   await hostOn(source);
@@ -39,7 +39,7 @@ async function writeBackup(name: string, count: number): Promise<string> {
 }
 
 Deno.chdir(folder);
-const large = await writeBackup("large.backup", 8000);
+const large = await writeBackup("large.backup", 16_000);
 const small = await writeBackup("small.backup", 1500);
 const anyPort = { bindAddress: "127.0.0.1:0" };
 const plugins = { "admin": anyPort, "swim": anyPort, "replication-log": { copies: 1 } };

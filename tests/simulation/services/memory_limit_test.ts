@@ -14,7 +14,7 @@ import {
   defineWorkflow,
   type Node,
 } from "../../../mod.ts";
-import { shardCount } from "../../../plugins/data/workflows/wire.ts";
+import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { FakeMemory } from "./fake_memory.ts";
@@ -207,7 +207,7 @@ scenario("the cache of waiting runs takes a share of the limit", once, async (si
     return input;
   }).whenReady();
   const ids = Array.from({ length: 100 }, (_, at) => `run-${at}`)
-    .filter((it) => shardOfKey(it, shardCount) === 0).slice(0, 2);
+    .filter((it) => shardOfKey(it, defaultShards) === 0).slice(0, 2);
   const runs = await Promise.all(ids.map((it) => node.workflow(nap, it).start(1)));
   await sim.run(11 * 60_000);
   await Promise.all(runs.map((it) => it.result()));
