@@ -60,7 +60,8 @@ for (const layout of ["table", "tree"]) {
     }
     const intact = Deno.readFileSync(path);
     const random = new Random(1);
-    let [found, saved] = [0, 0];
+    let found = 0;
+    let saved = 0;
     for (let round = 0; round < 60; round++) {
       const bytes = intact.slice();
       // The headers of pages hold the structure, and are a small part of the file.
@@ -103,7 +104,8 @@ for (const layout of ["table", "tree"]) {
 
   Deno.test(`a truncated ${layout} that has a write-ahead log is salvaged`, async () => {
     await using folder = await tempFolder();
-    const [path, copy] = ["sessions.db", "copy.db"].map((it) => join(folder.path, it));
+    const path = join(folder.path, "sessions.db");
+    const copy = join(folder.path, "copy.db");
     await using database = open(path);
     await fill(database, layout);
     database.file.database.exec("PRAGMA journal_mode=WAL");
