@@ -1,5 +1,7 @@
 // Reads and damages the rows of a `sessions.db` behind its node's back.
 import type { DatabaseSync } from "node:sqlite";
+import type { Sealer } from "../../core/contracts/store.ts";
+import type { StoredWrite } from "../../plugins/data/sessions/host/checksums.ts";
 import { openOnDisk } from "../../plugins/data/sessions/host/database.ts";
 import { RowCursor } from "../../plugins/data/sessions/host/lsm/block.ts";
 import { ShardRows } from "../../plugins/data/sessions/host/shard_rows.ts";
@@ -10,8 +12,17 @@ export interface RowName {
   readonly key: string;
 }
 
+interface Block extends Omit<RowName, "key"> {
+  readonly id: number;
+  readonly data: Uint8Array;
+}
+
+function select<Row>(database: DatabaseSync, sql: string): Row[] {
+  return database.prepare(sql).all() as Row[];
+}
+
 /** Opens a connection as a session database, which never closes it. */
-export function sessionsIn(database: DatabaseSync, sealer?) {
+export function sessionsIn(database: DatabaseSync, sealer?: Sealer) {
   const opened = { database, path: "sessions.db", [Symbol.dispose]() {} };
   return openOnDisk({ open: () => opened, sealer } as never);
 }
@@ -29,7 +40,11 @@ export async function storedRows(database: DatabaseSync) {
 }
 
 /** Stores rows. With `replace`, their shards have no others afterwards. */
-export async function storeRows(database: DatabaseSync, rows, replace = false): Promise<void> {
+export async function storeRows(
+  database: DatabaseSync,
+  rows: readonly (RowName & StoredWrite)[],
+  replace = false,
+): Promise<void> {
   const sessions = sessionsIn(database);
   for (const group of Map.groupBy(rows, (it) => `${it.type}/${it.shard}`).values()) {
     const target = ShardRows.of(sessions, group[0].type, group[0].shard);
@@ -47,11 +62,11 @@ export function rotRows(
   const rot = database.prepare(
     "UPDATE rows SET value = x'00' WHERE type = ? AND shard = ? AND key = ?",
   );
-  for (const it of database.prepare("SELECT type, shard, key FROM rows").all()) {
+  for (const it of select<RowName>(database, "SELECT type, shard, key FROM rows")) {
     if (isChosen(it)) rot.run(it.type, it.shard, it.key);
   }
-  if (database.prepare("PRAGMA user_version").get().user_version === 1) return;
-  const blocks = database.prepare("SELECT * FROM blocks WHERE type IS NOT NULL").all();
+  if (database.prepare("PRAGMA user_version").get()!.user_version === 1) return;
+  const blocks = select<Block>(database, "SELECT * FROM blocks WHERE type IS NOT NULL");
   for (const { id, type, shard, data } of blocks) {
     const cursor = RowCursor.over(data);
     while (cursor.next()) {
