@@ -32,9 +32,11 @@ const deferredBytes = 128 * 1024;
 const snapshotEndRow = "s";
 /** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
 const maxReplayBytes = 64 * 1024 * 1024;
-/** With this much unwritten data, a primary refuses changes. */
+/** With this much unwritten data, changes wait for the flush, or are refused if that has failed. */
 const backlogBytes = 16 * 1024 * 1024;
-/** With this much, the copy fails rather than exhaust the node's memory. */
+/** With this much, changes that cannot wait are refused. Those in flight add up to `backlogBytes`. */
+const refusingBytes = 3 * backlogBytes;
+/** With this much, a copy that cannot write fails rather than exhaust the node's memory. */
 const maxBacklogBytes = 4 * backlogBytes;
 
 /** The rows that are due, and the time at which the next one is. */
@@ -119,7 +121,13 @@ export class ShardCopy implements Disposable {
 
   /** True while the database is too far behind to accept more changes. */
   get isBacklogged(): boolean {
-    return this.#dirtyBytes > backlogBytes;
+    return this.#dirtyBytes > (this.problem === undefined ? refusingBytes : backlogBytes);
+  }
+
+  /** Returns a promise if changes should wait for a slow database. It never rejects. */
+  untilRoom(): Promise<unknown> | undefined {
+    if (this.#dirtyBytes <= backlogBytes || this.problem !== undefined) return undefined;
+    return this.#lastFlush.then(() => this.flushSoon());
   }
 
   /** Counts the sessions that are in memory. */

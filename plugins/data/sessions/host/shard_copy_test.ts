@@ -156,6 +156,24 @@ Deno.test("idle sessions leave memory, and an unwritable copy does not grow for 
   }, /unwritten/);
 });
 
+Deno.test("changes wait for a slow database, and are not refused", async () => {
+  await using database = openInMemory();
+  const copy = await open(database, 0, 20_000);
+  const slow = Promise.withResolvers<void>();
+  const { write } = database.file;
+  database.file.write = (batches) => slow.promise.then(() => write(batches));
+  const large = new Uint8Array(1 << 20);
+  let key = 0;
+  while (await Promise.resolve(copy.untilRoom() === undefined)) put(copy, `${key++}`, large);
+  assert.ok(key < 20);
+  assert.ok(!copy.isBacklogged);
+  const room = copy.untilRoom();
+  slow.resolve();
+  await room;
+  assert.equal(copy.untilRoom(), undefined);
+  await copy.checkpoint(0);
+});
+
 Deno.test("copies share one budget, and a busy one uses what idle ones leave", async () => {
   await using database = openInMemory();
   const budget = new RowBudget(100_000);

@@ -177,8 +177,9 @@ export class ShardRows {
       if (this.table.hasRows()) {
         await this.#database.write([this.table.deleteAll()]);
       }
-      for (const it of tree.version.partitions) {
-        if (it.sstables.length > 1) await tree.merge(it, it.sstables.length);
+      for (const partition of tree.version.partitions) {
+        const count = partition.sstables.length;
+        if (count > 1) await tree.merge([{ partition, count }]);
       }
     });
   }
@@ -246,13 +247,10 @@ export class ShardRows {
 
   async #mergeWhileDue(): Promise<void> {
     const { damage } = this.#database;
-    while (!damage.aborted && this.tree?.mostDue !== undefined) {
+    while (!damage.aborted && this.tree?.needsMerge) {
       using _permit = await blockStoreOf(this.#database).merges.acquire();
       await this.#turns.take(async () => {
-        const partition = this.tree?.mostDue;
-        if (partition !== undefined && !damage.aborted) {
-          await this.tree!.merge(partition);
-        }
+        if (!damage.aborted) await this.tree?.mergeSome();
       });
     }
   }

@@ -17,7 +17,7 @@ const all = ["", "~"] as const;
 class World implements Disposable {
   readonly file = new DatabaseSync(":memory:");
   readonly model = new Map();
-  readonly counts = { writtenBytes: 0, blockingReads: 0 };
+  readonly counts = { writtenBytes: 0, blockingReads: 0, transactions: 0 };
   /** Decides whether a transaction fails. */
   isFull = () => false;
   database;
@@ -38,6 +38,7 @@ class World implements Disposable {
       for (const it of batches.flatMap((it) => it.values)) {
         this.counts.writtenBytes += it?.byteLength ?? 0;
       }
+      this.counts.transactions++;
       return write(batches);
     };
     database.file.read = (sql, values) => Promise.resolve(this.file.prepare(sql).all(...values));
@@ -63,7 +64,12 @@ class World implements Disposable {
       const key = randomKey(random);
       assert.deepEqual(plain(rows.row(key)), model.get(key));
       if (rows.tree) {
-        assert.deepEqual(await rows.tree.version.fetch(key), model.get(key));
+        const { version } = rows.tree;
+        const found = await version.fetch(key);
+        // A merge may have deleted the blocks meanwhile.
+        if (found === "unknown") {
+          assert.notEqual(await rows.idle.then(() => rows.tree.version), version);
+        } else assert.deepEqual(found, model.get(key));
       }
     }
     const range = [randomKey(random), randomKey(random)].sort();
@@ -175,6 +181,20 @@ Deno.test("sorted rows are written once, and random updates a few times", async 
   assert.ok(await bytesPerRow(updates) < 800);
   const { bytes } = world.file.prepare("SELECT sum(length(data)) AS bytes FROM blocks").get();
   assert.ok(bytes < 2.1 * 225 * keys.length);
+});
+
+Deno.test("the small merges of many partitions share a transaction", async () => {
+  using world = new World();
+  const keys = numbered(200);
+  await world.write(keys.map((it) => row(it, 200_000)), true);
+  assert.ok(world.rows.tree.version.partitions.length > 15);
+  world.counts.transactions = 0;
+  for (let flush = 0; flush < 6; flush++) {
+    await world.write(keys.filter((_, at) => at % 10 === 0).map((it) => row(it)));
+    await world.rows.merge();
+  }
+  assert.equal(world.counts.transactions, 6 + 1);
+  assert.ok(world.rows.tree.version.partitions.every((it) => it.sstables.length <= 2));
 });
 
 Deno.test("cold rows are read in the background, and absent ones not at all", async () => {

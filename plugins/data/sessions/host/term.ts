@@ -99,10 +99,11 @@ export class Term {
     return pending === undefined ? this.copy.peek(key) : pending.value;
   }
 
-  /** Returns a promise if a session must be read from disk first. See `ShardCopy.prefetch`. */
+  /** Returns a promise if a change must wait for the disk: to read its session, or to catch up. */
   prefetch(key: string): Promise<void> | undefined {
     const row = recordRow(key);
-    return this.#rows.has(row) ? undefined : this.copy.prefetch(row);
+    const read = () => this.#rows.has(row) ? undefined : this.copy.prefetch(row);
+    return this.copy.untilRoom()?.then(read) ?? read();
   }
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */

@@ -4,7 +4,7 @@ import type { StoredWrite } from "../checksums.ts";
 import { inKeyOrder, sortable } from "../row_order.ts";
 import { encodeRows, RowCursor } from "./block.ts";
 import { MergeCursor } from "./merge_cursor.ts";
-import { type Partition, partitionBytes } from "./partition.ts";
+import { inputOf, type Merge, type Partition, partitionBytes } from "./partition.ts";
 import { type NewSstable, SstableBuilder } from "./sstable_builder.ts";
 import type { LsmTree } from "./tree.ts";
 
@@ -34,10 +34,10 @@ function mayHave({ sstables }: Partition, key: string): boolean {
   return sstables.some((it) => it.mayHave(hash));
 }
 
-/** Returns the SSTables that replace the newest `count` of a partition. Those should be pinned. */
-export function merged(partition: Partition, count: number): NewSstable[] {
-  const sstables = partition.sstables.slice(0, count);
-  const rows = new MergeCursor(sstables, "");
+/** Returns the output of a merge. Its input should be pinned. */
+export function merged(merge: Merge): NewSstable[] {
+  const { partition, count } = merge;
+  const rows = new MergeCursor(inputOf(merge), "");
   if (count < partition.sstables.length) {
     return build(partition.low, () => rows.next(), Infinity);
   }

@@ -62,6 +62,34 @@ export class Partition {
   }
 }
 
+/** A merge of the newest `count` SSTables of a partition. */
+export interface Merge {
+  readonly partition: Partition;
+  readonly count: number;
+}
+
+/** Returns the SSTables that a merge replaces. */
+export function inputOf({ partition, count }: Merge): Sstable[] {
+  return partition.sstables.slice(0, count);
+}
+
+/**
+ * Returns the merges that are most due, with about one partition's size of input. A flush of a
+ * large shard adds a few rows to each of a thousand partitions, so single merges would fall behind.
+ */
+export function urgentMerges(partitions: readonly Partition[]): Merge[] {
+  const due = partitions.filter((it) => it.dueMerge > 0);
+  const merges: Merge[] = [];
+  let bytes = 0;
+  for (const partition of due.sort((a, b) => b.sstables.length - a.sstables.length)) {
+    const merge = { partition, count: partition.dueMerge };
+    for (const { summary } of inputOf(merge)) bytes += summary.bytes;
+    if (merges.length > 0 && bytes > partitionBytes) break;
+    merges.push(merge);
+  }
+  return merges;
+}
+
 /** Counts the newest SSTables up to the first much larger one, if they are enough for a merge. */
 function newestTier(sstables: readonly Sstable[]): number {
   let count = 0;

@@ -62,6 +62,11 @@ export class Sstable {
     return this.id - this.summary.blocks;
   }
 
+  /** The ids of its blocks, with that of its index. */
+  get blockIds(): number[] {
+    return Array.from({ length: this.summary.blocks + 1 }, (_, at) => this.firstId + at);
+  }
+
   /** False if it has no key with this hash, as far as can be told without a read. */
   mayHave(hash: number): boolean {
     const index = this.#store.indexes.get(this.id);
@@ -121,12 +126,12 @@ export class Sstable {
     return cursor;
   }
 
-  /** Reads and checks all blocks in the background, and serves reads from memory until disposed. */
-  async pin(): Promise<Disposable> {
-    const ids = Array.from({ length: this.summary.blocks + 1 }, (_, at) => this.firstId + at);
-    const blocks = await this.#store.fetchAll(ids);
+  /** Checks its blocks among those that were read, and serves reads from them until disposed. */
+  pin(blocks: ReadonlyMap<number, Uint8Array>): Disposable {
     const index = this.#checked(blocks.get(this.id), this.summary.indexChecksum);
-    ids.slice(0, -1).forEach((id, at) => this.#checked(blocks.get(id), checksumAt(index, at)));
+    for (let at = 0; at < this.summary.blocks; at++) {
+      this.#checked(blocks.get(this.firstId + at), checksumAt(index, at));
+    }
     this.#pinned = blocks;
     return { [Symbol.dispose]: () => void (this.#pinned = undefined) };
   }

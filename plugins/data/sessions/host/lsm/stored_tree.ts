@@ -9,7 +9,7 @@ import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
 import { digestOf, Manifest } from "./manifest.ts";
 import { MergeCursor } from "./merge_cursor.ts";
 import { flushed, merged } from "./new_sstables.ts";
-import type { Partition } from "./partition.ts";
+import { inputOf, type Merge, urgentMerges } from "./partition.ts";
 import { Sstable } from "./sstable.ts";
 import type { NewSstable } from "./sstable_builder.ts";
 import { LsmTree } from "./tree.ts";
@@ -47,13 +47,9 @@ export class StoredTree {
     this.#digest = stored.digest;
   }
 
-  /** The partition that most needs a merge, if any does. */
-  get mostDue(): Partition | undefined {
-    let found: Partition | undefined;
-    for (const it of this.version.partitions) {
-      if (it.dueMerge > 0 && it.sstables.length > (found?.sstables.length ?? 0)) found = it;
-    }
-    return found;
+  /** True if a partition needs a merge. */
+  get needsMerge(): boolean {
+    return this.version.partitions.some((it) => it.dueMerge > 0);
   }
 
   /** Reads a range in order. Writes may happen in between. */
@@ -81,7 +77,7 @@ export class StoredTree {
     const { version } = this;
     for (const { sstables, lastOrder } of version.partitions.slice(version.partitionAt(after))) {
       if (lastOrder <= sortable(after)) continue;
-      using _pins = await pinAll(sstables);
+      using _pins = await this.#pin(sstables);
       if (visitor !== undefined) {
         const rows = new MergeCursor(sstables, after);
         for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
@@ -123,23 +119,37 @@ export class StoredTree {
   /** Stores writes with distinct keys in one transaction. */
   async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
-    while (!replace && this.mostDue?.isOverfull) await this.merge(this.mostDue);
+    while (!replace && this.version.partitions.some((it) => it.isOverfull)) await this.mergeSome();
     const added = flushed(replace ? new LsmTree() : this.version, writes);
     await this.#commit(replace ? this.version.sstables : [], added, options);
   }
 
-  /** Merges the newest SSTables of a partition. */
-  async merge(partition: Partition, count: number = partition.dueMerge): Promise<void> {
-    const sstables = partition.sstables.slice(0, count);
+  /** Runs the most urgent merges in one transaction. */
+  async mergeSome(): Promise<void> {
+    const merges = urgentMerges(this.version.partitions);
+    if (merges.length > 0) await this.merge(merges);
+  }
+
+  /** Runs merges of distinct partitions in one transaction. */
+  async merge(merges: readonly Merge[]): Promise<void> {
+    const sstables = merges.flatMap(inputOf);
     // The writer thread deletes their blocks before this one learns of it.
-    using _pins = await pinAll(sstables);
-    await this.#commit(sstables, merged(partition, count), {});
+    using _pins = await this.#pin(sstables);
+    await this.#commit(sstables, merges.flatMap(merged), {});
   }
 
   /** Deletes the tree. */
   erase(also: readonly SqlBatch[] = []): Promise<void> {
     const statements = [this.#manifest.delete(), ...also];
     return this.write([], { replace: true, isComplete: false, also: statements });
+  }
+
+  /** Reads whole SSTables at once, in the background. */
+  async #pin(sstables: readonly Sstable[]): Promise<Disposable> {
+    const blocks = await this.#store.fetchAll(sstables.flatMap((it) => it.blockIds));
+    using pins = new DisposableStack();
+    for (const sstable of sstables) pins.use(sstable.pin(blocks));
+    return pins.move();
   }
 
   async #commit(
@@ -189,10 +199,4 @@ function* liveRows(tree: LsmTree, after: string, before: string): Generator<RowC
       if (!row.isDeleted) yield row;
     }
   }
-}
-
-async function pinAll(sstables: readonly Sstable[]): Promise<Disposable> {
-  using pins = new DisposableStack();
-  for (const sstable of sstables) pins.use(await sstable.pin());
-  return pins.move();
 }
