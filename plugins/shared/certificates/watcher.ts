@@ -1,9 +1,11 @@
 /**
  * Reloads credential files while the node runs.
  *
- * A check is triggered by an event in one of the files' folders, and by a poll every few seconds.
- * The poll is needed because a symlink swap, which is how orchestrators replace secrets, fires no
- * event that names our files.
+ * A check is triggered by an event of one of the files, and by a poll every few seconds. The poll is
+ * needed because a symlink swap, which is how orchestrators replace secrets, may fire no event.
+ *
+ * Their folder must not be watched, because it holds the node's databases. Deno opens and closes the
+ * file of each event, and on POSIX systems that drops SQLite's locks on it.
  *
  * A check reads all three files, and publishes them only if they have changed and match each other.
  * They do not match while they are being written one by one. Mismatched files are therefore
@@ -12,7 +14,6 @@
  * A poll skips reading if the files' metadata was the same at the last two polls. Two are needed
  * because timestamps are coarse: a file can change again within one tick.
  */
-import { dirname } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
@@ -28,8 +29,6 @@ import {
 export const rereadPeriodMs: number = 5000;
 /** How long after an event the files are read, so that writers may finish, in ms. */
 const settleMs = 100;
-/** After this many events, only the next poll counts. A database in the folder fires thousands. */
-const maxEventsPerPoll = 500;
 
 /** Options of {@linkcode watchCredentials}. */
 export interface WatcherOptions {
@@ -76,7 +75,6 @@ class Watcher implements CredentialWatcher {
   readonly #pollTimer: Timer;
   #events: Deno.FsWatcher | undefined;
   #following: Promise<void>;
-  #eventCount = 0;
   #settling: Timer | undefined;
   #checking: Promise<void> | undefined;
   #problem = "";
@@ -87,7 +85,7 @@ class Watcher implements CredentialWatcher {
   constructor(options: WatcherOptions, loaded: LoadedCredentials) {
     this.#options = options;
     this.current = loaded;
-    this.#pollTimer = options.host.every(rereadPeriodMs, () => this.#poll());
+    this.#pollTimer = options.host.every(rereadPeriodMs, () => void this.#check(true));
     this.#following = this.#follow();
   }
 
@@ -107,22 +105,19 @@ class Watcher implements CredentialWatcher {
     this.#pollTimer[Symbol.dispose]();
     this.#settling?.[Symbol.dispose]();
     this.#subscribers.clear();
+    await this.#checking;
+    await this.#unfollow();
+  }
+
+  async #unfollow(): Promise<void> {
     this.#events?.close();
     await this.#following;
-    await this.#checking;
   }
 
-  #poll(): void {
-    if (this.#eventCount > maxEventsPerPoll) this.#following = this.#follow();
-    this.#eventCount = 0;
-    void this.#check(true);
-  }
-
-  #watchFolders(): Deno.FsWatcher | undefined {
+  #watchFiles(): Deno.FsWatcher | undefined {
     const { certPath, keyPath, caCertPath } = this.#options.paths;
-    const folders = [...new Set([certPath, keyPath, caCertPath].map((path) => dirname(path)))];
     try {
-      return Deno.watchFs(folders, { recursive: false });
+      return Deno.watchFs([certPath, keyPath, caCertPath], { recursive: false });
     } catch (error) {
       // Without permission or free inotify handles, polling is enough.
       this.#options.host.log.debug("Cannot watch the credential files; polling instead", {
@@ -133,11 +128,9 @@ class Watcher implements CredentialWatcher {
   }
 
   async #follow(): Promise<void> {
-    this.#events = this.#watchFolders();
+    this.#events = this.#watchFiles();
     try {
       for await (const { kind } of this.#events ?? []) {
-        // Leaving the loop closes the watcher.
-        if (++this.#eventCount > maxEventsPerPoll) return void (this.#events = undefined);
         // Our own reading is an "access".
         if (kind === "access" || this.#settling !== undefined || this.#disposed) continue;
         this.#settling = this.#options.host.after(settleMs, () => {
@@ -149,6 +142,8 @@ class Watcher implements CredentialWatcher {
       this.#options.host.log.debug("Stopped watching the credential files", {
         error: textOf(error),
       });
+    } finally {
+      this.#events = undefined;
     }
   }
 
@@ -164,6 +159,9 @@ class Watcher implements CredentialWatcher {
   async #read(patient: boolean): Promise<void> {
     const { paths, host, refuse } = this.#options;
     if (patient && await this.#isUnchanged()) return;
+    // A watch stays with the old file when that is replaced.
+    await this.#unfollow();
+    this.#following = this.#follow();
     try {
       const credentials: Credentials = await readCredentials(paths);
       if (this.#disposed || sameCredentials(credentials, this.current.credentials)) {
