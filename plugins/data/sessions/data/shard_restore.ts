@@ -106,7 +106,8 @@ export const shardRestore: ShardHandlers<Names> = {
       [eventRows, ...resultsWithoutOutbox].some((it) => term.deleteSome(it, time)) ||
       deleteMessages(primary, keptReceivers, time)
     ) {
-      await untilStored(primary);
+      await term.answer(null);
+      await term.copy.checkpoint(0);
       return false;
     }
     primary.repair.skip();
@@ -124,7 +125,9 @@ export const shardRestore: ShardHandlers<Names> = {
     for (const image of sessions) addSession(type, image, usedEvents, all, term.restore.eventFloor);
     const time = type.host.wallTime();
     for (const rows of groupRows(all, entryBytes)) term.append({ time, rows });
-    await untilStored(primary);
+    await term.answer(null);
+    // Rows must not arrive faster than the database takes them.
+    await term.copy.flushed;
   },
 
   open(primary, { run, isPaused = primary.term.restore.isPaused, lastEvent = 0 }) {
@@ -235,12 +238,6 @@ async function untilIdle({ term, participant }: Primary): Promise<void> {
   if (term.restore.phase !== "open") participant.dropUnprepared("the shard is being restored");
   await term.beforeDeadline(term.locks.idle(), lockWaitMs, () => busy("a session"));
   await term.answer(null);
-}
-
-/** Keeps rows from arriving faster than the database takes them. */
-async function untilStored({ term }: Primary): Promise<void> {
-  await term.answer(null);
-  await term.copy.checkpoint(0);
 }
 
 async function lockKey({ term }: Primary, key: string): Promise<Disposable> {

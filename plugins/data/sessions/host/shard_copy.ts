@@ -124,6 +124,11 @@ export class ShardCopy implements Disposable {
     return this.#dirtyBytes > (this.problem === undefined ? refusingBytes : backlogBytes);
   }
 
+  /** Resolves when the flushes that have been started have ended. It never rejects. */
+  get flushed(): Promise<unknown> {
+    return this.#lastFlush;
+  }
+
   /** Returns a promise if changes should wait for a slow database. It never rejects. */
   untilRoom(): Promise<unknown> | undefined {
     if (this.#dirtyBytes <= backlogBytes || this.problem !== undefined) return undefined;
