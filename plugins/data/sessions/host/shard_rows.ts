@@ -159,8 +159,7 @@ export class ShardRows {
         const converted = writes.filter((it) => sortable(it.key) <= end);
         await tree.write(converted, { also: [...this.table.write(writes), ...also] });
       } else await this.#database.write([...plain, ...this.table.write(writes), ...also]);
-      // A failure is reported by the write that finds too many SSTables, and by the shrinker.
-      this.merge().catch(() => {});
+      this.#mergeSoon();
     });
   }
 
@@ -216,6 +215,12 @@ export class ShardRows {
       }
       return true;
     });
+  }
+
+  /** Under steady load the merges never end, so a callback for each write would keep its rows. */
+  #mergeSoon(): void {
+    // A failure is reported by the write that finds too many SSTables, and by the shrinker.
+    if (this.#merging === undefined) this.merge().catch(() => {});
   }
 
   #read<T>(work: () => Promise<T>): Promise<T> {
