@@ -53,7 +53,7 @@ export class ShardCopy implements Disposable {
   /** Why the last flush failed, until one succeeds. */
   problem: string | undefined;
   readonly #stored: StoredShard;
-  readonly #host: Pick<Host, "now">;
+  readonly #host: Pick<Host, "now" | "after">;
   readonly #budget: RowBudget;
   readonly #changed: (() => void) | undefined;
   readonly #buffers: readonly RowBuffer[] = [
@@ -91,7 +91,7 @@ export class ShardCopy implements Disposable {
   constructor(
     stored: StoredShard,
     checkpoint: Checkpoint | undefined,
-    host: Pick<Host, "now">,
+    host: Pick<Host, "now" | "after">,
     budget: RowBudget,
     changed?: () => void,
   ) {
@@ -129,10 +129,13 @@ export class ShardCopy implements Disposable {
     return this.#lastFlush;
   }
 
-  /** Returns a promise if changes should wait for a slow database. It never rejects. */
+  /** Returns a promise if changes should wait for the database or a snapshot. It never rejects. */
   untilRoom(): Promise<unknown> | undefined {
-    if (this.#dirtyBytes <= backlogBytes || this.problem !== undefined) return undefined;
-    return this.#lastFlush.then(() => this.flushSoon());
+    if (this.#dirtyBytes > backlogBytes && this.problem === undefined) {
+      return this.#lastFlush.then(() => this.flushSoon());
+    }
+    if (this.#snapshots.size === 0) return undefined;
+    return this.#snapshots.values().map((it) => it.throttle.untilCredit()).find(Boolean);
   }
 
   /** Counts the sessions that are in memory. */
@@ -319,7 +322,7 @@ export class ShardCopy implements Disposable {
         this.catchUp();
         return this.receipts.save();
       },
-    });
+    }, this.#host);
     for (const rows of [this.#flushing, this.#dirty]) {
       rows?.forEach((it) => snapshot.add(it));
     }
@@ -328,6 +331,7 @@ export class ShardCopy implements Disposable {
       yield* snapshot.chunks(advance);
     } finally {
       this.#snapshots.delete(snapshot);
+      snapshot.throttle[Symbol.dispose]();
     }
   }
 

@@ -17,9 +17,15 @@ import { RowBudget } from "./row_budget.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
+const timers = new Set<() => void>();
+const host = {
+  now: () => 0,
+  after: (_ms, run) => (timers.add(run), { [Symbol.dispose]: () => timers.delete(run) }),
+};
+
 async function open(database: SessionDatabase, shard = 0, budget = 2000): Promise<ShardCopy> {
   const stored = new StoredShard(database, "type", shard);
-  return new ShardCopy(stored, await stored.open(), { now: () => 0 }, new RowBudget(budget));
+  return new ShardCopy(stored, await stored.open(), host, new RowBudget(budget));
 }
 
 function put(copy: ShardCopy, key: string, value: Uint8Array | undefined, due = 0): void {
@@ -113,6 +119,34 @@ Deno.test("a snapshot of many pages has the state as of its end", async () => {
     assert.deepEqual(keys.map((it) => target.peek(it)?.slice(0, 4)), expected);
     await source.checkpoint(0);
   }
+});
+
+Deno.test("a snapshot ends although callers would change rows faster than it is sent", async () => {
+  const random = new Random(1);
+  await using database = openInMemory();
+  const source = await open(database, 0, 4e6);
+  const keys = Array.from({ length: 500 }, (_, at) => `${at}`);
+  const value = new Uint8Array(60_000);
+  for (const key of keys) put(source, key, value);
+  await source.checkpoint(0);
+  let sentBytes = 0;
+  let stalls = 0;
+  for await (const chunk of source.snapshot(() => {})) {
+    sentBytes += chunk.length;
+    const room = source.untilRoom();
+    if (room === undefined) {
+      for (let caller = 0; caller < 30; caller++) put(source, random.pick(keys), value);
+    } else if (timers.size > 0 && stalls === 0) {
+      stalls++;
+      timers.forEach((run) => run());
+      await room;
+      assert.equal(source.untilRoom(), undefined, "a stalled transfer holds no change back");
+    }
+  }
+  assert.equal(stalls, 1);
+  assert.ok(sentBytes < 2.7 * keys.length * value.length);
+  assert.equal(timers.size, 0);
+  await source.checkpoint(0);
 });
 
 Deno.test("a background read never hides a later write", async () => {

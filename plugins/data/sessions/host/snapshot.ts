@@ -8,8 +8,10 @@
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
 import { groupRows, sizeOfRow, sortable } from "./row_order.ts";
 import type { StoredShard } from "./stored_shard.ts";
+import { WriteThrottle } from "./write_throttle.ts";
 
 const chunkBytes = 512 * 1024;
 /** Fewer changed rows wait for the end, since a hot row would be sent again after every page. */
@@ -32,19 +34,26 @@ export interface SnapshotSource {
 
 /** One transfer. */
 export class Snapshot {
+  readonly throttle: WriteThrottle;
   readonly #source: SnapshotSource;
+  /** The last key whose page has been read, as it is compared. */
+  #position = "";
   /** The latest version of rows that the new copy may lack, and that no later page may have. */
   readonly #changed = new Map<string, Row>();
   #changedBytes = 0;
   #failure: MycnetError | undefined;
 
-  constructor(source: SnapshotSource) {
+  constructor(source: SnapshotSource, host: Pick<Host, "after">) {
+    this.throttle = new WriteThrottle(host);
     this.#source = source;
   }
 
   /** Notes a row that is unwritten at the start, or changes later. */
   add(row: Row): void {
     if (this.#failure !== undefined) return;
+    if (!this.#changed.has(row.key) && sortable(row.key) <= this.#position) {
+      this.throttle.changed(sizeOfRow(row));
+    }
     this.#forget(row.key);
     this.#changed.set(row.key, row);
     this.#changedBytes += sizeOfRow(row);
@@ -56,19 +65,21 @@ export class Snapshot {
   fail(error: MycnetError): void {
     this.#failure = error;
     this.#changed.clear();
+    this.throttle[Symbol.dispose]();
   }
 
   /** Returns the chunks. @param advance as for `ShardState.snapshot`. */
   async *chunks(advance: () => void): AsyncGenerator<Uint8Array> {
     const { stored } = this.#source;
     for (let after = ""; stored !== undefined;) {
-      this.#forgetStored(sortable(after));
+      this.#forgetStored();
       const page = await stored.page(after);
       if (page === undefined) break;
       after = page.last;
+      this.#position = sortable(after);
       yield* this.#rowChunks(page.rows, advance);
       if (this.#changedBytes < resendBytes) continue;
-      yield* this.#rowChunks(this.#takeUpTo(sortable(after)), advance);
+      yield* this.#rowChunks(this.#takeBehind(), advance);
     }
     // All in one turn, so that these are the state as of one entry.
     const receipts = this.#source.receipts();
@@ -90,21 +101,22 @@ export class Snapshot {
       if (this.#failure !== undefined) throw this.#failure;
       advance();
       yield rowsChunk(group);
+      this.throttle.sent(group.reduce((sum, it) => sum + sizeOfRow(it), 0));
     }
   }
 
-  /** Forgets the rows after a position that later pages will have. */
-  #forgetStored(position: string): void {
+  /** Forgets the rows after the position that later pages will have. */
+  #forgetStored(): void {
     for (const key of this.#changed.keys()) {
-      if (sortable(key) > position && !this.#source.isUnwritten(key)) {
+      if (sortable(key) > this.#position && !this.#source.isUnwritten(key)) {
         this.#forget(key);
       }
     }
   }
 
   /** A row that is sent before its page would be replaced by the page's older version. */
-  #takeUpTo(position: string): Row[] {
-    const rows = [...this.#changed.values().filter((it) => sortable(it.key) <= position)];
+  #takeBehind(): Row[] {
+    const rows = [...this.#changed.values().filter((it) => sortable(it.key) <= this.#position)];
     for (const { key } of rows) this.#forget(key);
     return rows;
   }

@@ -99,7 +99,7 @@ export class Term {
     return pending === undefined ? this.copy.peek(key) : pending.value;
   }
 
-  /** Returns a promise if a change must wait for the disk: to read its session, or to catch up. */
+  /** Returns a promise if a change must wait: for its session to be read, or for room. */
   prefetch(key: string): Promise<void> | undefined {
     const row = recordRow(key);
     const read = () => this.#rows.has(row) ? undefined : this.copy.prefetch(row);
