@@ -340,6 +340,15 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     scope.onReconfigure((next) => {
       if (unchangeable(next) !== unchangeable(scope.config)) return false;
       Object.assign(settings, changeableOf(next.node));
+      const limitBytes = memoryLimitOf(next.node.memoryLimit, scope.host);
+      if (limitBytes !== settings.memoryLimitBytes) {
+        settings.memoryLimitBytes = limitBytes;
+        scope.host.log.info(
+          "The memory limit has changed. Work is accepted or refused by it from now on; cache " +
+            "sizes and heap flags may wait for the next start.",
+          { limitBytes },
+        );
+      }
       scope.host.emit(settingsChanged, undefined);
       return true;
     });
@@ -374,10 +383,10 @@ function changeableOf(
   };
 }
 
-/** Serializes all other settings, for comparison. */
+/** Serializes the settings whose change needs a restart, for comparison. */
 function unchangeable({ node, ...others }: z.output<typeof settingsConfig>): string {
   const rest = Object.entries(node).filter(([key]) =>
-    !(changeable as readonly string[]).includes(key)
+    key !== "memoryLimit" && !(changeable as readonly string[]).includes(key)
   );
   return JSON.stringify([rest.sort(), others]);
 }

@@ -45,7 +45,7 @@ export const memoryRemedy: string =
 /** Watches the memory of a node. */
 export class MemoryGuard implements Disposable {
   /** The limit in bytes, or Infinity. */
-  readonly limitBytes: number;
+  limitBytes: number;
   /** The number of calls that were refused. */
   refused = 0;
   readonly #host: Host;
@@ -69,6 +69,16 @@ export class MemoryGuard implements Disposable {
     this.limitBytes = limitBytes ?? Infinity;
     this.#refuseBytes = refuseShare * this.limitBytes;
     this.#timer = new LazyTimer(host, () => this.#review());
+    this.#review();
+  }
+
+  /** Changes the limit, which may begin or end a shortage at once. */
+  setLimit(limitBytes: number = Infinity): void {
+    if (limitBytes === this.limitBytes) return;
+    this.limitBytes = limitBytes;
+    this.#refuseBytes = refuseShare * limitBytes;
+    // Without a limit, nothing is measured that could end the shortage.
+    if (limitBytes === Infinity && this.#shortSinceMs !== undefined) this.#endShortage();
     this.#review();
   }
 

@@ -2,7 +2,7 @@
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { gossipTags, membership } from "../../../core/contracts/membership.ts";
-import { settings as nodeSettings } from "../../../core/contracts/node.ts";
+import { settings as nodeSettings, settingsChanged } from "../../../core/contracts/node.ts";
 import {
   addressesChanged,
   memberState,
@@ -79,10 +79,11 @@ const plugin: Plugin<Services> = definePlugin({
     warnOfRenamedKeys(scope.config, warned, scope.host.log);
     const tracing = new Tracing();
     scope.own(tracing.follow(scope.needs.tracers));
-    const limitBytes = scope.needs.nodeSettings?.memoryLimitBytes;
+    const limitBytes = () => scope.needs.nodeSettings?.memoryLimitBytes;
     const memoryGuard = scope.own(
-      new MemoryGuard(scope.host, limitBytes, scope.needs.nativeMemory),
+      new MemoryGuard(scope.host, limitBytes(), scope.needs.nativeMemory),
     );
+    scope.own(scope.host.on(settingsChanged, () => memoryGuard.setLimit(limitBytes())));
     scope.contribute(memoryShortages, () => memoryGuard.isShort(scope.host.now()));
     const node = scope.own(
       new ServiceNode({

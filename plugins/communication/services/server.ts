@@ -176,7 +176,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.#limits = limits;
     this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
     this.#memoryGuard = deps.memoryGuard;
-    this.#inputs = new FairShareQuota(inputQuota(deps.memoryGuard?.limitBytes ?? Infinity));
+    this.#inputs = new FairShareQuota(() => inputQuota(this.#memoryGuard?.limitBytes ?? Infinity));
     this.#keyed = keys;
     keys.limits = () => limits().results;
     this.#tracing = tracing;
