@@ -167,6 +167,11 @@ const nodeSettings = z.strictObject({
     diskBytes: z.number().nonnegative().optional(),
   }).optional().describe("The node's resource capacity."),
   memoryLimit: z.union([z.string().max(32), z.number().positive()])
+    .refine((it) => !Number.isNaN(bytesOf(it)), {
+      error: 'must be a size such as "512Mi", with the unit Ki, Mi, Gi, Ti, k, M, G or T, or a ' +
+        "number of bytes without quotes",
+      abort: true,
+    })
     .refine((it) => bytesOf(it) >= minMemoryLimitBytes, 'must be a size of at least "192Mi"')
     .optional().describe(
       'The memory that the process may use, such as "512Mi" or "2Gi". The node sizes its caches ' +

@@ -296,11 +296,18 @@ scenario("without the setting, the limit is that of the container", once, async 
 });
 
 scenario("a limit that is no size, or too small for a node, is refused", once, async (sim) => {
-  for (const memoryLimit of ["512", "64Mi", 512]) {
+  for (const memoryLimit of ["64Mi", 512]) {
     const start = sim.node(
       `n${memoryLimit}-${typeof memoryLimit}`.toLowerCase(),
       simulatedNode({ node: { memoryLimit } }),
     );
     await assert.rejects(start, /node\.memoryLimit.*at least "192Mi"/);
+  }
+  for (const memoryLimit of ["512", "512MB"]) {
+    const start = sim.node(memoryLimit.toLowerCase(), simulatedNode({ node: { memoryLimit } }));
+    await assert.rejects(start, ({ message }) => {
+      return /node\.memoryLimit.*Ki, Mi, Gi, Ti, k, M, G or T/.test(message) &&
+        !message.includes("at least");
+    });
   }
 });
