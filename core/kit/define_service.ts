@@ -35,7 +35,8 @@ const partRules: OptionRules<AnyParts> = nullable<AnyParts>({
   httpStatuses: option.object,
 });
 
-const methodRules: OptionRules<StreamMethod> = nullable<StreamMethod>({
+/** The options of a service's method. */
+export const methodRules: OptionRules<StreamMethod> = nullable<StreamMethod>({
   input: option.delegated,
   output: option.delegated,
   stream: option.delegated,
@@ -67,6 +68,15 @@ export function defineService<
   M extends Methods,
   E extends ErrorSchemas = Readonly<Record<never, never>>,
 >(name: string, parts: ServiceParts<M, E>): ServiceDefinition<M, E> {
+  return defineWithRules(name, parts, methodRules);
+}
+
+/** Like {@linkcode defineService}, for methods that may have further options. */
+export function defineWithRules<M extends Methods, E extends ErrorSchemas>(
+  name: string,
+  parts: ServiceParts<M, E>,
+  rules: OptionRules<StreamMethod>,
+): ServiceDefinition<M, E> {
   validateOptions<Partial<AnyParts>>(consoleWarnings, "defineService", parts, partRules);
   const { version, methods, errors = {} as E } = parts;
   if (typeof name !== "string" || !serviceName.test(name)) {
@@ -82,7 +92,7 @@ export function defineService<
   if (names.length === 0) throw invalid(`${name}: methods is empty; a service needs at least one`);
   for (const method of names) {
     checkName(`${name}: the method name`, method);
-    checkMethod(`${name}/${method}`, methods[method]);
+    checkMethod(`${name}/${method}`, methods[method], rules);
   }
   for (const error of Object.keys(errors)) {
     checkName(`${name}: the error name`, error);
@@ -128,11 +138,15 @@ function checkName(what: string, name: string): void {
   }
 }
 
-function checkMethod(where: string, method: MethodDefinition): void {
+function checkMethod(
+  where: string,
+  method: MethodDefinition,
+  rules: OptionRules<StreamMethod>,
+): void {
   if (typeof method !== "object" || method === null) {
     throw invalid(`${where} must be an object with input, and either output or stream`);
   }
-  validateOptions(consoleWarnings, where, method as StreamMethod, methodRules);
+  validateOptions(consoleWarnings, where, method as StreamMethod, rules);
   checkSchema(`${where}: input`, method.input);
   if ((method.output === undefined) === (method.stream === undefined)) {
     throw invalid(`${where} needs either output (one response) or stream (items), but not both`);

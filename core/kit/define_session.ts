@@ -5,7 +5,7 @@ import type { SessionDefinition, SessionMethods, SessionParts } from "../contrac
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaResult } from "../kernel/schema.ts";
-import { checkSchema, defineService, jsonSchema } from "./define_service.ts";
+import { checkSchema, defineWithRules, jsonSchema, methodRules } from "./define_service.ts";
 import { parseValue } from "./parsing.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "./options.ts";
 
@@ -29,6 +29,12 @@ const partRules: OptionRules<AnyParts> = {
   },
   durability: oneOf(["disk", "memory"]),
   ifLost: oneOf(["fail", "empty"]),
+};
+
+const sessionMethodRules: OptionRules<StreamMethod & Omit<SessionMethods[string], "output">> = {
+  ...methodRules,
+  readOnly: { ...option.delegated, toleratesMisspelling: true },
+  outsideEffects: { ...option.delegated, toleratesMisspelling: true },
 };
 
 /** Handlers and client functions that are not methods of the definition. */
@@ -59,8 +65,8 @@ export function defineSession<
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
   const { version, methods: given, errors, httpStatuses, ...session } = parts;
   const methods = withoutSubscribe(given);
-  const plain = mapMethods(methods, ({ readOnly: _, outsideEffects: __, ...method }) => method);
-  const service = defineService<M, E>(name, { version, methods: plain, errors, httpStatuses });
+  const serviceParts = { version, methods, errors, httpStatuses };
+  const service = defineWithRules<M, E>(name, serviceParts, sessionMethodRules);
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
@@ -69,11 +75,8 @@ export function defineSession<
       ? "has a name that sessions reserve; choose another"
       : "stream" in declared || "upload" in declared
       ? "cannot stream; declare `events` on the session and call `subscribe` instead"
-      : typeof (declared.readOnly ?? false) !== "boolean"
-      ? `has readOnly: ${declared.readOnly}; it must be true or false`
-      : typeof (declared.outsideEffects ?? false) !== "boolean"
-      ? `has outsideEffects: ${declared.outsideEffects}; it must be true or false`
-      : undefined;
+      : booleanProblem("readOnly", declared.readOnly) ??
+        booleanProblem("outsideEffects", declared.outsideEffects);
     if (problem) throw new MycnetError("invalid_argument", `${name}/${method} ${problem}`);
   }
   const own = mapMethods(methods, (it) => it.readOnly ? { ...it, idempotent: true } : it);
@@ -81,6 +84,13 @@ export function defineSession<
     ? own
     : { ...own, subscribe: subscribeMethod(session.events) };
   return Object.freeze({ ...service, methods: all, session: Object.freeze(session) });
+}
+
+/** Describes a method's option that is set, but not to a boolean. */
+function booleanProblem(key: string, value: unknown): string | undefined {
+  if (typeof (value ?? false) === "boolean") return undefined;
+  const shown = typeof value === "string" ? JSON.stringify(value) : String(value);
+  return `has ${key}: ${shown}; it must be true or false`;
 }
 
 /** The `subscribe` methods that definitions were given. */
@@ -93,12 +103,10 @@ function withoutSubscribe<M extends SessionMethods>(methods: M): M {
   return own as M;
 }
 
-/** Converts each method. What is not an object is left for `defineService` to refuse. */
+/** Converts each method. */
 function mapMethods<M extends SessionMethods>(methods: M, map: (it: M[string]) => unknown): M {
-  const entries = Object.entries(methods ?? {}) as [string, M[string]][];
-  return Object.fromEntries(
-    entries.map(([name, it]) => [name, Object(it) === it ? map(it) : it]),
-  ) as M;
+  const entries = Object.entries(methods) as [string, M[string]][];
+  return Object.fromEntries(entries.map(([name, it]) => [name, map(it)])) as M;
 }
 
 /** The `subscribe` method. Its items are events, or markers that only carry a position. */

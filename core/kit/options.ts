@@ -10,6 +10,8 @@ export interface OptionRule {
   /** Completes the sentence "must be ...". */
   readonly expected: string;
   accepts(value: unknown): boolean;
+  /** A misspelling of the name gets only a warning, because earlier releases accepted it. */
+  readonly toleratesMisspelling?: boolean;
 }
 
 /** A rule for every option of `T`, so that the type checker notices a missing one. */
@@ -152,7 +154,7 @@ function checkUnknown(
   method: string,
   key: string,
   options: object,
-  rules: object,
+  rules: Readonly<Record<string, OptionRule>>,
 ): string | undefined {
   if (Reflect.get(options, key) === undefined) return undefined;
   const seen = warned.get(log) ?? new Map<string, string | undefined>();
@@ -161,12 +163,12 @@ function checkUnknown(
     ? seen.get(id)
     : nearest(key.replace(/_?(ms|millis|seconds|secs)$/i, "") || key, Object.keys(rules));
   // Next to the correct name, a similar one is part of a larger object.
-  if (meant !== undefined && !(meant in options)) {
-    return `unknown option "${key}", did you mean "${meant}"?`;
-  }
+  const isMisspelled = meant !== undefined && !(meant in options);
+  const hint = isMisspelled ? `, did you mean "${meant}"?` : "";
+  if (isMisspelled && !rules[meant]?.toleratesMisspelling) return `unknown option "${key}"${hint}`;
   if (seen.has(id) || seen.size >= maxWarnings) return undefined;
   warned.set(log, seen.set(id, meant));
-  log.warn("Ignoring an unknown option", { method, option: key, known: Object.keys(rules) });
+  log.warn(`Ignoring an unknown option${hint}`, { method, option: key, known: Object.keys(rules) });
   return undefined;
 }
 
