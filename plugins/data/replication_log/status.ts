@@ -34,6 +34,11 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
   if (record === undefined) return "it has not been created yet";
   if (record.abandoned) return "its loss was accepted, and no host has restarted it yet";
   if (record.members.every((it) => it.lost)) {
+    if (record.durability === "memory") {
+      return `all its in-sync copies are gone (they were in the memory of ${nodesOf(record)}); ` +
+        `run \`mycnet sessions accept-loss ${view.name}\`, or define it with ifLost: "empty" to ` +
+        "start again without that command";
+    }
     return `all its in-sync copies are gone or damaged (they were on ${nodesOf(record)}); ` +
       "restore the state folder from a backup, or run `mycnet restore <file> --overwrite`, or " +
       `\`mycnet sessions accept-loss ${view.name}\``;
