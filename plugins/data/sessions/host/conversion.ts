@@ -2,7 +2,6 @@
 import { textOf } from "@mycnet/protocols/text";
 import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { treesFormat } from "../../../shared/storage/formats.ts";
 import type { SessionDatabase } from "./database.ts";
@@ -13,6 +12,8 @@ import { ShardRows } from "./shard_rows.ts";
 const checkEveryMs = 5000;
 /** The pause after each step, in ms. */
 const pauseMs = 10;
+/** The shortest time between two lines of progress, in ms. */
+const progressEveryMs = 10_000;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
 /** The dependencies of {@linkcode Conversion}. */
@@ -94,11 +95,14 @@ export class Conversion implements AsyncDisposable {
     const shards = ShardRows.allOf(database);
     await Promise.all(shards.map((it) => it.idle));
     const left = shards.filter((it) => it.needsConversion);
-    const progress = new RateLimitedLogger(host);
+    let nextProgressMs = host.now();
     this.shardsLeft = left.length;
     for (const shard of left) {
-      const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
-      progress.say("info", "Converting the session database.", fields);
+      if (host.now() >= nextProgressMs) {
+        nextProgressMs = host.now() + progressEveryMs;
+        const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
+        host.log.info("Converting the session database.", fields);
+      }
       while (await shard.convertSome()) await host.sleep(pauseMs, signal);
       this.shardsLeft--;
       this.#converted();
