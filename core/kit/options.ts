@@ -173,8 +173,10 @@ function checkUnknown(
 }
 
 /** The error for a mistake in a call's arguments. */
-export function invalidOption(method: string, problem: string): MycnetError {
-  return new MycnetError("invalid_argument", `${method}: ${problem}`, {
-    remedy: "Correct the call; `deno check` finds mistakes of this kind.",
-  });
+export function invalidOption(
+  method: string,
+  problem: string,
+  remedy: string = "Correct the named argument or option of the call.",
+): MycnetError {
+  return new MycnetError("invalid_argument", `${method}: ${problem}`, { remedy });
 }

@@ -103,12 +103,17 @@ scenario("handlers' signals arrive once through crashes", { ...once, seeds: 4 },
 
 test("shards must be in range, and the same in all versions on a node", async (it) => {
   for (const shards of [0, 1.5, 257]) {
-    assert.throws(() => workflowOf({ shards }), { code: "invalid_argument", message: /shards/ });
+    assert.throws(() => workflowOf({ shards }), {
+      code: "invalid_argument",
+      message: /"shards" must be an integer from 1 to 256/,
+      remedy: "Correct the named argument or option of the call.",
+    });
   }
   await it.node.host(workflowOf({ shards: 12 }), waitForGo).whenReady();
   it.node.host(workflowOf({ version: 2 }), waitForGo);
   assert.throws(() => it.node.host(workflowOf({ version: 3, shards: 4 }), waitForGo), {
     code: "invalid_argument",
+    remedy: /first hosted with.*new name/,
     message: /version 3 has 4, and the others have 12/,
   });
 });

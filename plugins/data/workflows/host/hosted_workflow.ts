@@ -116,7 +116,9 @@ export class HostedWorkflow implements WorkflowContext {
       const message =
         `all versions of "${this.name}" need the same shards: version ${number} has ` +
         `${shardsOf(version.definition)}, and the others have ${this.shardCount}`;
-      throw invalidOption("node.host", message);
+      const remedy = "Give every version the `shards` that the workflow was first hosted with. " +
+        "Another number needs a workflow with a new name.";
+      throw invalidOption("node.host", message, remedy);
     }
     this.versions.set(number, version);
     this.#versionsChanged();
