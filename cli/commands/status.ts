@@ -4,13 +4,14 @@
 import type { NodeCapacity } from "@mycnet/protocols/identity";
 import type { NetworkHealth } from "../../plugins/operations/admin/summaries.ts";
 import type { StallSummary } from "../../plugins/shared/node/loop_stalls.ts";
+import type { NodeReport } from "../../core/contracts/node.ts";
 import type { PeerInfo } from "../../core/contracts/peers.ts";
 import type { MethodDescription, Services } from "../../core/contracts/services.ts";
 import type { HealthStatus } from "../../core/contracts/telemetry.ts";
 import { codeOf } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
-import { type Cell, exitCodes, printable, type Style } from "../output.ts";
+import { type Cell, exitCodes, type Output, printable, type Style } from "../output.ts";
 import type { UpgradeStatus } from "../../plugins/shared/node/cluster_format.ts";
 import { currentRelease, releaseOfStats } from "../../plugins/shared/node/release.ts";
 import { upgradePath } from "./upgrade.ts";
@@ -82,6 +83,14 @@ function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): s
     "run `mycnet upgrade finalize`";
 }
 
+/** Stopping the next node while this one catches up would pause calls, so it is not shown healthy. */
+function statusText(out: Output, status: HealthStatus, waitingFor: string | undefined): string {
+  if (status !== "healthy" || waitingFor === undefined) {
+    return out.style(healthStyle(status), status);
+  }
+  return `${out.style("yellow", "catching up")}: it has yet ${printable(waitingFor)}`;
+}
+
 function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
   const size = (bytes: number): string =>
     bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
@@ -107,9 +116,13 @@ export const status: Command = defineCommand({
       client.get<UpgradeStatus>(upgradePath, 2000)
         .catch((error) => codeOf(error) === "not_found" ? undefined : null),
     ]);
+    // Older nodes lack the route.
+    const report = await client.get<NodeReport>(`/api/v1/network/upkeep/${stats.node}`, 2000)
+      .catch(() => undefined);
+    const waitingFor = report?.owes;
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
-      out.value({ admin: client.address, health, stats, upgrade });
+      out.value({ admin: client.address, health, stats, upgrade, waitingFor });
       return code;
     }
     const { links } = stats;
@@ -117,7 +130,7 @@ export const status: Command = defineCommand({
     const { healthy, degraded, unhealthy } = health.members;
     const rows: readonly (readonly [string, string])[] = [
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
-      ["status", out.style(healthStyle(health.status), health.status)],
+      ["status", statusText(out, health.status, waitingFor)],
       ["ready", health.node.ready ? "yes" : "no"],
       ["uptime", formatTimeSpan(stats.uptimeMs)],
       ["version", stats.version],

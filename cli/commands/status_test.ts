@@ -2,8 +2,12 @@ import assert from "node:assert/strict";
 import { cli } from "../fakes.ts";
 
 /** What `mycnet status` prints for a node with these stalls. */
-async function statusWith(eventLoop: object | undefined, upgrade?: Response): Promise<string> {
-  const health = { status: "healthy", reasons: [], node: { ready: true }, members: {} };
+async function statusWith(
+  eventLoop: object | undefined,
+  upgrade?: Response,
+  owes?: string,
+): Promise<string> {
+  const health = { status: "healthy", reasons: [], node: { ready: true }, members: {}, owes };
   const stats = {
     release: 4,
     uptimeMs: 0,
@@ -30,6 +34,14 @@ Deno.test("status says when the node's own event loop has stalled", async () => 
   for (const quiet of [{ stalledMs: 300, longestMs: 150 }, undefined]) {
     assert.doesNotMatch(await statusWith(quiet), /event loop/);
   }
+});
+
+Deno.test("status shows a node as healthy only once it has caught up", async () => {
+  assert.match(await statusWith(undefined), /^status +healthy$/m);
+  assert.match(
+    await statusWith(undefined, undefined, 'to bring the copies of "cart" in sync'),
+    /^status +catching up: it has yet to bring the copies of "cart" in sync$/m,
+  );
 });
 
 Deno.test("status says whether the upgrade is finalized, or that it cannot tell", async () => {
