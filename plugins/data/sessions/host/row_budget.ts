@@ -16,6 +16,9 @@ export interface RowBuffer {
 export const defaultBudgetBytes: number = 12 * 1024 * 1024;
 /** The buffers are measured whenever they have grown by this part of the budget. */
 const slack = 1 / 64;
+/** Measuring thousands of buffers is costly, so each allows so many bytes, up to `maxSlack`. */
+const slackPerBuffer = 256;
+const maxSlack = 1 / 8;
 
 /** Keeps the total size of row buffers near a limit. */
 export class RowBudget {
@@ -39,7 +42,9 @@ export class RowBudget {
 
   /** Notes that a buffer has grown. This may release any buffer. */
   grew(bytes: number): void {
-    if ((this.#grownBytes += bytes) < this.bytes * slack || this.#isReleasing) return;
+    this.#grownBytes += bytes;
+    const slackBytes = Math.max(this.bytes * slack, this.#buffers.size * slackPerBuffer);
+    if (this.#grownBytes < Math.min(slackBytes, this.bytes * maxSlack) || this.#isReleasing) return;
     this.#grownBytes = 0;
     const sizes = Array.from(this.#buffers, (buffer) => ({ buffer, size: buffer.size() }));
     let excess = sizes.reduce((sum, it) => sum + it.size, -this.bytes);
