@@ -64,7 +64,7 @@ export class Term {
   /** The uncommitted results, by call number. */
   readonly #receipts = new ChurnMap<number, Receipt[]>();
   /** The changes that the log has not asked for yet. */
-  #batch = new ChangeBatch();
+  #batch: ChangeBatch | undefined;
 
   constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
     this.#type = type.name;
@@ -153,6 +153,7 @@ export class Term {
     const isWhole = this.#format() < differencesFormat;
     const { primary } = this;
     if (!isWhole && this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
+      this.#batch ??= new ChangeBatch();
       this.#batch.add(change, this.read);
     } else {
       const entry = isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read);
@@ -233,8 +234,8 @@ export class Term {
   }
 
   readonly #takeBatch = (sequence: number): Uint8Array => {
-    const batch = this.#batch;
-    this.#batch = new ChangeBatch();
+    const batch = this.#batch!;
+    this.#batch = undefined;
     this.#changes.set(sequence, batch.changes);
     return batch.encode();
   };
