@@ -19,7 +19,7 @@ import {
   peers,
   peerUp,
 } from "../../../core/contracts/peers.ts";
-import { callRetried, services } from "../../../core/contracts/services.ts";
+import { callRetried, type Services, services } from "../../../core/contracts/services.ts";
 import { metricsSources } from "../../../core/contracts/telemetry.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { views } from "../../../core/contracts/views.ts";
@@ -53,10 +53,7 @@ const plugin: Plugin<Failovers> = definePlugin({
   setup({ needs, host, signal, own, contribute }): Failovers {
     const { settings: { id: self, type }, peers, services, views, engine, states } = needs;
     const { isDown, probe } = liveness(self, peers, signal);
-    const kindOf = (log: string) =>
-      services.list().some(({ service }) => service.session && service.name === log)
-        ? "sessions"
-        : "shards";
+    const kindOf = logKinds(services);
     const reporter = new Reporter({
       host,
       engine,
@@ -97,6 +94,19 @@ const plugin: Plugin<Failovers> = definePlugin({
   },
 });
 export default plugin;
+
+/** Tells session types from other logs. Hundreds of shards that move together share one listing. */
+function logKinds(services: Services): (log: string) => "sessions" | "shards" {
+  let types: Set<string> | undefined;
+  return (log) => {
+    if (types === undefined) {
+      const sessions = services.list().filter((it) => it.service.session);
+      types = new Set(sessions.map((it) => it.service.name));
+      queueMicrotask(() => types = undefined);
+    }
+    return types.has(log) ? "sessions" : "shards";
+  };
+}
 
 /** Tells whether a node is down. Links open on demand, so only a dial gives a current answer. */
 function liveness(
