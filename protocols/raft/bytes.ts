@@ -12,6 +12,11 @@ export class ByteWriter {
     this.#view = new DataView(this.#bytes.buffer);
   }
 
+  /** The number of bytes written. */
+  get size(): number {
+    return this.#at;
+  }
+
   /** Writes one byte. */
   byte(value: number): this {
     const at = this.#room(1); // Must come first, since it may replace the view.

@@ -2,8 +2,8 @@
  * The messages between the copies of a shard. A batch holds those of all shards of one log, and a
  * host batch holds the batches of several logs.
  *
- * A batch is a version byte followed by messages. Each is a kind byte and its numbers in the order
- * of {@linkcode numberFields}, then the entries of an `append` or the chunk of a `snapshot`.
+ * A batch is a version byte followed by messages. Each is a kind byte and its numbers,
+ * then the entries of an `append` or the chunk of a `snapshot`.
  *
  * A host batch has another version byte. Each log's name and batch follow, both with their lengths.
  */
@@ -152,17 +152,19 @@ const hostBatchVersion = 2;
 /** The longest name of a log in a host batch. */
 const maxNameLength = 127;
 
-/** The numbers of each kind of message, in wire order. A kind's byte is its position here. */
+/** A kind's byte is its position here. */
+const kinds = ["append", "ack", "reject", "snapshot", "loaded", "inquiry", "report"] as const;
+
+type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck>;
+
+/** The numbers of each rare kind of message, in wire order. */
 const numberFields = {
-  append: ["shard", "epoch", "lineage", "round", "commit", "previous", "previousEpoch"],
-  ack: ["shard", "epoch", "copy", "round", "matched"],
   reject: ["shard", "epoch", "copy", "round", "lineage", "previous", "commit", "last", "lastEpoch"],
   snapshot: ["shard", "epoch", "lineage", "replaces", "copy", "step", "sequence", "sequenceEpoch"],
   loaded: ["shard", "copy", "step"],
   inquiry: ["shard"],
   report: ["shard", "copy", "last", "lastEpoch", "version", "recovery"],
 } as const;
-const kinds = Object.keys(numberFields) as ShardMessage["kind"][];
 
 /** Returns an upper bound of a message's encoded size, in bytes. */
 export function shardMessageBytes(message: ShardMessage): number {
@@ -187,9 +189,9 @@ export function encodeHostBatch(logs: readonly LogMessages[]): Uint8Array<ArrayB
   for (const { log, messages } of logs) {
     writer.byte(log.length);
     for (let at = 0; at < log.length; at++) writer.byte(log.charCodeAt(at));
-    const start = writer.length(0).finish().length;
+    const start = writer.length(0).size;
     writeBatch(writer, messages);
-    view.setUint32(start - 4, writer.finish().length - start);
+    view.setUint32(start - 4, writer.size - start);
   }
   return writer.finish();
 }
@@ -219,11 +221,66 @@ function writeBatch(writer: ByteWriter, messages: readonly ShardMessage[]): void
   writer.byte(batchVersion);
   for (const message of messages) {
     writer.byte(kinds.indexOf(message.kind));
-    const numbers = message as unknown as Record<string, number>;
-    for (const name of numberFields[message.kind]) writer.number(numbers[name]);
-    if (message.kind === "append") writeEntries(writer, message);
-    else if (message.kind === "snapshot") writer.length(message.chunk.length).bytes(message.chunk);
+    if (message.kind === "append") writeAppend(writer, message);
+    else if (message.kind === "ack") writeAck(writer, message);
+    else writeByFields(writer, message);
   }
+}
+
+// Each entry takes an append and an ack. Spelling out their fields is several times faster.
+
+function writeAppend(writer: ByteWriter, append: ShardAppend): void {
+  writer.number(append.shard).number(append.epoch).number(append.lineage).number(append.round)
+    .number(append.commit).number(append.previous).number(append.previousEpoch);
+  writeEntries(writer, append);
+}
+
+function readAppend(reader: ByteReader): ShardAppend {
+  const epochs: number[] = [];
+  const entries: Uint8Array[] = [];
+  const append: ShardAppend = {
+    kind: "append",
+    shard: reader.number("shard"),
+    epoch: reader.number("epoch"),
+    lineage: reader.number("lineage"),
+    round: reader.number("round"),
+    commit: reader.number("commit"),
+    previous: reader.number("previous"),
+    previousEpoch: reader.number("previousEpoch"),
+    epochs,
+    entries,
+  };
+  readEntries(reader, epochs, entries);
+  return append;
+}
+
+function writeAck(writer: ByteWriter, ack: ShardAck): void {
+  writer.number(ack.shard).number(ack.epoch).number(ack.copy).number(ack.round).number(ack.matched);
+}
+
+function readAck(reader: ByteReader): ShardAck {
+  return {
+    kind: "ack",
+    shard: reader.number("shard"),
+    epoch: reader.number("epoch"),
+    copy: reader.number("copy"),
+    round: reader.number("round"),
+    matched: reader.number("matched"),
+  };
+}
+
+function writeByFields(writer: ByteWriter, message: RareMessage): void {
+  const numbers = message as unknown as Record<string, number>;
+  for (const name of numberFields[message.kind]) writer.number(numbers[name]);
+  if (message.kind === "snapshot") writer.length(message.chunk.length).bytes(message.chunk);
+}
+
+function readByFields(reader: ByteReader, kind: RareMessage["kind"]): RareMessage {
+  const message: Record<string, unknown> = { kind };
+  for (const name of numberFields[kind]) message[name] = reader.number(name);
+  if (kind === "snapshot") message.chunk = reader.bytes(reader.length("chunk"), "chunk");
+  // `numberFields` lists every other field of this kind.
+  return message as unknown as RareMessage;
 }
 
 /**
@@ -236,13 +293,9 @@ export function decodeShardMessages(bytes: Uint8Array): ShardMessage[] {
   const messages: ShardMessage[] = [];
   while (reader.left > 0) {
     const kind = kinds[reader.byte("kind", kinds.length - 1)];
-    const message: Record<string, unknown> = { kind };
-    for (const name of numberFields[kind]) message[name] = reader.number(name);
-    if (kind === "append") {
-      readEntries(reader, message.epochs = [], message.entries = []);
-    } else if (kind === "snapshot") message.chunk = reader.bytes(reader.length("chunk"), "chunk");
-    // `numberFields` lists every other field of this kind.
-    messages.push(message as unknown as ShardMessage);
+    if (kind === "append") messages.push(readAppend(reader));
+    else if (kind === "ack") messages.push(readAck(reader));
+    else messages.push(readByFields(reader, kind));
   }
   return messages;
 }
