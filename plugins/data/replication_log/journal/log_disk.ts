@@ -59,6 +59,8 @@ export class LogDisk implements AsyncDisposable {
   readonly #stopped = new AbortController();
   #own: ShardJournal | undefined;
   #isOwnDamaged = false;
+  /** False if the log has never had a journal of its own here, or its files are known to be gone. */
+  #mayHaveOwnFiles = false;
   /** `unsure` after a failure to write it. */
   #marker: "absent" | "unsure" | "written" = "absent";
   /** True once the shared journal has all that the log needs, and no parked file overrides it. */
@@ -227,6 +229,7 @@ export class LogDisk implements AsyncDisposable {
     const { store, contents } = this.#dependencies;
     const files = await store.list();
     const pattern = segmentPattern(this.#name);
+    this.#mayHaveOwnFiles = ownJournalFiles(files, this.#name).length > 0;
     if (files.includes(markerFile(this.#name))) this.#marker = "written";
     else if (files.some((it) => pattern.test(it))) {
       return await this.#openOwn().catch((error) => {
@@ -245,6 +248,7 @@ export class LogDisk implements AsyncDisposable {
 
   async #openOwn(): Promise<void> {
     const { host, store, contents } = this.#dependencies;
+    this.#mayHaveOwnFiles = true;
     this.#own = await ShardJournal.open(host, store, {
       name: this.#name,
       version: 1,
@@ -294,7 +298,8 @@ export class LogDisk implements AsyncDisposable {
     const own = this.#own;
     this.#own = undefined;
     await own?.[Symbol.asyncDispose]();
-    for (const file of ownJournalFiles(await store.list(), this.#name)) await store.remove(file);
+    const files = this.#mayHaveOwnFiles ? await store.list() : [];
+    for (const file of ownJournalFiles(files, this.#name)) await store.remove(file);
     this.#hasMoved = true;
   }
 
