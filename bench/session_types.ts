@@ -3,9 +3,13 @@
  *
  *     deno run -A bench/session_types.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
  *
- * Each number of types gets a new cluster. 256 callers change a random one of 10,000 states of 200
- * bytes. Idle CPU time is taken over 10 times `--seconds`, after a rest of 15 times, in which V8
- * collects the garbage of the start. A third of `--runs` is the number of hosts killed.
+ * 50 types have 50 times the shards, so two more clusters tell the cost of shards from that of types:
+ * one type with 1,024 shards, which is the limit, and 50 types with one shard each.
+ *
+ * 256 callers change a random one of 10,000 states of 200 bytes, in rounds of half of `--seconds`.
+ * Idle CPU time is taken over 6 times `--seconds`, after a rest of at least 15 times, in which V8
+ * collects the garbage of the start. A third of `--runs` is the number of hosts killed. A run takes
+ * about 3 minutes.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
@@ -13,115 +17,180 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { median } from "./lib/rounds.ts";
+import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
-import type { Counts } from "./programs/session_types.ts";
-
-type Cluster = Awaited<ReturnType<typeof startOurs>>;
-
-const manyTypes = 50;
+import type { Counts, Layout } from "./programs/session_types.ts";
 
 /** Each row: its figure, its title, and the target for the ratio of many types to one. */
-const figures = [
+const rows = [
   ["readyMs", "ms from the start until all types answer", "at most 2"],
+  ["startCpuMs", "- CPU ms of a host until all copies exist", ""],
+  ["startRecords", "- placements written", ""],
+  ["startTerms", "- terms started", ""],
   ["perSecond", "updates/s", "at least 0.8"],
-  ["cpuUs", "CPU µs of a host for an update", ""],
-  ["syncs", "journal fsyncs of a host for an update", ""],
+  ["entries", "- log entries for an update", ""],
+  ["shardMessages", "- appends and acks for an update", ""],
+  ["batches", "- messages that carry them", ""],
+  ["syncs", "- fsyncs of all hosts for an update", ""],
+  ["cpuUs", "- CPU µs of all hosts for an update", ""],
+  ["clientCpuUs", "- CPU µs of the client for an update", ""],
   ["failoverMs", "ms from kill -9 of a host until 1,000 keys answer", "at most 1.5"],
-  ["touchMs", "the same without a failure", ""],
+  ["touchMs", "- the same without a failure", ""],
+  ["failoverRecords", "- placements written", ""],
+  ["failoverTransactions", "- Raft transactions for them", ""],
+  ["failoverTerms", "- terms started", ""],
+  ["failoverCpuMs", "- CPU ms of both other hosts", ""],
   ["idle", "idle CPU of a host, % of a core", "at most 1.5"],
 ] as const;
 
-type Figures = Partial<Record<typeof figures[number][0], number>>;
+type Figures = Partial<Record<typeof rows[number][0], number>>;
+
+/** A running cluster, and what has been measured of it. */
+interface Subject extends Awaited<ReturnType<typeof startOurs>> {
+  readonly figures: Figures;
+}
 
 /** Measures what further session types cost. */
 export async function benchSessionTypes(options: BenchOptions): Promise<Report> {
-  const none = await measure(0, options);
-  const one = await measure(1, options);
-  const many = await measure(manyTypes, options);
-  const row = (what: string, ours: number, baseline: number, target: string) => {
-    return { what, ours, baseline, times: ours / baseline, target };
-  };
+  await using stack = new AsyncDisposableStack();
+  const none = await start(stack, { types: 0, shards: 32 });
+  const one = await start(stack, { types: 1, shards: 32 });
+  const many = await start(stack, { types: 50, shards: 32 });
+  // These three rest while the other two are measured.
+  const restedAtMs = performance.now() + 15_000 * options.seconds;
+  const wide = await measureAlone({ types: 1, shards: 1024 }, options);
+  const narrow = await measureAlone({ types: 50, shards: 1 }, options);
+  await delay(Math.max(0, restedAtMs - performance.now()));
+  progress("idle CPU time");
+  await Promise.all([none, one, many].map((it) => measureIdle(it, options)));
+  await measureUpdates([one, many], options);
+  for (const it of [one, many]) await measureFailovers(it, Math.ceil(options.runs / 3));
+
+  const compare = (ours: number, baseline: number) => ({ ours, baseline, times: ours / baseline });
   return {
     bench: "session_types",
-    what: `${manyTypes} session types beside one, with three hosts and a client on one machine ` +
-      `and disk; rates are of ${options.rounds} rounds of ${options.seconds} s together`,
-    columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
+    what: "50 session types beside one, with three hosts and a client on one machine and disk; " +
+      "columns are types × shards of each",
+    columns: [
+      { key: "what", title: "what" },
+      { key: "ours", title: "50 × 32" },
+      { key: "baseline", title: "1 × 32" },
+      { key: "times", title: "times" },
+      { key: "target", title: "target" },
+      { key: "wide", title: "1 × 1,024" },
+      { key: "narrow", title: "50 × 1" },
+    ],
     rows: [
-      ...figures.map(([key, what, target]) => row(what, many[key]!, one[key]!, target)),
-      row("the same, beside a host without types", many.idle!, none.idle!, "at most 2.5"),
+      ...rows.map(([key, what, target]) => {
+        const comparison = compare(many.figures[key]!, one.figures[key]!);
+        return { what, ...comparison, target, wide: wide[key], narrow: narrow[key] };
+      }),
+      {
+        what: "the same, beside a host without types",
+        ...compare(many.figures.idle!, none.figures.idle!),
+        target: "at most 2.5",
+      },
     ],
   };
 }
 
-async function measure(types: number, options: BenchOptions): Promise<Figures> {
-  await using stack = new AsyncDisposableStack();
+function progress(step: string): void {
+  console.error(`session_types, ${Math.round(performance.now() / 1000)} s: ${step}`);
+}
+
+async function start(stack: AsyncDisposableStack, layout: Layout): Promise<Subject> {
+  progress(`starting ${layout.types} × ${layout.shards} shards`);
   const program = new URL("./programs/session_types.ts", import.meta.url);
   const startMs = Date.now();
-  const cluster = await startOurs(stack, program, { types });
-  const readyMs = await cluster.client.ask<number>("readyAtMs") - startMs;
-  const idle = await idlePercent(cluster, options);
-  if (types === 0) return { idle };
-  return {
-    readyMs,
-    idle,
-    ...await updates(cluster, options),
-    ...await failovers(cluster, options),
+  const cluster = await startOurs(stack, program, layout);
+  const counts = await countsOf(cluster.voters);
+  const figures = {
+    readyMs: await cluster.client.ask<number>("readyAtMs") - startMs,
+    startCpuMs: counts.cpuUs / 1000 / cluster.voters.length,
+    startRecords: counts.records,
+    startTerms: counts.terms,
   };
+  return { ...cluster, figures };
 }
 
-/** Returns the mean of the hosts' counts. */
-async function countsOf(hosts: readonly Program[]): Promise<Counts> {
-  const all = await Promise.all(hosts.map((it) => it.ask<Counts>("counts")));
-  const mean = (key: keyof Counts) => all.reduce((sum, it) => sum + it[key], 0) / all.length;
-  return { cpuUs: mean("cpuUs"), syncs: mean("syncs") };
+/** Measures a cluster with one failover, and stops it. */
+async function measureAlone(layout: Layout, options: BenchOptions): Promise<Figures> {
+  await using stack = new AsyncDisposableStack();
+  const subject = await start(stack, layout);
+  await measureUpdates([subject], { ...options, rounds: Math.ceil(options.rounds / 2) });
+  await measureFailovers(subject, 1);
+  return subject.figures;
 }
 
-async function idlePercent({ voters }: Cluster, { seconds }: BenchOptions): Promise<number> {
-  await delay(15_000 * seconds);
+/** Returns the sum of the programs' counts, less those of an earlier call. */
+async function countsOf(programs: readonly Program[], before?: Counts): Promise<Counts> {
+  const all = await Promise.all(programs.map((it) => it.ask<Counts>("counts")));
+  const counts = { ...all[0] };
+  for (const key of Object.keys(counts) as (keyof Counts)[]) {
+    counts[key] = all.reduce((sum, it) => sum + it[key], 0) - (before?.[key] ?? 0);
+  }
+  return counts;
+}
+
+async function measureIdle({ voters, figures }: Subject, { seconds }: BenchOptions): Promise<void> {
   const before = await countsOf(voters);
   const sinceMs = performance.now();
-  await delay(10_000 * seconds);
-  const after = await countsOf(voters);
-  return (after.cpuUs - before.cpuUs) / 10 / (performance.now() - sinceMs);
+  await delay(6000 * seconds);
+  const { cpuUs } = await countsOf(voters, before);
+  figures.idle = cpuUs / voters.length / 10 / (performance.now() - sinceMs);
 }
 
-/** The rounds count together, so that a rare checkpoint does too. */
-async function updates({ client, voters }: Cluster, options: BenchOptions): Promise<Figures> {
-  const run = async (rounds: number) => {
-    const load = { what: "update", inFlight: 256, ms: options.seconds * 1000 };
-    let calls = 0;
-    for (let at = 0; at < rounds; at++) calls += (await client.ask<Round>("load", load)).calls;
-    return calls;
-  };
-  await run(Math.ceil(options.rounds / 2)); // Warms up, and creates the sessions.
-  const before = await countsOf(voters);
-  const sinceMs = performance.now();
-  const calls = await run(options.rounds);
-  const perSecond = 1000 * calls / (performance.now() - sinceMs);
-  const after = await countsOf(voters);
-  const cpuUs = (after.cpuUs - before.cpuUs) / calls;
-  return { perSecond, cpuUs, syncs: (after.syncs - before.syncs) / calls };
+/** The clusters take turns. The rounds count together, so that a rare checkpoint does too. */
+async function measureUpdates(subjects: readonly Subject[], options: BenchOptions): Promise<void> {
+  progress("updates");
+  const run = ({ client }: Subject, seconds: number) =>
+    client.ask<Round>("load", { what: "update", inFlight: 256, ms: seconds * 1000 });
+  // This warms up, and creates the sessions.
+  for (const it of subjects) await run(it, 3 * options.seconds);
+  const hostsBefore = await Promise.all(subjects.map((it) => countsOf(it.voters)));
+  const clientsBefore = await Promise.all(subjects.map((it) => countsOf([it.client])));
+  const sides = subjects.map((it, at) => [`${at}`, () => run(it, options.seconds / 2)] as const);
+  const results = await alternate(options.rounds, Object.fromEntries(sides));
+  for (const [at, { voters, client, figures }] of subjects.entries()) {
+    const calls = results[at].reduce((sum, it) => sum + it.calls, 0);
+    const hosts = await countsOf(voters, hostsBefore[at]);
+    figures.perSecond = results[at].reduce((sum, it) => sum + it.perSecond, 0) / options.rounds;
+    for (const key of ["entries", "shardMessages", "batches", "syncs", "cpuUs"] as const) {
+      figures[key] = hosts[key] / calls;
+    }
+    figures.clientCpuUs = (await countsOf([client], clientsBefore[at])).cpuUs / calls;
+  }
 }
 
 /** It never kills the Raft leader, whose election would add a random time. */
-async function failovers({ client, voters, start }: Cluster, { runs }: BenchOptions) {
+async function measureFailovers(subject: Subject, kills: number): Promise<void> {
+  const { client, voters, figures } = subject;
   const touch = async () => {
     const sinceMs = performance.now();
     await client.ask("touch");
     return performance.now() - sinceMs;
   };
-  const calm: number[] = [];
-  const failed: number[] = [];
-  while (failed.length < Math.ceil(runs / 3)) {
-    calm.push(await touch());
-    const place = (await client.ask<number>("leader") + 1 + failed.length % 2) % voters.length;
+  const runs: (Counts & { calmMs: number; failedMs: number })[] = [];
+  while (runs.length < kills) {
+    progress(`failover ${runs.length + 1} of ${kills}`);
+    const calmMs = await touch();
+    const place = (await client.ask<number>("leader") + 1 + runs.length % 2) % voters.length;
+    const others = voters.toSpliced(place, 1);
+    const before = await countsOf(others);
     Deno.kill(voters[place].pid, "SIGKILL");
-    failed.push(await touch());
-    voters[place] = await start(place);
+    const failedMs = await touch();
+    runs.push({ calmMs, failedMs, ...await countsOf(others, before) });
+    if (runs.length === kills) break;
+    voters[place] = await subject.start(place);
     await client.ask("settled");
   }
-  return { failoverMs: median(failed), touchMs: median(calm) };
+  const medianOf = (key: keyof typeof runs[number]) => median(runs.map((it) => it[key]));
+  figures.failoverMs = medianOf("failedMs");
+  figures.touchMs = medianOf("calmMs");
+  figures.failoverRecords = medianOf("records");
+  figures.failoverTransactions = medianOf("transactions");
+  figures.failoverTerms = medianOf("terms");
+  figures.failoverCpuMs = medianOf("cpuUs") / 1000;
 }
 
 if (import.meta.main) await runBenches([benchSessionTypes]);

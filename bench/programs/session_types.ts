@@ -1,7 +1,11 @@
 /** A node as a process: a host of some number of session types, or the client that calls them. */
+import { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { codeOf, defineSession, type Node } from "../../mod.ts";
+import { Channel } from "../../plugins/data/replication_log/channel.ts";
+import { RecordBatch } from "../../plugins/data/replication_log/record_batch.ts";
+import { Shard } from "../../plugins/data/replication_log/shard.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
@@ -9,11 +13,29 @@ import { type Commands, programArgument, serveCommands } from "../lib/program.ts
 import type { GroupNode } from "./coordination.ts";
 import { settled, startNode } from "./sessions.ts";
 
-/** What a host has done so far. */
+/** The session types of a cluster. */
+export interface Layout {
+  readonly types: number;
+  /** The shards of each type. */
+  readonly shards: number;
+}
+
+/** What a node has done so far. */
 export interface Counts {
-  readonly cpuUs: number;
+  cpuUs: number;
   /** The writes to journals, each of which ends with an fdatasync. */
-  readonly syncs: number;
+  syncs: number;
+  /** The log entries that it has appended as a primary. */
+  entries: number;
+  /** The appends and acknowledgements that it has received. */
+  shardMessages: number;
+  /** The messages that it has sent to other hosts of shards. */
+  batches: number;
+  /** The placements of shards that it has written, and the transactions for them. */
+  records: number;
+  transactions: number;
+  /** The terms that it has started as a primary. */
+  terms: number;
 }
 
 const keys = 10_000;
@@ -21,21 +43,44 @@ const keys = 10_000;
 const probedKeys = 1000;
 const patient = { timeout: "100s" };
 
-const { types, voters } = programArgument<GroupNode & { types: number }>();
+const { types, shards, voters } = programArgument<GroupNode & Layout>();
 const definitions = Array.from({ length: types }, (_, at) =>
   defineSession(`account${at}`, {
     version: 1,
+    shards,
     state: z.object({ balance: z.int(), notes: z.string() }),
     methods: { add: { input: z.int(), output: z.int() } },
   }));
 
+const counted: Omit<Counts, "cpuUs"> = {
+  syncs: 0,
+  entries: 0,
+  shardMessages: 0,
+  batches: 0,
+  records: 0,
+  transactions: 0,
+  terms: 0,
+};
+const counts = (): Counts => ({ ...counted, cpuUs: cpuUs() });
+
+/** Runs `count` at each call of a method. */
+function onCall<T>(prototype: T, method: keyof T, count: () => void): void {
+  const original = prototype[method] as (...args: unknown[]) => unknown;
+  prototype[method] = function (this: T, ...args: unknown[]) {
+    count();
+    return original.apply(this, args);
+  } as T[keyof T];
+}
+
 function startHost(node: Node): Commands {
-  let syncs = 0;
-  const { syncData } = Deno.FsFile.prototype;
-  Deno.FsFile.prototype.syncData = function () {
-    syncs++;
-    return syncData.call(this);
-  };
+  onCall(Deno.FsFile.prototype, "syncData", () => counted.syncs++);
+  onCall(ShardLeader.prototype, "append", () => counted.entries++);
+  onCall(ShardCopy.prototype, "handleAppend", () => counted.shardMessages++);
+  onCall(ShardLeader.prototype, "handleAck", () => counted.shardMessages++);
+  onCall(Channel.prototype, "send", () => counted.batches++);
+  onCall(RecordBatch.prototype, "add", () => counted.records++);
+  onCall(RecordBatch.prototype, "commit", () => counted.transactions++);
+  onCall(Shard.prototype, "lead", () => counted.terms++);
   const notes = () => crypto.getRandomValues(new Uint8Array(135)).toBase64();
   for (const type of definitions) {
     node.host(type, {
@@ -43,7 +88,7 @@ function startHost(node: Node): Commands {
       add: (amount, { state }) => state.balance += amount,
     });
   }
-  return { counts: (): Counts => ({ cpuUs: cpuUs(), syncs }) };
+  return { counts };
 }
 
 /** Resolves once all types answer. */
@@ -64,6 +109,7 @@ async function startClient(node: Node): Promise<Commands> {
   const readyAtMs = Date.now();
   return {
     readyAtMs: () => readyAtMs,
+    counts,
     touch,
     load: (options) => load({ update }, options as LoadOptions),
     settled: () => settled(node, types),
