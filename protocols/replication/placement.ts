@@ -77,6 +77,8 @@ export interface PlacementView {
   readonly minCopies: number;
   /** The fewest datacenters that a shard's in-sync copies must span for it to commit. Default 1. */
   readonly minDatacenters?: number;
+  /** The result of {@linkcode wantedHosts}, if {@linkcode withWantedHosts} has stored it. */
+  readonly wanted?: readonly string[];
   /** Returns a host's state. It is called only for hosts that matter to this shard. */
   stateOf(node: string): HostState;
 }
@@ -203,11 +205,18 @@ function isStaying(state: HostState): boolean {
  * datacenters and racks where possible. A host that is expected back keeps its place, unless that would
  * leave fewer than two running copies, or too few datacenters.
  */
-export function wantedHosts(view: PlacementView): string[] {
+export function wantedHosts(view: PlacementView): readonly string[] {
+  if (view.wanted !== undefined) return view.wanted;
   const patient = spread(view, (state) => state !== "gone" && state !== "leaving");
   const staying = patient.filter((node) => isStaying(view.stateOf(node)));
   const isEnough = staying.length >= Math.min(patient.length, Math.max(2, view.minCopies));
   return isEnough && spansDatacenters(view, staying) ? patient : spread(view, isStaying);
+}
+
+/** Returns a view that has its {@linkcode wantedHosts} ready, for as long as no state changes. */
+export function withWantedHosts(view: PlacementView): PlacementView {
+  const { self, ranked, copies, minCopies, minDatacenters = 1, stateOf } = view;
+  return { self, ranked, copies, minCopies, minDatacenters, stateOf, wanted: wantedHosts(view) };
 }
 
 function spread(view: PlacementView, qualifies: (state: HostState) => boolean): string[] {

@@ -15,6 +15,8 @@ const windowBytes = 2 * 1024 * 1024;
 const caughtUpBytes = 256 * 1024;
 /** Ticks without progress after which unacknowledged entries are sent again. */
 const resendTicks = 4;
+/** Ticks without a commit after which the commit position is sent in a message of its own. */
+const spreadTicks = 2;
 
 /** What the primary knows about another node's copy. */
 export interface FollowerProgress {
@@ -61,6 +63,9 @@ export class ShardLeader {
   #joining: (ShardMember & { proposed: boolean })[] = [];
   #round = 1;
   #confirmed = 0;
+  /** The commit position at the latest tick. */
+  #tickCommit = 0;
+  #ticksWithoutCommit = 0;
 
   /** Starts a term. The copy must lack no committed entry, and have accepted only lower epochs. */
   constructor(copy: ShardCopy, epoch: number, lineage: number) {
@@ -251,14 +256,21 @@ export class ShardLeader {
     if (it !== undefined) this.#rewind(it, it.matched >= log.base ? it.matched : commit);
   }
 
-  /** Call this a few times a second. It repeats lost messages and spreads the commit position. */
+  /**
+   * Call this a few times a second. It repeats lost messages, and spreads the commit position of an
+   * idle shard. That of a busy one travels with its next entry.
+   */
   handleTick(): void {
+    const { commit } = this.#copy;
+    this.#ticksWithoutCommit = commit === this.#tickCommit ? this.#ticksWithoutCommit + 1 : 0;
+    this.#tickCommit = commit;
+    const isIdle = this.#ticksWithoutCommit >= spreadTicks;
     for (const it of this.#followers.values()) {
       if (it.needsSnapshot) continue;
       if (it.matched >= it.sent && it.ackedRound >= it.sentRound) {
         it.idleTicks = 0;
         // A dropped backup becomes a learner with its next acknowledgement, so ask for one.
-        if (it.sentCommit < this.#copy.commit || !this.#isCounted(it)) this.nextRound();
+        if ((isIdle && it.sentCommit < commit) || !this.#isCounted(it)) this.nextRound();
       } else if (++it.idleTicks >= resendTicks) this.resend(it.node);
     }
   }

@@ -103,7 +103,7 @@ export class LogHost implements HostedLog, PlacementContext {
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
   /** The state of each host that the steps have used, since all shards last had one. */
-  readonly #usedStates = new Map<string, HostState>();
+  readonly #usedStates = new Map<string, HostState | "several">();
   #ticks = 0;
   /** True if the last tick left nothing to do, and nothing has asked for a step since. */
   #isAtRest = false;
@@ -135,7 +135,7 @@ export class LogHost implements HostedLog, PlacementContext {
       flusher,
       budgets: dependencies.budgets,
       canSend,
-      takesHostBatches: (node) =>
+      takesSharedFormat: (node) =>
         Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
       planLater,
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
@@ -241,8 +241,8 @@ export class LogHost implements HostedLog, PlacementContext {
     this.replicator.tick();
     const nowMs = this.host.now();
     if (this.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
-    const isCalm = this.#ticks % fullPlanTicks !== 0 && this.#areHostsUp(nowMs);
-    if (isCalm && this.#isAsleep) return;
+    const isCalm = this.#ticks % fullPlanTicks !== 0 && this.#areHostsUnchanged(nowMs);
+    if (isCalm && this.#isAsleep && this.#usedStates.values().every((it) => it === "up")) return;
     this.#reviewHoldDown();
     this.#wakeShards(isCalm);
     this.#plan(true);
@@ -251,7 +251,7 @@ export class LogHost implements HostedLog, PlacementContext {
   }
 
   planLater(shard?: Shard): void {
-    if (shard === undefined) this.#stepped.clear();
+    if (shard === undefined) this.#forgetSteps();
     else this.#stepped.delete(shard.number);
     this.#schedulePlan();
   }
@@ -401,17 +401,10 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** Describes a definition that differs from the one that the log was created with. */
   get #mismatch(): string | undefined {
-    const { shards, durability } = this.definition;
     const isSame = this.records.drop.generation === this.generation;
-    for (
-      const stored of [isSame ? this.records.get(0) : undefined, this.replicator.shards[0].record]
-    ) {
-      if (!stored || (stored.shards === shards && stored.durability === durability)) continue;
-      return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
-        `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +
-        "a new name";
-    }
-    return undefined;
+    const stored = isSame ? this.records.get(0) : undefined;
+    return mismatchOf(this.definition, stored) ??
+      mismatchOf(this.definition, this.replicator.shards[0].record);
   }
 
   async #open(): Promise<void> {
@@ -493,7 +486,7 @@ export class LogHost implements HostedLog, PlacementContext {
         isEmpty,
       ];
       inputs.push(copies, minCopies, minDatacenters);
-      if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#stepped.clear();
+      if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#forgetSteps();
       this.#planInputs = inputs;
       this.#rankings().forEach((ranked, shard) => {
         const record = records.get(shard);
@@ -523,32 +516,43 @@ export class LogHost implements HostedLog, PlacementContext {
    * their garbage would keep V8 from shrinking the heap.
    */
   #wakeShards(isCalm: boolean): void {
-    if (!isCalm) this.#usedStates.clear();
+    if (!isCalm) this.#forgetSteps();
     for (const placer of this.placers) {
-      if (placer.handleTick() || !isCalm) this.#stepped.delete(placer.shard.number);
+      if (placer.handleTick()) this.#stepped.delete(placer.shard.number);
     }
   }
 
-  /** True if every host that the steps have asked about was up, and is. Asking keeps it monitored. */
-  #areHostsUp(nowMs: number): boolean {
-    const { monitor } = this.#dependencies;
+  /** Gives every shard a step in the next plan. */
+  #forgetSteps(): void {
+    this.#stepped.clear();
+    this.#usedStates.clear();
+  }
+
+  /** True if every host has the state that the steps have used. Asking keeps it monitored. */
+  #areHostsUnchanged(nowMs: number): boolean {
     for (const [node, was] of this.#usedStates) {
-      if (was !== "up" || monitor.stateOf(node, this.definition.name, nowMs) !== "up") return false;
+      if (this.#stateOf(node, nowMs) !== was) return false;
     }
     return true;
   }
 
-  /** @param used collects the states that are asked for. It keeps any other state rather than `up`. */
-  #hostStates(nowMs: number, used?: Map<string, HostState>): (node: string) => HostState {
-    const { self, monitor } = this.#dependencies;
-    const states = new Map<string, HostState>([[self.node, this.#offer]]);
+  /** @param used collects the states that are asked for. */
+  #hostStates(
+    nowMs: number,
+    used?: Map<string, HostState | "several">,
+  ): (node: string) => HostState {
+    const states = new Map<string, HostState>([[this.#dependencies.self.node, this.#offer]]);
     const lookUp = (node: string) => {
-      const state = monitor.stateOf(node, this.definition.name, nowMs);
-      const result = this.#isOutdated(node) ? "gone" : state;
-      if (result !== "up" || !used?.has(node)) used?.set(node, result);
-      return result;
+      const state = this.#stateOf(node, nowMs);
+      if (used !== undefined && used.getOrInsert(node, state) !== state) used.set(node, "several");
+      return state;
     };
     return (node) => states.getOrInsertComputed(node, lookUp);
+  }
+
+  #stateOf(node: string, nowMs: number): HostState {
+    const state = this.#dependencies.monitor.stateOf(node, this.definition.name, nowMs);
+    return this.#isOutdated(node) ? "gone" : state;
   }
 
   /**
@@ -601,4 +605,14 @@ export class LogHost implements HostedLog, PlacementContext {
   #holdsCopy(node: string): boolean {
     return this.placers.some(({ shard }) => shard.record?.members.some((it) => it.node === node));
   }
+}
+
+function mismatchOf(
+  { shards, durability }: CompleteDefinition,
+  stored: ShardRecord | undefined,
+): string | undefined {
+  if (!stored || (stored.shards === shards && stored.durability === durability)) return undefined;
+  return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
+    `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +
+    "a new name";
 }

@@ -22,6 +22,7 @@ import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { serviceName } from "../../../core/kit/define_service.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { oneOf, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+import { copyOf } from "../../../core/kit/slab.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import { batchType, Channel } from "./channel.ts";
@@ -323,23 +324,29 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   #receive(link: PeerLink, route: string, body: Uint8Array): void {
-    if (route !== "") return this.#receiveBatch(link, route, body);
-    for (const [log, batch] of splitHostBatch(body)) this.#receiveBatch(link, log, batch);
+    const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
+    let isHeard = false;
+    for (const [log, batch] of batches) isHeard = this.#receiveBatch(link, log, batch) || isHeard;
+    if (isHeard) this.#monitor.heard(link.peer.id);
   }
 
-  #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): void {
+  /** Returns false if the batch is ignored or refused. */
+  #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
     const log = this.hosted.get(name);
-    if (log === undefined && this.#inquirers.size === 0) return;
+    if (log === undefined && this.#inquirers.size === 0) return false;
     const reason = policy.refusal(peer, "serve", name);
-    if (reason !== undefined) return policy.refused(peer, "serve", name, reason);
+    if (reason !== undefined) {
+      policy.refused(peer, "serve", name, reason);
+      return false;
+    }
     // The body is valid only during this call, and the entries are views of it.
-    const messages = decodeShardMessages(new Uint8Array(body));
-    this.#monitor.heard(peer.id);
+    const messages = decodeShardMessages(copyOf(body));
     for (const inquirer of this.#inquirers) {
       for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
     }
     if (log?.generation === generation) log.receive(peer.id, messages);
+    return true;
   }
 }

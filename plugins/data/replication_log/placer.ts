@@ -18,6 +18,7 @@ import {
   successorOf,
   takeoverRank,
   wantedHosts,
+  withWantedHosts,
 } from "@mycnet/protocols/replication";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
@@ -32,6 +33,10 @@ import { ShardVerifier } from "./verifier.ts";
 
 /** How much longer each further backup waits before it takes over, in ms. */
 const takeoverStaggerMs = 500;
+/** The same while the log's records are changing: the first backup's write may be in a queue. */
+const busyStaggerMs = 3000;
+/** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
+const gatherMs = 2000;
 /** How long work in progress may delay a planned move, in ms. */
 const quiesceMs = 2000;
 /** How long a shard may lack copies before appends fail instead of waiting, in ms. */
@@ -40,6 +45,8 @@ const refuseAfterMs = 3000;
 const discardAfterMs = 30_000;
 /** How long a request for a newer host stands, in ms. The work that waits repeats it. */
 const requestMs = 1000;
+/** A shard that only waits for an event gets a step once in so many ticks, to keep its health current. */
+const slowTicks = 4;
 /** The bytes of applied entries that a log keeps while it expects a host back. */
 const retainedBytes = 32 * 1024 * 1024;
 
@@ -69,8 +76,12 @@ export class ShardPlacer {
   #requestedMs = -Infinity;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
-  /** The copy and term at the last step, if that found nothing to do or to wait for. */
-  #rest: { copy: number; leader: ShardLeader | undefined } | undefined;
+  /** The copy and term at the last step. */
+  #steppedCopy: number | undefined;
+  #steppedLeader: ShardLeader | undefined;
+  /** What the last step has left to do: nothing, to wait for an event, or to look again at each tick. */
+  #rest: "complete" | "waiting" | "polling" = "polling";
+  #ticksSinceStep = 0;
   /** The commit position at the last tick. */
   #tickCommit = 0;
 
@@ -90,12 +101,14 @@ export class ShardPlacer {
 
   /** True if another step would do nothing, provided that the record and the view are the same. */
   get isAtRest(): boolean {
-    const { copy } = this.shard;
-    return this.#isSteady && copy.commit === copy.log.last;
+    const { copy, leader } = this.shard;
+    // Only the primary watches for commits that stall.
+    const isCommitted = leader === undefined || copy.commit === copy.log.last;
+    return this.#rest === "complete" && isCommitted && !this.#hasChanged;
   }
 
-  get #isSteady(): boolean {
-    return this.#rest?.copy === this.shard.copy.id && this.#rest.leader === this.shard.leader;
+  get #hasChanged(): boolean {
+    return this.#steppedCopy !== this.shard.copy.id || this.#steppedLeader !== this.shard.leader;
   }
 
   /** Returns true if the shard needs a step at this tick. A busy one does only if its commits stall. */
@@ -103,7 +116,10 @@ export class ShardPlacer {
     const { commit } = this.shard.copy;
     const hasCommitted = commit !== this.#tickCommit;
     this.#tickCommit = commit;
-    return hasCommitted ? !this.#isSteady : !this.isAtRest;
+    if (this.#rest === "polling" || this.#hasChanged) return true;
+    if (this.#rest === "complete" && (hasCommitted || this.isAtRest)) this.#ticksSinceStep = 0;
+    else this.#ticksSinceStep++;
+    return this.#ticksSinceStep >= slowTicks;
   }
 
   /** Adopts the stored record, if it is later than the known one. */
@@ -149,7 +165,8 @@ export class ShardPlacer {
   /** Takes the next step. A change that failed is tried again at a tick or for a new record. */
   step(usual: PlacementView, nowMs: number, isTick: boolean): void {
     const { shard } = this;
-    const view = withPreference(this.#view = usual, shard.record);
+    this.#view = usual;
+    const view = withWantedHosts(withPreference(usual, shard.record));
     const { records } = this.#context;
     const waiting = this.#waiting;
     this.#waiting = undefined;
@@ -171,10 +188,10 @@ export class ShardPlacer {
       : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
     this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
-    const { copy, leader } = shard;
-    this.#rest = change === undefined && this.#isComplete(nowMs)
-      ? { copy: copy.id, leader }
-      : undefined;
+    this.#steppedCopy = shard.copy.id;
+    this.#steppedLeader = shard.leader;
+    this.#ticksSinceStep = 0;
+    this.#rest = this.#restAfter(change !== undefined, isSettled, nowMs);
     if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
     this.#isBusy = true;
     change().catch((error) => this.#context.failed(error)).then((isDone) => {
@@ -196,15 +213,17 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
-  /** True if the shard answers from the hosts that should have it, and no change is in progress. */
-  #isComplete(nowMs: number): boolean {
+  /** A shard is complete if it answers from the hosts that should have it. */
+  #restAfter(hasChange: boolean, isSettled: boolean, nowMs: number) {
     const { shard, health } = this;
-    const isWaiting = this.#isBusy || this.#waiting !== undefined ||
-      nowMs - this.#requestedMs < requestMs;
-    const mayMove = this.isShort || this.canHandOver || shard.retainBytes > 0 ||
-      shard.record?.preferred !== undefined;
-    return this.isAnswering && health.problem === undefined && !health.lacksCopies &&
-      !isWaiting && !mayMove;
+    if (this.#failedOn !== undefined) return "polling";
+    // The end of a change asks for a step, and so does a new record.
+    if (hasChange || this.#isBusy || shard.record === undefined) return "waiting";
+    const isTimed = this.#waiting !== undefined || nowMs - this.#requestedMs < requestMs;
+    const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
+    if (!isSettled || isTimed || mayMove) return "polling";
+    const isShort = this.isShort || health.lacksCopies || shard.retainBytes > 0;
+    return this.isAnswering && health.problem === undefined && !isShort ? "complete" : "waiting";
   }
 
   #isAnswering(view: PlacementView, record: ShardRecord): boolean {
@@ -261,7 +280,7 @@ export class ShardPlacer {
       this.#previous = undefined;
       this.#tend(view, shard.leader!, waited);
     }
-    return this.#planAsPrimary(view, record, shard.leader!);
+    return this.#planAsPrimary(view, record, shard.leader!, waited);
   }
 
   /** Tells the others whether this node still has the copy that the record names. */
@@ -286,7 +305,9 @@ export class ShardPlacer {
   ) {
     const rank = takeoverRank(view, record);
     if (rank === undefined) return undefined;
-    if (waited(`takeover ${record.epoch}`) < rank * takeoverStaggerMs) return undefined;
+    const isBusy = rank > 0 && this.#context.records.quietMs < takeoverStaggerMs;
+    const staggerMs = isBusy ? busyStaggerMs : takeoverStaggerMs;
+    if (waited(`takeover ${record.epoch}`) < rank * staggerMs) return undefined;
     const others = record.members.filter((it) => it !== own);
     // An unverified copy drops nobody: the others may have entries that it has lost.
     const members = this.shard.copy.isVerified
@@ -322,7 +343,12 @@ export class ShardPlacer {
     this.#context.replicator.flushLater(shard);
   }
 
-  #planAsPrimary(view: PlacementView, record: ShardRecord, leader: ShardLeader) {
+  #planAsPrimary(
+    view: PlacementView,
+    record: ShardRecord,
+    leader: ShardLeader,
+    waited: (what: string) => number,
+  ) {
     const [own, ...recorded] = record.members;
     const backups = recorded.map((it) => {
       const { copy = it.copy, needsSnapshot = false } = leader.progressOf(it.node) ?? {};
@@ -333,6 +359,9 @@ export class ShardPlacer {
       members.every(({ copy }) => record.members.some((it) => it.copy === copy));
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
+    const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
+      members.length <= [...leader.followers].length;
+    if (isGathering && waited("backups") < gatherMs) return undefined;
     if (!isSame || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);

@@ -107,6 +107,9 @@ export class LogRecords implements LogRoutes {
   #dropRevision = 0;
   #batch: RecordBatch | undefined;
   #lastBatch: Promise<void> | undefined;
+  #batchesInFlight = 0;
+  /** When a shard's record last changed. */
+  #changedMs = -Infinity;
   #isChangeDue = false;
   #isWatched = false;
   #isLoaded = false;
@@ -153,6 +156,11 @@ export class LogRecords implements LogRoutes {
 
   get drop(): DropRecord {
     return this.#drop;
+  }
+
+  /** For how long no shard's record has changed, in ms. It is 0 while this node writes one. */
+  get quietMs(): number {
+    return this.#batchesInFlight > 0 ? 0 : this.#host.now() - this.#changedMs;
   }
 
   /** True if any shard has a record that is known to be its latest. */
@@ -339,10 +347,12 @@ export class LogRecords implements LogRoutes {
     const fences = this.#fences;
     if (this.#batch?.accepts(key, fences, signal)) return this.#batch;
     const batch = this.#batch = new RecordBatch(this.#engine, fences, signal);
+    this.#batchesInFlight++;
     // It also gathers while the last one is in flight.
-    this.#lastBatch = Promise.all([this.#lastBatch, this.#host.barrier()]).then(() => {
+    this.#lastBatch = Promise.all([this.#lastBatch, this.#host.barrier()]).then(async () => {
       if (this.#batch === batch) this.#batch = undefined;
-      return batch.commit();
+      await batch.commit();
+      this.#batchesInFlight--;
     });
     return batch;
   }
@@ -372,6 +382,7 @@ export class LogRecords implements LogRoutes {
   #set(shard: number, record: ShardRecord | undefined, revision: number): void {
     this.#shards.set(shard, { record, revision });
     this.#count = record?.shards ?? this.#count;
+    this.#changedMs = this.#host.now();
   }
 
   #changed(): void {

@@ -15,8 +15,13 @@ import { lineageAfterLoss } from "../../shared/shards/lineage.ts";
 import type { PlacementChange, PlacementContext } from "./placement_context.ts";
 import { randomId, type Shard } from "./shard.ts";
 
-/** How much longer each further host waits before it creates a shard, in ms. */
-const createStaggerMs = 1000;
+/**
+ * How much longer each further host waits before it creates a shard, in ms. The first one may have
+ * hundreds to create, and a second creator would only race it, and then hand the shard over.
+ */
+const createStaggerMs = 5000;
+/** The same for a shard that has lost its copies, and starts again empty. */
+const restartStaggerMs = 1000;
 /** After a restore, the time that hosts get to put a missing record back, in ms. */
 const restoreMs = 3000;
 /**
@@ -64,22 +69,24 @@ export class ShardRecovery {
       // Shard 0 fixes the number of shards.
       if (number > 0 && records.get(0) === undefined) return undefined;
       const delayMs = records.recovery > 0 ? restoreMs : 0;
-      return this.#isDue(view, waited("create") - delayMs) ? () => this.#restart(view) : undefined;
+      const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
+      return isDue ? () => this.#restart(view) : undefined;
     }
     if (stored.abandoned) return this.#claim(view, stored, isTick);
     if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
     const own = stored.members.find((it) => it.node === view.self);
     if (definition.ifLost !== "empty" || own?.copy === this.#shard.copy.id) return undefined;
-    return this.#isDue(view, waited("empty")) ? () => this.#restart(view) : undefined;
+    const isDue = this.#isDue(view, waited("empty"), restartStaggerMs);
+    return isDue ? () => this.#restart(view) : undefined;
   }
 
   /** True if the hosts that rank higher have had their time to act. */
-  #isDue(view: PlacementView, waitedMs: number): boolean {
+  #isDue(view: PlacementView, waitedMs: number, staggerMs: number): boolean {
     let dueMs = 0;
     for (const { node } of view.ranked) {
       if (node === view.self) return waitedMs >= dueMs;
       const state = view.stateOf(node);
-      if (state === "up" || state === "unknown") dueMs += createStaggerMs;
+      if (state === "up" || state === "unknown") dueMs += staggerMs;
       if (dueMs > waitedMs) break;
     }
     return false;

@@ -44,8 +44,8 @@ export interface ReplicatorDependencies {
   readonly channel: Channel;
   readonly flusher: Flusher;
   readonly budgets: EntryBudgets;
-  /** True if a node may be sent host batches. */
-  readonly takesHostBatches: (node: string) => boolean;
+  /** See `ShardOwner.takesSharedFormat`. */
+  readonly takesSharedFormat: (node: string) => boolean;
   /** True if entries may be sent to a node now. */
   readonly canSend: (node: string) => boolean;
   /** Schedules a placement step for one shard, or for all. */
@@ -72,10 +72,13 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** The ticks that each shard still gets. */
   readonly #ticksLeft: number[];
   #isAsleep = false;
-  #dirty = new Set<Shard>();
+  /** The shards for the next flush, each once. */
+  #dirty: Shard[] = [];
+  readonly #isDirty: boolean[];
   /** The shards of the flush in progress. */
-  #collected: Iterable<Shard> = [];
-  #outbox = new Map<string, ShardMessage[]>();
+  #collected: readonly Shard[] = [];
+  /** Not a map, because a log has few hosts, and many logs may each send one message in a flush. */
+  #outbox: { readonly node: string; readonly messages: ShardMessage[] }[] = [];
   /** The name of this generation in messages. */
   #route = "";
   #disk: LogDisk | undefined;
@@ -98,6 +101,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     );
     this.#writing = this.shards.map(() => 0);
     this.#ticksLeft = this.shards.map(() => 0);
+    this.#isDirty = this.shards.map(() => false);
     this.snapshots = new Snapshots(this);
   }
 
@@ -154,6 +158,10 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   requestNewerHost(shard: Shard): boolean {
     return this.#dependencies.requestNewerHost(shard);
+  }
+
+  takesSharedFormat(node: string): boolean {
+    return this.#dependencies.takesSharedFormat(node);
   }
 
   flushLater(shard: Shard): void {
@@ -221,7 +229,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   collect(): void {
     if (this.#stopped.signal.aborted) return;
     const shards = this.#dirty;
-    this.#dirty = new Set();
+    this.#dirty = [];
+    for (const shard of shards) this.#isDirty[shard.number] = false;
     this.#collected = shards;
     try {
       for (const shard of shards) shard.term?.appendReserved();
@@ -229,7 +238,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       return this.#fail("the state of a shard could not encode an entry", error);
     }
     if (this.#disk !== undefined) this.#write(this.#disk, shards);
-    const { channel, canSend, takesHostBatches } = this.#dependencies;
+    const { channel, canSend } = this.#dependencies;
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();
       shard.term?.seal();
@@ -237,11 +246,11 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       const ack = shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }
-    if (this.#outbox.size === 0) return;
+    if (this.#outbox.length === 0) return;
     const outbox = this.#outbox;
-    this.#outbox = new Map();
-    for (const [node, messages] of outbox) {
-      if (takesHostBatches(node)) channel.queueBatch(node, this.#route, messages);
+    this.#outbox = [];
+    for (const { node, messages } of outbox) {
+      if (this.takesSharedFormat(node)) channel.queueBatch(node, this.#route, messages);
       else channel.sendBatch(node, this.#route, messages);
     }
   }
@@ -299,33 +308,40 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #markDirty(shard: Shard): void {
     const { flusher } = this.#dependencies;
-    this.#dirty.add(shard);
+    this.#addDirty(shard);
     // New entries must wait for the next fdatasync anyway, so they gather until this one is done.
     if (this.#disk?.isBusy) flusher.flushAfterWrite(this);
     else flusher.flushSoon(this);
   }
 
+  #addDirty(shard: Shard): void {
+    if (this.#isDirty[shard.number]) return;
+    this.#isDirty[shard.number] = true;
+    this.#dirty.push(shard);
+  }
+
   #tickShards(): void {
     this.#isAsleep = true;
-    for (const shard of this.shards) {
-      if (this.#ticksLeft[shard.number] === 0) continue;
-      this.#ticksLeft[shard.number]--;
+    for (let number = 0; number < this.shards.length; number++) {
+      if (this.#ticksLeft[number] === 0) continue;
+      this.#ticksLeft[number]--;
       this.#isAsleep = false;
+      const shard = this.shards[number];
       const { leader, copy } = shard;
       (leader ?? copy).handleTick();
       if (copy.hasWrite || leader?.hasAppends) this.flushLater(shard);
     }
     // Even if the disk has stalled.
-    if (this.#dirty.size > 0) this.#dependencies.flusher.flushSoon(this);
+    if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);
   }
 
   readonly #queue = (node: string, message: ShardMessage): void => {
-    const messages = this.#outbox.get(node);
-    if (messages === undefined) this.#outbox.set(node, [message]);
-    else messages.push(message);
+    const queued = this.#outbox.find((it) => it.node === node);
+    if (queued === undefined) this.#outbox.push({ node, messages: [message] });
+    else queued.messages.push(message);
   };
 
-  #write(disk: LogDisk, shards: Iterable<Shard>): void {
+  #write(disk: LogDisk, shards: readonly Shard[]): void {
     const writes: CopyWrite[] = [];
     let { room } = disk;
     for (const shard of shards) {
@@ -335,9 +351,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         writes.push(write);
         this.#writing[shard.number]++;
       }
-      if (shard.copy.hasWrite) this.#dirty.add(shard);
+      if (shard.copy.hasWrite) this.#addDirty(shard);
     }
-    if (this.#dirty.size > 0) this.#dependencies.flusher.flushAfterWrite(this);
+    if (this.#dirty.length > 0) this.#dependencies.flusher.flushAfterWrite(this);
     if (writes.length === 0) return;
     disk.write(writes).then(() => this.#handleWritten(writes), (error) => {
       this.#fail("its journal cannot be written", error);
@@ -349,7 +365,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       this.#writing[shard]--;
       this.shards[shard].copy.handleWritten();
       this.#wake(this.shards[shard]);
-      this.#dirty.add(this.shards[shard]);
+      this.#addDirty(this.shards[shard]);
     }
     this.#dependencies.flusher.flushSoon(this);
     this.#writes.changed();

@@ -29,6 +29,8 @@ export interface ShardOwner {
   planLater(shard: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
   requestNewerHost(shard: Shard): boolean;
+  /** True if a node may be sent what release 4 would misread. */
+  takesSharedFormat(node: string): boolean;
   /** Queues a message for the next flush. */
   send(node: string, message: ShardMessage): void;
   /** Resolves once the shard's pending writes are durable. */
@@ -69,12 +71,15 @@ export class Shard {
   readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");
   readonly #absentShare: BudgetShare;
   readonly #learnerShare: BudgetShare;
+  /** True if the shares count applied entries. */
+  #holdsEntries = false;
   #retainBytes = 0;
   #state: ShardState | undefined;
   #applied = 0;
   #checkpointed = 0;
   #term: Term | undefined;
   #isLeading = false;
+  #isEmpty = false;
 
   constructor(owner: ShardOwner, number: number) {
     this.#owner = owner;
@@ -104,6 +109,11 @@ export class Shard {
   /** The last entry that the state has applied. */
   get applied(): number {
     return this.#applied;
+  }
+
+  /** True if this process has cleared the state, and has put nothing into it since. */
+  get isEmpty(): boolean {
+    return this.#isEmpty;
   }
 
   /** The current term, also before it is ready. */
@@ -214,7 +224,9 @@ export class Shard {
     const last = isNew ? 0 : Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
     while (this.#applied < last) {
       const entry = log.entryAt(++this.#applied);
-      if (entry.length > 0) this.state.apply(entry, this.#applied);
+      if (entry.length === 0) continue;
+      this.#isEmpty = false;
+      this.state.apply(entry, this.#applied);
     }
     if (leader !== undefined) this.#term!.settle(this.#applied);
     this.#trim();
@@ -236,17 +248,22 @@ export class Shard {
   /** Releases the applied entries that no other host needs, or for which there is no memory. */
   #trim(): void {
     const { log } = this.copy;
+    if (log.base === this.#applied && !this.#holdsEntries) return;
     let needed = this.#applied;
     for (const follower of this.leader?.followers ?? []) {
       const { node, matched, needsSnapshot } = follower;
       const position = needsSnapshot ? this.snapshots.get(node) ?? needed : matched || log.base;
+      if (position >= needed) continue;
       const bytes = log.bytesBetween(position, this.#applied);
       if (bytes > this.#learnerShare.maxBytes) continue;
       // Entries that are smaller than the snapshot are cheaper to send than another one.
       if (bytes > learnerBytes && bytes > learnerBytes + this.#creditOf(follower)) continue;
       needed = Math.min(needed, position);
     }
-    log.trim(needed, Math.min(this.#retainBytes, this.#absentShare.maxBytes));
+    log.trim(needed, this.#retainBytes && Math.min(this.#retainBytes, this.#absentShare.maxBytes));
+    const heldEntries = this.#holdsEntries;
+    this.#holdsEntries = log.base < this.#applied;
+    if (!heldEntries && !this.#holdsEntries) return;
     this.#absentShare.hold(log.bytesBetween(log.base, needed));
     this.#learnerShare.hold(log.bytesBetween(needed, this.#applied));
   }
@@ -295,17 +312,21 @@ export class Shard {
   /** Deletes the copy: first from the journal, so that a crash never leaves half a state in use. */
   discard(): Promise<void> {
     this.resign("its copy is being replaced");
-    this.copy.replace(0, 0, 0, 0);
+    if (this.copy.id !== 0) this.copy.replace(0, 0, 0, 0);
     this.#applied = 0;
     return this.#turns.take(async () => {
       await this.#owner.written(this);
       await this.state.clear();
+      this.#isEmpty = true;
     });
   }
 
   /** Adds a chunk of a snapshot after {@linkcode discard}. */
   load(chunk: Uint8Array): Promise<void> {
-    return this.#turns.take(async () => await this.state.load(chunk));
+    return this.#turns.take(async () => {
+      this.#isEmpty = false;
+      await this.state.load(chunk);
+    });
   }
 
   /** Makes the loaded state a copy, unless `isWanted` returns false by then. */

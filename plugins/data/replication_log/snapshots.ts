@@ -2,7 +2,7 @@
  * Copies a shard's state to a host that the log alone cannot catch up.
  *
  * One chunk is in flight at a time. A transfer that stalls is abandoned, and the primary starts again
- * by asking what the follower has.
+ * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
  */
 import type { ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../core/contracts/replication_log.ts";
@@ -12,7 +12,7 @@ import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
 import { randomId, type Shard, type ShardOwner } from "./shard.ts";
 
-/** The transfers that one log sends at a time. */
+/** The transfers that one log sends at a time, besides those of empty states. */
 const maxTransfers = 4;
 /** How long one step may take, in ms. */
 const stepMs = 15_000;
@@ -20,6 +20,8 @@ const stepMs = 15_000;
 const retryMs = 500;
 /** The step with which a receiver refuses a transfer. Release 3 ignores it, and times out. */
 const refusedStep = 2 ** 31 - 1;
+/** The only step of the transfer of an empty state. Release 4 would refuse it. */
+const emptyStep = 2 ** 31 - 2;
 const end = new Uint8Array(0);
 
 interface Outgoing {
@@ -50,8 +52,9 @@ export class Snapshots {
     this.#waiting.delete(shard);
     for (const { node, needsSnapshot } of shard.leader?.followers ?? []) {
       if (!needsSnapshot || shard.snapshots.has(node) || !isUp(node)) continue;
-      if (this.#outgoing.size >= maxTransfers) return void this.#waiting.add(shard);
-      void this.#send(shard, node);
+      const isEmpty = shard.isEmpty && this.#owner.takesSharedFormat(node);
+      if (!isEmpty && this.#isFull) return void this.#waiting.add(shard);
+      void this.#send(shard, node, isEmpty ? emptyStep : 0);
     }
   }
 
@@ -84,7 +87,9 @@ export class Snapshots {
   async handleSnapshot(shard: Shard, node: string, message: ShardSnapshot): Promise<void> {
     const { copy, step, chunk } = message;
     if (message.epoch < shard.copy.epoch) return this.#owner.send(node, shard.copy.reject(0, 0));
-    if (step === 0 && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
+    const isFirst = step === 0 || step === emptyStep;
+    const isLast = step > 0 && chunk.length === 0;
+    if (isFirst && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
     const incoming = this.#incoming.get(shard);
     // The copy has changed since the primary asked, as when this node too tried to create the shard.
     if (incoming?.copy !== copy) {
@@ -99,16 +104,16 @@ export class Snapshots {
     incoming.step++;
     const isCurrent = () => this.#incoming.get(shard) === incoming;
     try {
-      if (step === 0) {
+      if (isFirst) {
         shard.copy.promise(message.epoch);
         await shard.discard();
       } else if (chunk.length > 0) await shard.load(chunk);
-      else {
+      if (isLast && isCurrent()) {
         const { lineage, sequence, sequenceEpoch: epoch } = message;
         await shard.install({ id: copy, lineage, sequence, epoch }, isCurrent);
       }
       if (!isCurrent()) return;
-      if (step > 0 && chunk.length === 0) this.#incoming.delete(shard);
+      if (isLast) this.#incoming.delete(shard);
       this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
     } catch (error) {
       if (isCurrent()) this.#incoming.delete(shard);
@@ -117,11 +122,17 @@ export class Snapshots {
     }
   }
 
-  async #send(shard: Shard, node: string): Promise<void> {
+  get #isFull(): boolean {
+    let transfers = 0;
+    for (const { step } of this.#outgoing.values()) if (step < emptyStep) transfers++;
+    return transfers >= maxTransfers;
+  }
+
+  async #send(shard: Shard, node: string, step: number): Promise<void> {
     const { host, name } = this.#owner;
     const leader = shard.leader!;
     const copy = randomId(host);
-    const it: Outgoing = { node, cancel: new AbortController(), step: 0, loaded() {} };
+    const it: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
     const signal = AbortSignal.any([it.cancel.signal, shard.term!.signal]);
     this.#outgoing.set(copy, it);
     shard.snapshots.set(node, shard.applied);
@@ -173,6 +184,11 @@ export class Snapshots {
       });
       it.step++;
     };
+    if (it.step === emptyStep) {
+      const { applied } = shard;
+      await send(end, applied, log.epochAt(applied)!);
+      return applied;
+    }
     await send(end, 0, 0);
     let sequence = 0;
     let sequenceEpoch = 0;

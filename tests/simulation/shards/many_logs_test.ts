@@ -1,7 +1,7 @@
 // What further logs cost a host: writes, messages, transactions and idle work.
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { rankHosts } from "@mycnet/protocols/replication";
+import { rankHosts, ShardCopy } from "@mycnet/protocols/replication";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { policy } from "../../../core/contracts/identity.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
@@ -12,6 +12,7 @@ import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
 import { RecordBatch } from "../../../plugins/data/replication_log/record_batch.ts";
 import { Replicator } from "../../../plugins/data/replication_log/replicator.ts";
 import type { Shard } from "../../../plugins/data/replication_log/shard.ts";
+import { Snapshots } from "../../../plugins/data/replication_log/snapshots.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
 import { scenario } from "../harness.ts";
@@ -76,6 +77,61 @@ scenario("a failover changes many placements in each transaction", once, async (
   assert.equal(placements.flatMap((it) => it.then).length, 150);
   assert.ok(placements.length <= 6, `${placements.length} transactions`);
   assert.ok(placements.every((it) => it.if.length <= 128), "etcd would refuse a transaction");
+});
+
+scenario("a new shard takes two writes, and one message for each copy", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: [], shards: 60 });
+  using writes = spy(RecordBatch, "add");
+  using steps = spy(Snapshots, "handleSnapshot");
+  world.host("wide");
+  await world.heal();
+  // Shard 0 may be created before all hosts have registered, and then moves.
+  assert.ok(writes.calls.length <= 2 * 60 + 4, `${writes.calls.length} writes`);
+  assert.equal(steps.calls.length, 2 * 60);
+  await world.append("wide", 7);
+  await world.assertIntact();
+});
+
+scenario("an empty shard is copied in release 4's steps until finalization", once, async (sim) => {
+  using steps = spy(Snapshots, "handleSnapshot");
+  await ManyLogs.start(sim, { hosts: "xy", logs: ["log"], shards: 1, format: 4 });
+  assert.deepEqual(steps.calls.map(([, , { step }]) => step), [0, 1, 2]);
+});
+
+scenario("a slow store does not make both backups take over", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 60 });
+  const { commit } = GroupClient.prototype;
+  using _restore = { [Symbol.dispose]: () => void (GroupClient.prototype.commit = commit) };
+  GroupClient.prototype.commit = async function (...args) {
+    await sim.run(1500);
+    return await commit.apply(this, args);
+  };
+  using writes = spy(RecordBatch, "add");
+  world.nodes.x.crash();
+  await sim.run(8000);
+  assert.equal(writes.calls.length, 60);
+});
+
+scenario("shards that wait for a host get few steps", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 30 });
+  world.nodes.x.crash();
+  await sim.run(4000);
+  using steps = spy(ShardPlacer, "step");
+  await sim.run(6000); // 20 ticks
+  assert.ok(steps.calls.length <= 2 * 30 * 5, `${steps.calls.length} steps`);
+});
+
+scenario("a busy shard sends its commit position only with entries", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["log"], shards: 1 });
+  await sim.run(5000);
+  using appends = spy(ShardCopy, "handleAppend");
+  for (let at = 0; at < 10; at++) {
+    await world.append("log");
+    await sim.run(400);
+  }
+  assert.equal(appends.calls.length, 2 * 10);
+  await sim.run(1000);
+  assert.equal(appends.calls.length, 2 * 11);
 });
 
 scenario("a write that loses a race fails no other of its batch", once, async (sim) => {
