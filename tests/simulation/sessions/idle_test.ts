@@ -1,6 +1,7 @@
 // The work of session hosts that have nothing to do.
 import assert from "node:assert/strict";
 import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
+import { ShardCopy } from "../../../plugins/data/sessions/host/shard_copy.ts";
 import { scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 
@@ -25,4 +26,18 @@ scenario("idle hosts rarely plan their shards, and still fail over at once", onc
     await owner.start();
     await sim.run(120_700); // Longer than a hold-down, and into another phase of the ticks.
   }
+});
+
+scenario("a shard without due rows stops looking for them", once, async (sim) => {
+  const world = await SessionWorld.start(sim, "abc");
+  await world.session("k").push(1, patient);
+  await sim.run(10_000);
+  const { due } = ShardCopy.prototype;
+  let scans = 0;
+  ShardCopy.prototype.due = function (...args) {
+    scans++;
+    return due.apply(this, args);
+  };
+  await sim.run(70_000).finally(() => ShardCopy.prototype.due = due);
+  assert.equal(scans, 0);
 });

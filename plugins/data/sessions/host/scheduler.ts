@@ -101,9 +101,9 @@ export class Scheduler {
     this.scanAt(1);
   }
 
-  /** Makes sure of a scan at a wall-clock time. 0 means never. */
+  /** Makes sure of a scan at a wall-clock time. 0 and infinity mean never. */
   scanAt(due: number): void {
-    if (due === 0 || !this.#dependencies.term.isOpen) return;
+    if (due === 0 || due === Infinity || !this.#dependencies.term.isOpen) return;
     const delay = Math.min(maxSleepMs, Math.max(scanGapMs, due - this.#wallTime()));
     this.#timer.by(this.#host.now() + delay);
   }
