@@ -7,9 +7,9 @@
  * one type with 1,024 shards, which is the limit, and 50 types with one shard each.
  *
  * 256 callers change a random one of 10,000 states of 200 bytes, in rounds of half of `--seconds`.
- * Idle CPU time is taken over 6 times `--seconds`, after a rest of at least 15 times, in which V8
- * collects the garbage of the start. A third of `--runs` is the number of hosts killed. A run takes
- * about 3 minutes.
+ * Idle CPU time is the median of 7 periods of `--seconds`, after a rest of at least 15, since V8
+ * collects the garbage of the start at some time in that rest or soon after. A third of `--runs` is
+ * the number of hosts killed. A run takes about 3 minutes.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
@@ -133,11 +133,15 @@ async function countsOf(programs: readonly Program[], before?: Counts): Promise<
 }
 
 async function measureIdle({ voters, figures }: Subject, { seconds }: BenchOptions): Promise<void> {
-  const before = await countsOf(voters);
-  const sinceMs = performance.now();
-  await delay(6000 * seconds);
-  const { cpuUs } = await countsOf(voters, before);
-  figures.idle = cpuUs / voters.length / 10 / (performance.now() - sinceMs);
+  const percents: number[] = [];
+  while (percents.length < 7) {
+    const before = await countsOf(voters);
+    const sinceMs = performance.now();
+    await delay(1000 * seconds);
+    const { cpuUs } = await countsOf(voters, before);
+    percents.push(cpuUs / voters.length / 10 / (performance.now() - sinceMs));
+  }
+  figures.idle = median(percents);
 }
 
 /** The clusters take turns. The rounds count together, so that a rare checkpoint does too. */
