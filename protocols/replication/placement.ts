@@ -78,7 +78,7 @@ export interface PlacementView {
   /** The fewest datacenters that a shard's in-sync copies must span for it to commit. Default 1. */
   readonly minDatacenters?: number;
   /** The result of {@linkcode wantedHosts}, if {@linkcode withWantedHosts} has stored it. */
-  readonly wanted?: readonly string[];
+  readonly wanted?: string[];
   /** Returns a host's state. It is called only for hosts that matter to this shard. */
   stateOf(node: string): HostState;
 }
@@ -205,7 +205,7 @@ function isStaying(state: HostState): boolean {
  * datacenters and racks where possible. A host that is expected back keeps its place, unless that would
  * leave fewer than two running copies, or too few datacenters.
  */
-export function wantedHosts(view: PlacementView): readonly string[] {
+export function wantedHosts(view: PlacementView): string[] {
   if (view.wanted !== undefined) return view.wanted;
   const patient = spread(view, (state) => state !== "gone" && state !== "leaving");
   const staying = patient.filter((node) => isStaying(view.stateOf(node)));

@@ -37,6 +37,11 @@ export class Channel {
     return this.#peers.link(node) !== undefined;
   }
 
+  /** Returns the linked nodes that could host logs. */
+  possibleHosts(): string[] {
+    return this.#peers.links().filter((it) => it.peer.type !== "hyphae").map((it) => it.peer.id);
+  }
+
   /** True if a link to the node has room. */
   canSend(node: string): boolean {
     return this.#peers.link(node)?.full === false;

@@ -51,6 +51,9 @@ const reopenMs = 1000;
 const fullPlanTicks = 2000;
 /** A log that sleeps gets one in so many ticks, which is enough to keep the other hosts monitored. */
 const sleepTicks = 10;
+/** Hosts with many logs register them at different times. A new log waits so long for each five, in ms. */
+const registerMs = 300;
+const maxRegisterMs = 3000;
 
 /** The dependencies of {@linkcode LogHost}. */
 export interface LogHostDependencies {
@@ -66,6 +69,8 @@ export interface LogHostDependencies {
   readonly flusher: Flusher;
   readonly budgets: EntryBudgets;
   readonly monitor: HostMonitor;
+  /** Returns the number of logs that this node hosts. */
+  readonly hostedLogs: () => number;
   /** Returns the generation to open, given the latest of which this node has a journal. */
   readonly chooseGeneration: (stored: number) => number;
   /** Called once the log is closed. It closes by itself if the records name another generation. */
@@ -187,6 +192,16 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.placers.filter(({ dependence }) =>
       dependence === "irreplaceable" || (hasDrained && dependence === "replaceable")
     ).length;
+  }
+
+  /** The first host would otherwise create all shards, only to hand most of them over. */
+  get awaitHostsMs(): number {
+    const { config, channel, hostedLogs } = this.#dependencies;
+    const waitMs = Math.min(maxRegisterMs, registerMs * Math.floor(hostedLogs() / 5));
+    const { hosts } = this.records;
+    if (waitMs === 0 || hosts.length >= config.copies) return 0;
+    const isMissing = (node: string) => !hosts.some((it) => it.node === node);
+    return channel.possibleHosts().some(isMissing) ? waitMs : 0;
   }
 
   readonly primary = (shard: number): ShardPrimary | undefined => {

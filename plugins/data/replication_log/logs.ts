@@ -266,6 +266,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         flusher: this.#flusher,
         budgets: this.#budgets,
         monitor: this.#monitor,
+        hostedLogs: () => this.hosted.size,
         chooseGeneration,
         closed: () => {
           this.#closed(name);

@@ -23,6 +23,8 @@ export interface PlacementContext {
   readonly signal: AbortSignal;
   /** Set in a drain: the time at which its shards move, whatever their work. */
   readonly moveByMs: number | undefined;
+  /** How long a new log should wait for further hosts to register, in ms. */
+  readonly awaitHostsMs: number;
   /** Returns the `version` with which a running host hosts the log. */
   versionOf(node: string): number;
   /** Returns the release of another host, if it is known. */

@@ -217,8 +217,9 @@ export class ShardPlacer {
   #restAfter(hasChange: boolean, isSettled: boolean, nowMs: number) {
     const { shard, health } = this;
     if (this.#failedOn !== undefined) return "polling";
-    // The end of a change asks for a step, and so does a new record.
-    if (hasChange || this.#isBusy || shard.record === undefined) return "waiting";
+    // The end of a change asks for a step, and so does a new record. Shard 0 is created first.
+    const awaitsRecord = shard.record === undefined && shard.number > 0;
+    if (hasChange || this.#isBusy || awaitsRecord) return "waiting";
     const isTimed = this.#waiting !== undefined || nowMs - this.#requestedMs < requestMs;
     const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
     if (!isSettled || isTimed || mayMove) return "polling";

@@ -68,7 +68,8 @@ export class ShardRecovery {
     if (stored === undefined) {
       // Shard 0 fixes the number of shards.
       if (number > 0 && records.get(0) === undefined) return undefined;
-      const delayMs = records.recovery > 0 ? restoreMs : 0;
+      const awaitHostsMs = number === 0 ? this.#context.awaitHostsMs : 0;
+      const delayMs = records.recovery > 0 ? restoreMs : awaitHostsMs;
       const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
       return isDue ? () => this.#restart(view) : undefined;
     }

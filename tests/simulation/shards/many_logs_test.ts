@@ -11,7 +11,7 @@ import { batchType, Channel } from "../../../plugins/data/replication_log/channe
 import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
 import { RecordBatch } from "../../../plugins/data/replication_log/record_batch.ts";
 import { Replicator } from "../../../plugins/data/replication_log/replicator.ts";
-import type { Shard } from "../../../plugins/data/replication_log/shard.ts";
+import { Shard } from "../../../plugins/data/replication_log/shard.ts";
 import { Snapshots } from "../../../plugins/data/replication_log/snapshots.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
@@ -90,6 +90,17 @@ scenario("a new shard takes two writes, and one message for each copy", once, as
   assert.equal(steps.calls.length, 2 * 60);
   await world.append("wide", 7);
   await world.assertIntact();
+});
+
+scenario("many new logs wait for hosts that register a moment later", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: [], shards: 6 });
+  using terms = spy(Shard, "lead");
+  for (const name of "xyz") {
+    for (const log of logs) world.hostOn(world.nodes[name].value, name, log);
+    await sim.run(200);
+  }
+  await world.heal();
+  assert.equal(terms.calls.length, 6 * logs.length);
 });
 
 scenario("an empty shard is copied in release 4's steps until finalization", once, async (sim) => {
