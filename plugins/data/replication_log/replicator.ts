@@ -212,7 +212,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   resend(node: string): void {
     this.snapshots.cancel(node);
     for (const shard of this.shards) {
-      if (shard.leader === undefined || shard.snapshots.has(node)) continue;
+      if (shard.leader?.progressOf(node) === undefined || shard.snapshots.has(node)) continue;
       shard.leader.resend(node);
       this.flushLater(shard);
     }

@@ -229,6 +229,16 @@ scenario("idle logs sleep, and wake for a failure or a new setting", once, async
   assert.deepEqual(await copies(), new Set([2]));
 });
 
+scenario("a link to a node without copies wakes no shard", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["log"] });
+  await sim.run(10_000);
+  using flushes = spy(Replicator, "flushLater");
+  world.nodes.v.crash();
+  await world.nodes.v.start();
+  await sim.run(5000);
+  assert.equal(flushes.calls.length, 0);
+});
+
 scenario("shards rest while the hosts have different values of copies", once, async (sim) => {
   const copies = { a: 3, b: 3, c: 3, d: 3, e: 2 };
   const world = await ManyLogs.start(sim, { hosts: "abcde", logs: ["cart"], shards: 32, copies });
