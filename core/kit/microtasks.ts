@@ -1,7 +1,16 @@
 /** Waits for the promises that are already settling. */
 import { nextTick } from "node:process";
 
+/** The promise that callers share, until it has asked for its tick. */
+let shared: Promise<void> | undefined;
+
 /** Resolves when the microtask queue is empty. Unlike a barrier, it does not wait for other I/O. */
 export function microtasksEnded(): Promise<void> {
-  return new Promise((resolve) => void Promise.resolve().then(() => nextTick(resolve)));
+  shared ??= new Promise((resolve) => {
+    void Promise.resolve().then(() => {
+      shared = undefined;
+      nextTick(resolve);
+    });
+  });
+  return shared;
 }

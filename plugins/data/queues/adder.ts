@@ -63,6 +63,7 @@ export class Adder {
     if (signal?.aborted) throw this.#aborted(signal, false);
     if (jobs.length === 0) return [];
     const { host, deadlines } = this.#connection;
+    const { promise, resolve, reject } = Promise.withResolvers<AddedJob[]>();
     const add: Add = {
       jobs,
       bytes: this.#checkSize(jobs),
@@ -71,7 +72,9 @@ export class Adder {
       deadline: deadlines.add(timeoutMs, () => {
         this.#giveUp(add, (isSent) => this.#timedOut(timeoutMs, isSent));
       }),
-      ...Promise.withResolvers(),
+      promise,
+      resolve,
+      reject,
     };
     const listener = signal && onAbort(signal, () => {
       this.#giveUp(add, (isSent) => this.#aborted(signal, isSent));

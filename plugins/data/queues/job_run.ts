@@ -11,6 +11,7 @@ import { abortSafely } from "../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { lazyFields } from "../../../core/kit/lazy_fields.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { retryLaterOf } from "../../../core/kit/retry_later.ts";
@@ -28,6 +29,8 @@ import type { Assignment } from "./wire.ts";
 
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
+
+const withSignal = lazyFields<Pick<JobContext, "signal">>("signal");
 
 /** The parts of a worker that its runs share. */
 export interface RunOwner {
@@ -171,16 +174,10 @@ export class JobRun {
   #context(): JobContext {
     const { id, key, attempts } = this.job;
     const signal = () => (this.#controller ??= new AbortController()).signal;
-    return {
-      id,
-      key,
-      attempt: attempts,
-      get signal() {
-        return signal();
-      },
-      progress: (value) =>
-        void (this.progress = encodeValue(value, "progress", queueLimits.progressBytes)),
+    const progress = (value: unknown): void => {
+      this.progress = encodeValue(value, "progress", queueLimits.progressBytes);
     };
+    return withSignal({ id, key, attempt: attempts, progress }, { signal });
   }
 
   #end(outcome: Outcome): void {

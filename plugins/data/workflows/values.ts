@@ -1,6 +1,6 @@
 /** Converts users' values and errors to their stored form, and back. */
 import { Buffer } from "node:buffer";
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { AnySchema } from "../../../core/contracts/services.ts";
@@ -140,7 +140,7 @@ export function restoredError({ name, message, fields, cause }: StoredError): Er
 
 /** Returns 128 bits of a hash, in hexadecimal. */
 export function hashOf(...parts: unknown[]): string {
-  return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
+  return hash("sha256", JSON.stringify(parts)).slice(0, 32);
 }
 
 /** It is derived and not stored, so that a run that is restored from a backup has the same keys. */

@@ -10,7 +10,8 @@
  * it is created, and never returns once it has left. So no write has to look for an earlier row,
  * and rows of earlier releases need no conversion. A backup file has single rows only.
  */
-import { decodeViews, encode } from "@mycnet/protocols/codec";
+import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
+import { copyOf } from "../../../core/kit/slab.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 import type { Bundling, CallResult, RowWrite, ShardRows } from "./engine.ts";
 
@@ -31,8 +32,8 @@ export const bundleLimits = {
 const marker = "*";
 /** What the encoding adds to most members, in bytes. */
 const memberHeaderBytes = 3;
-const cachedBundles = 64;
-const noBundle = new Uint8Array();
+/** Enough for the jobs that a few hundred adders and handlers have in flight. */
+const cachedBundles = 128;
 /** A scan reads at most this many rows at first, since each may be a bundle. */
 const firstScanRows = 32;
 
@@ -60,9 +61,9 @@ class Bundle {
   /** The rest of each member's key, followed by its value. */
   readonly #list: (string | Uint8Array)[];
 
-  constructor(stored: Uint8Array) {
-    this.bytes = stored.length;
-    this.#list = stored.length === 0 ? [] : decodeViews(stored) as (string | Uint8Array)[];
+  constructor(stored?: Uint8Array) {
+    this.bytes = stored?.length ?? 0;
+    this.#list = stored === undefined ? [] : decodeViews(stored) as (string | Uint8Array)[];
   }
 
   get(name: string): Uint8Array | undefined {
@@ -79,11 +80,15 @@ class Bundle {
     return rows.sort(([a], [b]) => a < b ? -1 : 1);
   }
 
-  /** Adds a member, or returns false if it does not fit. */
-  tryAdd(name: string, value: Uint8Array): boolean {
-    const bytes = this.bytes + memberHeaderBytes + name.length + value.length;
+  /** Adds or replaces a member, or returns false if the value does not fit. */
+  trySet(name: string, value: Uint8Array): boolean {
+    const list = this.#list;
+    const at = list.indexOf(name);
+    const replacedBytes = at < 0 ? 0 : memberHeaderBytes + name.length + list[at + 1].length;
+    const bytes = this.bytes - replacedBytes + memberHeaderBytes + name.length + value.length;
     if (value.length > bundleLimits.memberBytes || bytes > bundleLimits.bytes) return false;
-    this.#list.push(name, value);
+    if (at < 0) list.push(name, value);
+    else list[at + 1] = value;
     this.bytes = bytes;
     return true;
   }
@@ -99,7 +104,7 @@ class Bundle {
 
   /** Returns undefined for an empty bundle, which has no row. */
   encode(): Uint8Array | undefined {
-    return this.#list.length === 0 ? undefined : encode(this.#list);
+    return this.#list.length === 0 ? undefined : copyOf(encodeShared(this.#list));
   }
 }
 
@@ -108,8 +113,8 @@ export class BundledRows implements ShardRows {
   readonly #stored: ShardRows;
   readonly #bundling: Bundling;
   readonly #format: () => number;
-  /** The values of bundles by stem, or `noBundle`. */
-  #cache = new LruCache<Uint8Array>(cachedBundles);
+  /** By stem. Writes change them in place. */
+  #cache = new LruCache<Bundle>(cachedBundles);
 
   /** @param format returns the cluster's format. Bundles are read whatever it is. */
   constructor(stored: ShardRows, bundling: Bundling, format: () => number) {
@@ -124,7 +129,7 @@ export class BundledRows implements ShardRows {
     const name = key.slice(stem.length);
     // The key may come from a user, as a job's id does.
     if (name === marker) return undefined;
-    return new Bundle(this.#read(stem)).get(name) ?? this.#stored.get(key);
+    return this.#read(stem).get(name) ?? this.#stored.get(key);
   }
 
   *scan(prefix: string, after: string, expected: number): Generator<StoredRow> {
@@ -158,13 +163,13 @@ export class BundledRows implements ShardRows {
     for (const write of writes) {
       const stem = stemOf(this.#bundling, write[0]);
       if (stem === undefined) rows.push(write);
-      else byStem.getOrInsertComputed(stem, () => []).push(write);
+      else byStem.getOrInsert(stem, []).push(write);
     }
     let rewrittenBytes = 0;
     for (const [stem, own] of byStem) {
-      const [[key, , , isNew]] = own;
+      const [key, , , isNew] = own[0];
       const isAbsent = isNew === true && this.#bundling.first?.test(key) === true;
-      const bundle = new Bundle(isAbsent ? this.#cache.set(stem, noBundle) : this.#read(stem));
+      const bundle = isAbsent ? this.#cache.set(stem, new Bundle()) : this.#read(stem);
       rewrittenBytes += bundle.bytes;
       if (rewrittenBytes <= bundleLimits.rewrittenBytes) this.#change(stem, bundle, own, rows);
       else {
@@ -182,14 +187,15 @@ export class BundledRows implements ShardRows {
     for (const write of writes) {
       const [key, value, , isNew] = write;
       const name = key.slice(stem.length);
-      const wasMember = bundle.take(name) !== undefined;
+      const wasMember = bundle.get(name) !== undefined;
       const mayBeMember = wasMember || (isNew === true && takesNew);
-      const isMember = mayBeMember && value !== undefined && bundle.tryAdd(name, value);
+      const isMember = mayBeMember && value !== undefined && bundle.trySet(name, value);
+      if (wasMember && !isMember) bundle.take(name);
       const needsOwnRow = value === undefined ? !wasMember : !isMember;
       if (needsOwnRow) rows.push(write);
       hasChanged ||= wasMember || isMember;
     }
-    if (hasChanged) rows.push(this.#writeOf(stem, bundle));
+    if (hasChanged) rows.push([stem + marker, bundle.encode()]);
   }
 
   /**
@@ -202,17 +208,11 @@ export class BundledRows implements ShardRows {
       const value = bundle.take(key.slice(stem.length));
       if (value !== undefined) rows.push([key, value]);
     }
-    if (rows.length > 0) this.#stored.write([...rows, this.#writeOf(stem, bundle)]);
+    if (rows.length > 0) this.#stored.write([...rows, [stem + marker, bundle.encode()]]);
   }
 
-  #writeOf(stem: string, bundle: Bundle): RowWrite {
-    const value = bundle.encode();
-    this.#cache.set(stem, value ?? noBundle);
-    return [stem + marker, value];
-  }
-
-  #read(stem: string): Uint8Array {
+  #read(stem: string): Bundle {
     return this.#cache.get(stem) ??
-      this.#cache.set(stem, this.#stored.get(stem + marker) ?? noBundle);
+      this.#cache.set(stem, new Bundle(this.#stored.get(stem + marker)));
   }
 }

@@ -5,6 +5,7 @@ export class RowLayout<T> {
   /** The start of the keys of its rows. */
   readonly prefix: string;
   readonly #names: string[] = [];
+  readonly #bits = new Map<string, number>();
 
   /** @param bits each field's bit, up to 30. They are part of the stored format. */
   constructor(prefix: string, bits: Readonly<Record<keyof T, number>>) {
@@ -12,24 +13,35 @@ export class RowLayout<T> {
     for (const [name, bit] of Object.entries<number>(bits)) {
       if (bit in this.#names) throw new RangeError(`${name} has the bit of ${this.#names[bit]}`);
       this.#names[bit] = name;
+      this.#bits.set(name, bit);
     }
   }
 
   pack(object: unknown): unknown[] {
-    const packed: [number, ...unknown[]] = [0];
-    for (let bit = 0; bit < this.#names.length; bit++) {
-      const value = (object as Record<string, unknown>)[this.#names[bit]];
-      if (value === undefined) continue;
-      packed[0] |= 1 << bit;
-      packed.push(value);
+    const fields = object as Record<string, unknown>;
+    const packed = new Array<unknown>(1 + this.#names.length);
+    let mask = 0;
+    // Most fields are absent, and looking one of those up costs far more than this loop.
+    for (const name in fields) {
+      const value = fields[name];
+      const bit = value === undefined ? undefined : this.#bits.get(name);
+      if (bit === undefined) continue;
+      mask |= 1 << bit;
+      packed[1 + bit] = value;
     }
-    return packed;
+    packed[0] = mask;
+    let length = 1;
+    for (let bit = 0; mask >> bit !== 0; bit++) {
+      if (mask & (1 << bit)) packed[length++] = packed[1 + bit];
+    }
+    return packed.slice(0, length);
   }
 
   unpack(packed: readonly unknown[]): unknown {
     const object: Record<string, unknown> = {};
+    const mask = Number(packed[0]);
     for (let bit = 0, at = 1; bit < this.#names.length; bit++) {
-      if (Number(packed[0]) & (1 << bit)) object[this.#names[bit]] = packed[at++];
+      if (mask & (1 << bit)) object[this.#names[bit]] = packed[at++];
     }
     return object;
   }

@@ -1,5 +1,5 @@
 /** An engine's rows under one prefix, with buffered writes and ordered indexes. */
-import { decode, encodeShared } from "@mycnet/protocols/codec";
+import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { RowLayout } from "./row_layout.ts";
 import type { CallResult, RowWrite, ShardRows } from "./engine.ts";
@@ -19,6 +19,16 @@ interface IndexHead {
   last: string | undefined;
 }
 
+/** A write that waits for the next flush. */
+interface BufferedRow {
+  /** Undefined deletes the row. */
+  value: unknown;
+  /** True if the shard does not have the row, so that deleting it writes nothing. */
+  readonly isNew: boolean;
+  /** Its new events, if it is a row with events. */
+  events: Uint8Array[] | undefined;
+}
+
 /** Returns a string of fixed length that sorts like the number. */
 export function ordered(number: number): string {
   return Math.ceil(Math.max(0, number)).toString(36).padStart(11, "0");
@@ -31,11 +41,7 @@ export class Table {
   readonly #rows: ShardRows;
   readonly #prefix: string;
   readonly #layouts: readonly RowLayout<unknown>[];
-  readonly #writes = new Map<string, unknown>();
-  /** The buffered rows that the shard does not have, so that deleting them writes nothing. */
-  readonly #inserted = new Set<string>();
-  /** The new events of the buffered rows that have events. */
-  readonly #events = new Map<string, Uint8Array[]>();
+  readonly #writes = new Map<string, BufferedRow>();
   readonly #heads = new Map<string, IndexHead>();
 
   constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
@@ -45,28 +51,29 @@ export class Table {
   }
 
   get<T>(key: string): T | undefined {
-    if (this.#writes.has(key)) return this.#writes.get(key) as T;
+    const buffered = this.#writes.get(key);
+    if (buffered !== undefined) return buffered.value as T;
     const bytes = this.#rows.get(this.#prefix + key);
     return bytes && this.#decode(key, bytes) as T;
   }
 
   /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
   set(key: string, value: unknown, extraBytes = 0): void {
-    this.bufferedBytes += extraBytes + (this.#writes.has(key) ? 0 : rowBytes);
-    this.#writes.set(key, value);
+    this.#buffer(key, value, extraBytes, false);
   }
 
   /** Like `set`, for a row that has events. See `RowWrite`. */
   setWithEvents(key: string, value: unknown, events: readonly Uint8Array[], extraBytes = 0): void {
     const eventBytes = events.reduce((sum, it) => sum + it.length + rowBytes, 0);
-    this.set(key, value, eventBytes + (this.#writes.has(key) ? 0 : extraBytes));
-    this.#events.getOrInsert(key, []).push(...events);
+    const bytes = eventBytes + (this.#writes.has(key) ? 0 : extraBytes);
+    const row = this.#buffer(key, value, bytes, false);
+    row.events ??= [];
+    row.events.push(...events);
   }
 
   /** Like `set`, for a row that does not exist. */
   create(key: string, value: unknown, extraBytes = 0): void {
-    if (!this.#writes.has(key)) this.#inserted.add(key);
-    this.set(key, value, extraBytes);
+    this.#buffer(key, value, extraBytes, true);
   }
 
   /** Adds a new entry to an index, which is the part of its key up to the last slash. */
@@ -74,7 +81,9 @@ export class Table {
     this.create(key, value, extraBytes);
     const head = this.#headOf(key);
     if (head === undefined) return;
-    head.rows.splice(head.rows.findLastIndex((it) => it[0] < key) + 1, 0, [key, value]);
+    const at = head.rows.findLastIndex((it) => it[0] < key) + 1;
+    if (at === head.rows.length) head.rows.push([key, value]);
+    else head.rows.splice(at, 0, [key, value]);
     if (head.rows.length <= 2 * pageRows) return;
     head.rows.pop();
     head.last = head.rows.at(-1)![0];
@@ -82,7 +91,7 @@ export class Table {
 
   /** Removes an entry from its index. */
   remove(key: string): void {
-    if (this.#inserted.delete(key)) this.#writes.delete(key);
+    if (this.#writes.get(key)?.isNew) this.#writes.delete(key);
     else this.set(key, undefined);
     const rows = this.#headOf(key)?.rows;
     const at = rows?.findIndex((it) => it[0] === key) ?? -1;
@@ -120,8 +129,8 @@ export class Table {
       if (!this.#writes.has(key) && rows.push([key, this.#decode(key, bytes)]) === limit) break;
     }
     const stored = rows.length;
-    for (const row of this.#writes) {
-      if (row[1] !== undefined && row[0].startsWith(prefix) && row[0] > after) rows.push(row);
+    for (const [key, { value }] of this.#writes) {
+      if (value !== undefined && key.startsWith(prefix) && key > after) rows.push([key, value]);
     }
     if (rows.length > stored) rows.sort((a, b) => a[0] < b[0] ? -1 : 1);
     return rows.slice(0, limit) as TableRow<T>[];
@@ -130,15 +139,26 @@ export class Table {
   /** Appends the buffered writes to the shard's log, as one atomic change. */
   flush(call: CallResult | undefined): void {
     const rows: RowWrite[] = [];
-    this.#writes.forEach((value, key) => {
+    this.#writes.forEach(({ value, events, isNew }, key) => {
       const bytes = value === undefined ? value : this.#encode(key, value);
-      rows.push([this.#prefix + key, bytes, this.#events.get(key), this.#inserted.has(key)]);
+      rows.push([this.#prefix + key, bytes, events, isNew]);
     });
     this.#rows.write(rows, call);
     this.#writes.clear();
-    this.#inserted.clear();
-    this.#events.clear();
     this.bufferedBytes = 0;
+  }
+
+  /** @param isNew counts only for a row's first write since the last flush. */
+  #buffer(key: string, value: unknown, extraBytes: number, isNew: boolean): BufferedRow {
+    let row = this.#writes.get(key);
+    if (row === undefined) {
+      row = { value, isNew, events: undefined };
+      this.#writes.set(key, row);
+      this.bufferedBytes += rowBytes;
+    }
+    row.value = value;
+    this.bufferedBytes += extraBytes;
+    return row;
   }
 
   #layoutOf(key: string): RowLayout<unknown> | undefined {
@@ -151,7 +171,7 @@ export class Table {
   }
 
   #decode(key: string, bytes: Uint8Array): unknown {
-    const value = decode(bytes);
+    const value = decodeViews(bytes);
     return Array.isArray(value) ? this.#layoutOf(key)?.unpack(value) ?? value : value;
   }
 

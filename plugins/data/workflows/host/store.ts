@@ -112,6 +112,8 @@ export class RunStore {
   readonly #backlog: WriteBacklog;
   readonly #table: Table;
   #flushing: Promise<void> | undefined;
+  /** The commit of `flushing`, once somebody waits for it. */
+  #committing: Promise<void> | undefined;
   #isAtomic = false;
   /** True if the buffered writes delete a row with events, which nothing may follow in one flush. */
   #mustFlush = false;
@@ -183,7 +185,11 @@ export class RunStore {
   move(run: RunRecord, state: RunState, fields: Partial<RunRecord> = {}): void {
     const { meta, time } = this;
     if (run.entry !== undefined) this.#unlist(run);
-    Object.assign(run, { state, changedAt: time, wakesAt: undefined, reason: undefined }, fields);
+    run.state = state;
+    run.changedAt = time;
+    run.wakesAt = undefined;
+    run.reason = undefined;
+    Object.assign(run, fields);
     let at = state === "waiting" ? run.wakesAt ?? never : time;
     // Blocked runs are tried in turn, so one that is blocked again must come last on any clock.
     if (state === "blocked") at = meta.blockedAt = Math.max(meta.blockedAt, time);
@@ -344,8 +350,14 @@ export class RunStore {
   }
 
   /** Resolves when all changes so far are on the disks of all copies. */
-  async committed(): Promise<void> {
-    await this.appended();
+  committed(): Promise<unknown> {
+    if (this.#flushing === undefined) return this.#commitOf(this.#backlog.written);
+    this.#committing ??= this.#commitOf(this.#flushing);
+    return this.#committing;
+  }
+
+  async #commitOf(appended: Promise<void> | undefined): Promise<void> {
+    await appended;
     await this.#shard.committed();
   }
 
@@ -369,6 +381,7 @@ export class RunStore {
     if (this.#flushing !== undefined) return;
     this.#flushing = this.#host.barrier().then(() => {
       this.#flushing = undefined;
+      this.#committing = undefined;
       this.#flush();
       return this.#backlog.written;
     });

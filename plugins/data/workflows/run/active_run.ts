@@ -139,19 +139,15 @@ export class ActiveRun implements TaskOwner {
 
   settle(task: Task, { value, error }: Outcome): void {
     const { step, progress } = task;
-    const isUncertain = error && progress.isUncertain;
-    const endedAt = this.store.time;
-    Object.assign(progress, {
-      value,
-      error,
-      endedAt,
-      isUncertain,
-      node: undefined,
-      losses: undefined,
-      isWaiting: undefined,
-      // A retry waits as long again for a signal that has timed out.
-      dueAt: step.kind === "signal" ? step.dueAt : undefined,
-    });
+    progress.value = value;
+    progress.error = error;
+    progress.endedAt = this.store.time;
+    progress.isUncertain = error && progress.isUncertain;
+    progress.node = undefined;
+    progress.losses = undefined;
+    progress.isWaiting = undefined;
+    // A retry waits as long again for a signal that has timed out.
+    progress.dueAt = step.kind === "signal" ? step.dueAt : undefined;
     step.reply = undefined;
     step.isLate = error && this.record.ending && true;
     this.bytes += value?.length ?? 0;

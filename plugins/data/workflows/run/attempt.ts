@@ -6,6 +6,7 @@ import { parseDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields } from "../../../../core/kernel/host.ts";
 import { textOf } from "@mycnet/protocols/text";
+import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { StepEvents } from "./publishing.ts";
@@ -30,6 +31,11 @@ import {
   type TaskOwner,
 } from "./task.ts";
 import { runTransaction } from "./transaction.ts";
+
+const withContextGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal">>(
+  "idempotencyKey",
+  "signal",
+);
 
 /** Runs a task's next attempt, and stores how it ended. */
 export async function attempt(owner: TaskOwner, task: Task): Promise<void> {
@@ -129,17 +135,13 @@ async function runLimited(owner: TaskOwner, task: Task): Promise<AttemptEnd> {
   let controller: AbortController | undefined;
   let isInterrupted = false;
   const events = new StepEvents(owner, task);
-  const context: StepContext & StepEmitter = {
+  const context: StepContext & StepEmitter = withContextGetters({
     attempt: progress.attempts,
-    emit: (event) => events.emit(event),
-    get idempotencyKey() {
-      return idempotencyKeyOf({ seed }, { name: step.name, round }, progress !== step);
-    },
-    get signal() {
-      controller ??= new AbortController();
-      return controller.signal;
-    },
-  };
+    emit: (event: unknown) => events.emit(event),
+  }, {
+    idempotencyKey: () => idempotencyKeyOf({ seed }, { name: step.name, round }, progress !== step),
+    signal: () => (controller ??= new AbortController()).signal,
+  });
   const abortSignal = (error: unknown): void => {
     controller ??= new AbortController();
     abortSafely(controller, error, (error) => {

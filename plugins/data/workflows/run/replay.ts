@@ -268,7 +268,8 @@ export class Replay {
       this.mismatch ??= this.#describeMismatch(step, spec);
     }
     if (this.mismatch === undefined) step.hasUndo = options?.undo && true;
-    const call = { spec, step, progress: step, ...Promise.withResolvers() };
+    const { promise, resolve, reject } = Promise.withResolvers();
+    const call = { spec, step, progress: step, promise, resolve, reject };
     this.reached.set(name, call);
     if (step.name !== name) this.#renamed.set(step.name, call);
     if (step.endedAt === undefined) this.opened.push(call);
