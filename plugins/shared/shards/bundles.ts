@@ -147,6 +147,20 @@ export class BundledRows implements ShardRows {
     yield* members.reverse();
   }
 
+  prefetch(key: string): Promise<unknown> | undefined {
+    const stored = this.#stored;
+    const stem = stemOf(this.#bundling, key);
+    if (stem === undefined) return stored.prefetch?.(key);
+    const reading = this.#cache.get(stem) ? undefined : stored.prefetch?.(stem + marker);
+    if (reading !== undefined) return Promise.all([reading, stored.prefetch!(key)]);
+    const isMember = this.#read(stem).get(key.slice(stem.length)) !== undefined;
+    return isMember ? undefined : stored.prefetch?.(key);
+  }
+
+  prefetchRange(after: string, expected: number): Promise<unknown> | undefined {
+    return this.#stored.prefetchRange?.(stemOf(this.#bundling, after) ?? after, expected);
+  }
+
   write(writes: Iterable<RowWrite>, call?: CallResult): void {
     try {
       this.#stored.write(this.#storedWrites(writes), call);

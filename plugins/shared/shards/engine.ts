@@ -48,11 +48,27 @@ export interface Bundling {
 
 /** The rows of a shard on its primary. Reads see uncommitted writes. */
 export interface ShardRows {
+  /** Aborts when the rows may no longer be read. */
+  readonly signal?: AbortSignal;
   get(key: string): Uint8Array | undefined;
   /** Reads the rows after `after` that have a prefix, in order. Take them before the next write. */
   scan(prefix: string, after: string, expected: number): Iterable<readonly [string, Uint8Array]>;
   /** Appends writes that commit together. @throws if the shard refuses them all. */
   write(rows: Iterable<RowWrite>, call?: CallResult): void;
+  /**
+   * Brings a row into memory in the background, so that `get` need not block the event loop. Returns
+   * no promise if there is nothing to read. It never rejects: `get` reports the errors.
+   */
+  prefetch?(key: string): Promise<unknown> | undefined;
+  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
+  prefetchRange?(after: string, expected: number): Promise<unknown> | undefined;
+}
+
+/** Joins prefetches. Like each of them, it returns no promise if there is nothing to read. */
+export function allPrefetched(
+  prefetches: readonly (Promise<unknown> | undefined)[],
+): Promise<unknown> | undefined {
+  return prefetches.some((it) => it !== undefined) ? Promise.all(prefetches) : undefined;
 }
 
 /** A shard, for as long as one engine runs on it. */
@@ -116,6 +132,11 @@ export type RepairSteps = Generator<void, void>;
 export interface ShardEngine {
   /** Runs a call from outside a transaction. It is answered once all writes so far are committed. */
   call(method: string, input: unknown, context: SessionCallContext): unknown;
+  /**
+   * Starts to read the rows that a call will need, unless they are in memory. The call waits for
+   * that, and later calls to its key wait behind it. The call itself reports any error.
+   */
+  prefetch?(method: string, input: unknown, key: string): Promise<unknown> | undefined;
   /** True if a restore would overwrite nothing of value. */
   isEmpty(): boolean;
   /** A transaction has committed this session. */

@@ -57,6 +57,12 @@ export class Table {
     return bytes && this.#decode(key, bytes) as T;
   }
 
+  /** Like `get`, but does not decode the row. */
+  has(key: string): boolean {
+    const buffered = this.#writes.get(key);
+    return (buffered ? buffered.value : this.#rows.get(this.#prefix + key)) !== undefined;
+  }
+
   /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
   set(key: string, value: unknown, extraBytes = 0): void {
     this.#buffer(key, value, extraBytes, false);
@@ -101,13 +107,43 @@ export class Table {
 
   /** Returns the first entry of an index, mostly from memory. */
   first<T>(index: string): TableRow<T> | undefined {
-    const head = this.#heads.get(index) ??
-      this.#heads.getOrInsert(index, { rows: [], last: index });
-    if (head.rows.length === 0 && head.last !== undefined) {
-      head.rows = this.scan(index, head.last, pageRows);
-      head.last = head.rows[pageRows - 1]?.[0];
-    }
+    const head = this.#head(index);
+    if (head.rows.length === 0) this.#extend(index, head);
     return head.rows[0] as TableRow<T> | undefined;
+  }
+
+  /** See `ShardRows.prefetch`. */
+  prefetch(key: string): Promise<unknown> | undefined {
+    return this.#writes.has(key) ? undefined : this.#rows.prefetch?.(this.#prefix + key);
+  }
+
+  /**
+   * Like `prefetch`, for the first entries of an index, up to a page of them.
+   * @param follow prefetches the rows to which those entries refer.
+   */
+  prefetchFirst<T>(
+    index: string,
+    count: number,
+    follow: (entries: TableRow<T>[]) => Promise<unknown> | undefined,
+  ): Promise<unknown> | undefined {
+    const head = this.#head(index);
+    const wanted = Math.min(count, pageRows);
+    const followHead = (): Promise<unknown> | undefined => {
+      if (head.rows.length < wanted) this.#extend(index, head);
+      return follow(head.rows.slice(0, wanted) as TableRow<T>[]);
+    };
+    if (head.rows.length >= wanted || head.last === undefined) return followHead();
+    const reading = this.#rows.prefetchRange?.(this.#prefix + head.last, pageRows);
+    return this.prefetchAfter(reading, followHead);
+  }
+
+  /** Starts a prefetch that depends on the rows of another. Its promise never rejects either. */
+  prefetchAfter(
+    reading: Promise<unknown> | undefined,
+    next: () => Promise<unknown> | undefined,
+  ): Promise<unknown> | undefined {
+    if (reading === undefined) return next();
+    return reading.then(() => this.#rows.signal?.aborted ? undefined : next()).catch(() => {});
   }
 
   /** Yields the stored rows under a prefix, without the buffered writes. Take them before a flush. */
@@ -173,6 +209,18 @@ export class Table {
   #decode(key: string, bytes: Uint8Array): unknown {
     const value = decodeViews(bytes);
     return Array.isArray(value) ? this.#layoutOf(key)?.unpack(value) ?? value : value;
+  }
+
+  #head(index: string): IndexHead {
+    return this.#heads.get(index) ?? this.#heads.getOrInsert(index, { rows: [], last: index });
+  }
+
+  /** Reads the next page of an index, if it has one. */
+  #extend(index: string, head: IndexHead): void {
+    if (head.last === undefined) return;
+    const page = this.scan(index, head.last, pageRows);
+    head.rows.push(...page);
+    head.last = page[pageRows - 1]?.[0];
   }
 
   /** Returns the head whose range has this key. */

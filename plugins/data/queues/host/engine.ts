@@ -15,6 +15,7 @@ import type { OutcomeRequest } from "../../../shared/shards/watched_jobs.ts";
 import { queueFull } from "../wire.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
 import { HostedQueue } from "./hosted_queue.ts";
+import { prefetchFor } from "./prefetch.ts";
 import { requests } from "./requests.ts";
 
 const maxQueues = 500;
@@ -78,6 +79,11 @@ export class QueueEngine implements ShardEngine {
       input as never,
       context,
     );
+  }
+
+  prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {
+    const hosted = this.queues.get(name);
+    return hosted && prefetchFor(hosted, method, input);
   }
 
   /** Checks a transaction's call. */

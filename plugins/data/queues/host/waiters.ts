@@ -29,6 +29,11 @@ export class Waiters {
     return this.#waiters.size === 0;
   }
 
+  /** Returns the ids whose jobs a request must read. */
+  unread(ids: readonly string[]): string[] {
+    return ids.filter((it) => !this.#unfinished.has(it));
+  }
+
   /** See `Requests.wait`. @param store appends the queue's changes. */
   async wait(
     queue: Queue,
@@ -37,7 +42,7 @@ export class Waiters {
     context: CallContext,
     store: () => void,
   ): Promise<JobEnd[]> {
-    const found = this.#endsOf(queue, ids.filter((it) => !this.#unfinished.has(it)));
+    const found = this.#endsOf(queue, this.unread(ids));
     if (queue.jobs.table.bufferedBytes > 0) store();
     const ends = found.filter(({ id, state }) => state !== undefined || !fresh.has(id));
     if (ends.length > 0) return ends;

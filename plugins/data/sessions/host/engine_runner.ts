@@ -34,6 +34,8 @@ import type { Term } from "./term.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
 const outcomesMs = 1000;
+/** How long a call waits for a background read, in ms. A worker's heartbeat must not wait longer. */
+const prefetchMs = 1000;
 /** How many of a row's events are kept for subscribers that resume. */
 const retention = { count: 1000, bytes: sessionLimits.retainedEventBytes };
 
@@ -58,6 +60,8 @@ export class EngineRunner {
   readonly #subscriptions: Subscriptions;
   readonly #definition: EngineDefinition;
   readonly #ownWrites = new WeakSet<readonly Row[]>();
+  /** By key, the turn of the latest call that waits for the disk, or behind one that does. */
+  readonly #turns = new Map<string, Promise<unknown>>();
   #running: { readonly engine: ShardEngine; readonly stopping: AbortController } | undefined;
 
   constructor(
@@ -92,12 +96,46 @@ export class EngineRunner {
     this.#running = { engine, stopping };
   }
 
-  /** Runs a call, unless an earlier attempt has stored its result. */
-  async call(
-    { name }: SessionMethod,
+  /** Runs a call once its rows are in memory. The calls of a key run in the order of their arrival. */
+  call({ name }: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const { key } = context.sessionCall;
+    const reading = this.#prefetch(name, input, key);
+    const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
+    if (reading === undefined && previous === undefined) return this.#run(name, input, context);
+    const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
+    return this.#runLater(Promise.all([previous, read]), name, input, context);
+  }
+
+  #prefetch(method: string, input: unknown, key: string): Promise<unknown> | undefined {
+    try {
+      return this.#running?.engine.prefetch?.(method, input, key);
+    } catch {
+      return undefined; // The call meets the same error.
+    }
+  }
+
+  async #runLater(
+    turn: Promise<unknown>,
+    name: string,
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
+    const { key } = context.sessionCall;
+    const running = this.#running;
+    this.#turns.set(key, turn);
+    await turn;
+    if (this.#turns.get(key) === turn) this.#turns.delete(key);
+    if (this.#running !== running || !this.#term.isOpen) throw this.#term.notOwner(false);
+    if (context.deadline() <= 0) {
+      const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
+      throw new CallError("deadline_exceeded", message);
+    }
+    context.signal.throwIfAborted();
+    return await this.#run(name, input, context);
+  }
+
+  /** Runs a call, unless an earlier attempt has stored its result. */
+  async #run(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const earlier = this.#storedResult(context);
     try {
@@ -173,6 +211,8 @@ export class EngineRunner {
       get: (key) => rows.get(key),
       scan: (prefix, after, expected) => rows.scan(prefix, after, expected),
       write: (writes, call) => rows.write(writes, call),
+      prefetch: (key) => rows.prefetch?.(key),
+      prefetchRange: (after, expected) => rows.prefetchRange?.(after, expected),
     };
   }
 
@@ -190,6 +230,9 @@ export class EngineRunner {
         signal.throwIfAborted();
         this.#write(writes, call);
       },
+      prefetch: (key) => signal.aborted ? undefined : term.prefetch(key),
+      prefetchRange: (after, expected) =>
+        signal.aborted ? undefined : term.copy.prefetchRange(recordRow(after), expected),
     };
   }
 

@@ -19,7 +19,7 @@ import { runBundling } from "./layouts.ts";
 import { repairRuns } from "./repair.ts";
 import type { Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
-import { requests, runRequests, shardRequests } from "./requests.ts";
+import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { RunMessage } from "../../../shared/shards/run_messages.ts";
 import { isFinished } from "../records.ts";
@@ -227,6 +227,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.#openers.set(shard.number, open);
     return {
       call: (method, input, context) => this.#answer(open(), method, input, context),
+      prefetch: (method, _input, id) => prefetchRun(open().runs, method, id),
       isEmpty: () => Object.values(open().runs.store.meta.counts).every((it) => it === 0),
       committed(key) {
         if (!key.includes("/staged/")) return;

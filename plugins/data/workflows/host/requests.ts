@@ -46,6 +46,20 @@ export const runRequests: readonly string[] = [
 /** The requests about a whole shard. */
 export const shardRequests: readonly string[] = ["deliver", "list", "status", "bulk"];
 
+/** The requests that read more of a run than its record. */
+const wholeRunRequests: readonly string[] = ["get", "getStatus", "cancel", "retry", "skip"];
+
+/** See `ShardEngine.prefetch`. */
+export function prefetchRun(
+  runs: ShardRuns,
+  method: string,
+  id: string,
+): Promise<unknown> | undefined {
+  if (runs.active(id) !== undefined || shardRequests.includes(method)) return undefined;
+  const { prefetcher } = runs.store;
+  return wholeRunRequests.includes(method) ? prefetcher.wholeRun(id) : prefetcher.record(id);
+}
+
 type Handlers = {
   readonly [K in keyof Requests]: (
     call: ShardCall,

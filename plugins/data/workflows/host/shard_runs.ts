@@ -3,7 +3,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import type { EngineShard } from "../../../shared/shards/engine.ts";
+import { allPrefetched, type EngineShard } from "../../../shared/shards/engine.ts";
 import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";
@@ -45,6 +45,8 @@ export class ShardRuns implements RunHost {
   readonly #takeover: Takeover;
   readonly #timer: LazyTimer;
   #hasRecovered = false;
+  /** True while the next tick waits for the disk. */
+  #isPrefetching = false;
   /** The number of blocked runs that have not been tried with the current code. */
   #untried = 0;
   /** The format with which the blocked runs were last tried. */
@@ -57,7 +59,7 @@ export class ShardRuns implements RunHost {
     this.#takeover = new Takeover(shard, this.store);
     this.jobs = new JobOutcomes(this);
     this.#format = shard.format();
-    this.#timer = new LazyTimer(workflow.parts.host, () => this.tick());
+    this.#timer = new LazyTimer(workflow.parts.host, () => this.#prefetchAndTick());
     shard.signal.addEventListener("abort", () => {
       this.#timer[Symbol.dispose]();
       for (const run of this.#running.values()) run.close(shard.signal.reason);
@@ -193,6 +195,37 @@ export class ShardRuns implements RunHost {
     }
   }
 
+  #prefetchAndTick(): void {
+    if (this.#isPrefetching) return;
+    const reading = this.#prefetchDue();
+    if (reading === undefined) return this.tick();
+    this.#isPrefetching = true;
+    void reading.then(() => {
+      this.#isPrefetching = false;
+      if (!this.shard.signal.aborted) this.tick();
+    });
+  }
+
+  /** Starts to read the runs that the next tick will wake or delete. */
+  #prefetchDue(): Promise<unknown> | undefined {
+    const { time, prefetcher, meta: { counts } } = this.store;
+    const room = Math.min(runsPerTick, maxRunning - this.#running.size + this.#awaitedSlots.size);
+    try {
+      const expiredAt = time - this.#keepMs;
+      return allPrefetched([
+        counts.waiting > 0 && room > 0 ? prefetcher.due("waiting", time, room) : undefined,
+        ...finishedStates.filter((it) => counts[it] > 0)
+          .map((it) => prefetcher.due(it, expiredAt, runsPerTick)),
+      ]);
+    } catch {
+      return undefined; // The tick reports it.
+    }
+  }
+
+  get #keepMs(): number {
+    return parseDuration(newestVersion(this.workflow).definition.workflow.keep ?? "7d");
+  }
+
   get #hasRoom(): boolean {
     return this.#mayRun && !this.#isFull;
   }
@@ -268,7 +301,7 @@ export class ShardRuns implements RunHost {
 
   #expire(): number {
     const { store } = this;
-    const keepMs = parseDuration(newestVersion(this.workflow).definition.workflow.keep ?? "7d");
+    const keepMs = this.#keepMs;
     for (let count = 0; count < 2 * runsPerTick; count++) {
       if (store.emptyTrash()) continue;
       const [oldest] = finishedStates.flatMap((it) => store.first(it) ?? []).sort((a, b) =>

@@ -37,6 +37,7 @@ import { commitKeyOf, defaultShards, rowGroupOf } from "../shard_keys.ts";
 import { layouts } from "./layouts.ts";
 import type { RunBatch } from "../../../shared/shards/run_messages.ts";
 import { Replies } from "./replies.ts";
+import { RunPrefetcher, timeOfEntry } from "./run_prefetcher.ts";
 import { WriteBacklog } from "./write_backlog.ts";
 
 /** Changes are appended early when they reach this size, so that they fit in a log entry. */
@@ -105,6 +106,7 @@ export function newMeta(shard: number, shards: number): Meta {
 export class RunStore {
   readonly meta: Meta;
   readonly replies: Replies;
+  readonly prefetcher: RunPrefetcher;
   readonly #host: Host;
   readonly #shard: EngineShard;
   readonly #shardCount: number;
@@ -127,6 +129,7 @@ export class RunStore {
     this.#table = new Table(this.#backlog, this.#prefix, layouts);
     const time = () => this.time;
     this.replies = new Replies(this.#table, time, () => this.#changed());
+    this.prefetcher = new RunPrefetcher(this.#table);
     this.meta = this.#table.get<Meta>("meta") ?? newMeta(shard.number, shardCount);
     checkFormat("workflow runs", `shard ${shard.number}`, this.meta.format);
   }
@@ -161,7 +164,7 @@ export class RunStore {
   /** Returns the first run of a state, and when it entered that state or will wake. */
   first(state: RunState): { readonly id: string; readonly at: number } | undefined {
     const [key, id] = this.#table.first<string>(`${state}/`) ?? [];
-    const at = key === undefined ? never : parseInt(key.slice(-22, -11), 36);
+    const at = key === undefined ? never : timeOfEntry(key);
     return at === never ? undefined : { id: id!, at };
   }
 

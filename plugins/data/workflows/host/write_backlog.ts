@@ -25,6 +25,10 @@ export class WriteBacklog implements ShardRows {
     this.#shard = shard;
   }
 
+  get signal(): AbortSignal {
+    return this.#shard.signal;
+  }
+
   get(key: string): Uint8Array | undefined {
     return this.#rows.has(key) ? this.#rows.get(key) : this.#shard.get(key);
   }
@@ -33,6 +37,14 @@ export class WriteBacklog implements ShardRows {
   scan(...args: Parameters<ShardRows["scan"]>): ReturnType<ShardRows["scan"]> {
     if (this.refusal !== undefined) throw this.refusal;
     return this.#shard.scan(...args);
+  }
+
+  prefetch(key: string): Promise<unknown> | undefined {
+    return this.#shard.prefetch?.(key);
+  }
+
+  prefetchRange(after: string, expected: number): Promise<unknown> | undefined {
+    return this.#shard.prefetchRange?.(after, expected);
   }
 
   write(writes: Iterable<RowWrite>, call?: CallResult): void {

@@ -1,0 +1,63 @@
+/** Reads the rows that a request will need in the background. See `ShardEngine.prefetch`. */
+import { allPrefetched } from "../../../shared/shards/engine.ts";
+import type { IndexEntry } from "../state/jobs.ts";
+import { readyIndexes } from "../state/keys.ts";
+import type { Queue } from "../state/queue.ts";
+import type { Requests, SyncRequest } from "../wire.ts";
+import type { HostedQueue } from "./hosted_queue.ts";
+
+/** The most jobs that are read for one request. */
+const maxJobs = 512;
+
+/** Returns no promise if the rows are in memory. */
+export function prefetchFor(
+  hosted: HostedQueue,
+  method: string,
+  input: unknown,
+): Promise<unknown> | undefined {
+  switch (method as keyof Requests) {
+    case "sync":
+      return prefetchNextJobs(hosted.queue, input as SyncRequest);
+    case "get":
+      return prefetchJob(hosted.queue, input as string, true);
+    case "retry":
+    case "cancel":
+    case "withdraw":
+    case "delete":
+      return prefetchJob(hosted.queue, input as string, false);
+    case "wait": {
+      const { ids } = input as Parameters<Requests["wait"]>[0];
+      const unread = hosted.waiters.unread(ids).slice(0, maxJobs);
+      return allPrefetched(unread.map((id) => prefetchJob(hosted.queue, id, false)));
+    }
+    default:
+      return undefined;
+  }
+}
+
+/** Reads as many jobs from the head of the backlog as a worker has room for. */
+function prefetchNextJobs(queue: Queue, request: SyncRequest): Promise<unknown> | undefined {
+  const { counts } = queue.meta;
+  let room = Math.min(request.concurrency - request.holding.length, counts.waiting, maxJobs);
+  if (room <= 0) return undefined;
+  const prefetchJobs = (entries: (readonly [string, IndexEntry])[]) => {
+    room -= entries.length;
+    return allPrefetched(
+      entries.map(([, [id, , hasInputRow]]) => prefetchJob(queue, id, hasInputRow)),
+    );
+  };
+  const prefetches: (Promise<unknown> | undefined)[] = [];
+  for (const index of readyIndexes) {
+    if (room > 0) prefetches.push(queue.jobs.table.prefetchFirst(index, room, prefetchJobs));
+  }
+  return allPrefetched(prefetches);
+}
+
+function prefetchJob(
+  { jobs: { table } }: Queue,
+  id: string,
+  withInputRow: boolean,
+): Promise<unknown> | undefined {
+  const job = table.prefetch(`job/${id}`);
+  return withInputRow ? allPrefetched([job, table.prefetch(`input/${id}`)]) : job;
+}
