@@ -5,6 +5,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { AddedJob } from "../../../core/contracts/queues.ts";
+import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import type { Deadline } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/timeout.ts";
@@ -45,7 +46,7 @@ export class Adder {
   readonly #queue: string;
   readonly #settings: QueueSettings;
   /** The adds that are not sent yet, oldest first. */
-  readonly #waiting = new Set<Add>();
+  readonly #waiting = new ChurnSet<Add>();
   #waitingBytes = 0;
   #request: Request | undefined;
   #isSending = false;

@@ -6,6 +6,7 @@
  */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
+import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { textOf } from "@mycnet/protocols/text";
 import {
   type QueueDefinition,
@@ -16,6 +17,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { checkQueue, durationIn, integerIn } from "../../../core/kit/define_queue.ts";
 import { jsonSchema } from "../../../core/kit/define_service.ts";
 import { invalidOption, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
@@ -77,8 +79,8 @@ export class Worker {
   readonly #connection: Connection;
   readonly #owner: RunOwner;
   readonly #self: Pick<SyncRequest, "worker" | "reader" | "settings">;
-  readonly #runs = new Map<string, JobRun>();
-  readonly #inFlight = new Set<SyncRequest>();
+  readonly #runs = new ChurnMap<string, JobRun>();
+  readonly #inFlight = new ChurnSet<SyncRequest>();
   readonly #changed = new Condition();
   readonly #stopped = new AbortController();
   readonly #suspects: WorkerSuspects;
@@ -134,7 +136,7 @@ export class Worker {
       isNeeded: () => this.#runs.size > 0,
       stalled: (lateMs) => this.#reportBlock(lateMs),
       // A handler that goes on may still complete its job.
-      expired: () => this.#runs.forEach((it) => it.abort(leaseLost(), this.#lostOutcome)),
+      expired: () => this.#runs.values().forEach((it) => it.abort(leaseLost(), this.#lostOutcome)),
     });
     starts.workers.add(this);
     this.#sendSoon();
@@ -214,8 +216,8 @@ export class Worker {
     const overdue: [string, string][] = [];
     const hasLease = this.#lease.isValid;
     let bytes = 0;
-    for (const [token, run] of this.#runs) {
-      const { outcome } = run;
+    for (const run of this.#runs.values()) {
+      const { outcome, job: { token } } = run;
       if (!hasLease) run.isOverdue = true;
       if (run.isOverdue) overdue.push([token, run.job.id]);
       if (run.progress !== undefined) progress.push([token, run.progress]);

@@ -17,6 +17,7 @@ import { healthSources, metricFamilies, tracer } from "../../../core/contracts/t
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { type Workflows, workflows } from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import {
@@ -81,7 +82,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       runCacheBytes: () => runCacheBytes(hosting.shardCount, needs.settings?.memoryLimitBytes),
       undonePeriods: [],
       commitTokens: new Set(),
-      attempts: new Set(),
+      attempts: new ChurnSet(),
       isDraining: false,
     };
     const hosting = new WorkflowHost({ ...needs, parts, held: new HeldCalls(host) });

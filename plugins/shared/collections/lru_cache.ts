@@ -4,6 +4,7 @@
  * The order of use is a linked list. A Map's insertion order would do, but to find the first entry
  * V8 walks over all that were deleted before it: 10 µs for each use among 10,000 entries.
  */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
 
 /** The bounds of an {@linkcode LruCache}. */
 export interface LruLimits {
@@ -24,7 +25,7 @@ interface Entry<T> {
 export class LruCache<T> {
   /** Read at each use, so that the limits can be reconfigured. */
   limits: () => LruLimits;
-  readonly #known = new Map<string, Entry<T>>();
+  readonly #known = new ChurnMap<string, Entry<T>>();
   #oldest: Entry<T> | undefined;
   #newest: Entry<T> | undefined;
 
@@ -67,6 +68,9 @@ export class LruCache<T> {
     if (entry === undefined) return;
     this.#known.delete(key);
     this.#unlink(entry);
+    // A dead entry in the old generation would keep all newer ones alive.
+    entry.older = undefined;
+    entry.newer = undefined;
   }
 
   #append(entry: Entry<T>): void {

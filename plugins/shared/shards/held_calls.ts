@@ -1,6 +1,7 @@
 /** The requests that a host holds until it has news. */
 import type { CallContext } from "../../../core/contracts/services.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { type Deadline, Deadlines } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/timeout.ts";
 
@@ -12,11 +13,11 @@ const drainingMs = 400;
 /** One held request. A class, because each run has one, and a `DisposableStack` is slow to create. */
 class Hold implements Disposable {
   readonly expire: () => void;
-  readonly #all: Set<Hold>;
+  readonly #all: ChurnSet<Hold>;
   readonly #deadline: Deadline;
   readonly #listener: Disposable;
 
-  constructor(all: Set<Hold>, expire: () => void, deadline: Deadline, signal: AbortSignal) {
+  constructor(all: ChurnSet<Hold>, expire: () => void, deadline: Deadline, signal: AbortSignal) {
     this.expire = expire;
     this.#all = all;
     this.#deadline = deadline;
@@ -34,7 +35,7 @@ class Hold implements Disposable {
 /** The time limits of one node's held requests. */
 export class HeldCalls {
   readonly #deadlines: Deadlines;
-  readonly #holds = new Set<Hold>();
+  readonly #holds = new ChurnSet<Hold>();
   #maxMs = Infinity;
 
   constructor(host: Host) {

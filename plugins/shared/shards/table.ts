@@ -41,7 +41,8 @@ export class Table {
   readonly #rows: ShardRows;
   readonly #prefix: string;
   readonly #layouts: readonly RowLayout<unknown>[];
-  readonly #writes = new Map<string, BufferedRow>();
+  /** Replaced at each flush, since a cleared map would keep its rows alive. See `ChurnMap`. */
+  #writes = new Map<string, BufferedRow>();
   readonly #heads = new Map<string, IndexHead>();
 
   constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
@@ -180,7 +181,7 @@ export class Table {
       rows.push([this.#prefix + key, bytes, events, isNew]);
     });
     this.#rows.write(rows, call);
-    this.#writes.clear();
+    this.#writes = new Map();
     this.bufferedBytes = 0;
   }
 

@@ -8,6 +8,7 @@
  */
 import type { PendingMove } from "../../../../core/contracts/replication_log.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { ChurnSet } from "../../../../core/kit/churn_set.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
 import type { HandlerRun } from "./handler_run.ts";
@@ -34,9 +35,9 @@ export class RunningHandlers {
   readonly #host: Pick<Host, "now">;
   readonly #deadlines: Deadlines;
   /** Handlers that may change a session, the oldest first. */
-  readonly #writers = new Set<Running>();
+  readonly #writers = new ChurnSet<Running>();
   /** Read-only handlers, which may run twice and so do not delay a move. */
-  readonly #readers = new Set<Running>();
+  readonly #readers = new ChurnSet<Running>();
   /** Releases each handler that waits for the move. */
   readonly #held = new Set<() => void>();
   #pending: { readonly move: PendingMove; readonly askedMs: number } | undefined;

@@ -259,7 +259,9 @@ async function rested(
   { runs: { waiters, shard }, held, context, id }: Call,
 ): Promise<RunRecord | undefined> {
   const { promise, resolve } = Promise.withResolvers<RunRecord | undefined>();
-  const own = waiters.getOrInsertComputed(id, () => new Set()).add(resolve);
+  const own = waiters.get(id) ?? new Set();
+  own.add(resolve);
+  waiters.set(id, own);
   using _held = held.hold(context, longPollMs, () => resolve(undefined));
   const run = await promise;
   own.delete(resolve);

@@ -1,4 +1,5 @@
 /** The runs of one shard on its primary: which are in memory, and when the others wake or expire. */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { textOf } from "@mycnet/protocols/text";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
@@ -35,10 +36,10 @@ export class ShardRuns implements RunHost {
   readonly shard: EngineShard;
   readonly store: RunStore;
   /** The callbacks of the requests that wait for a run, by its id. */
-  readonly waiters: Map<string, Set<(run?: RunRecord) => void>> = new Map();
+  readonly waiters: ChurnMap<string, Set<(run?: RunRecord) => void>> = new ChurnMap();
   readonly changes: RunChanges = new RunChanges();
   readonly jobs: JobOutcomes;
-  readonly #running = new Map<string, ActiveRun>();
+  readonly #running = new ChurnMap<string, ActiveRun>();
   readonly #cached = new Map<string, ActiveRun>();
   /** The running runs that wait for slots for suspects, and for how many. They leave their room. */
   readonly #awaitedSlots = new Map<RunRecord, number>();

@@ -13,7 +13,7 @@ export class OutcomeOrder {
   readonly #jobs: JobWatch;
   readonly #wake: () => void;
   /** The tasks that were due before the queues were last asked. */
-  readonly #cleared = new WeakSet<Task>();
+  #cleared: WeakSet<Task> | undefined;
 
   /** @param wake is called when the queues have answered. */
   constructor(jobs: JobWatch, wake: () => void) {
@@ -44,7 +44,7 @@ export class OutcomeOrder {
   }
 
   #mayBeOvertaken(task: Task, at: number, queues: ReadonlySet<string>): boolean {
-    if (this.#cleared.has(task)) return false;
+    if (this.#cleared?.has(task)) return false;
     // One queue reports its outcomes in order.
     const own = task.spec.kind === "job" ? task.step.target!.name : undefined;
     return queues.values().some((it) => it !== own && !this.#jobs.feedOf(it).isCompleteAt(at));
@@ -53,6 +53,7 @@ export class OutcomeOrder {
   async #catchUp(queues: ReadonlySet<string>, held: ReadonlySet<Task>): Promise<void> {
     this.isWaiting = true;
     await Promise.all(queues.values().map((it) => this.#jobs.feedOf(it).catchUp()));
+    this.#cleared ??= new WeakSet();
     for (const task of held) this.#cleared.add(task);
     this.isWaiting = false;
     this.#wake();

@@ -9,6 +9,7 @@ import type {
 } from "../../../../core/contracts/workflows.ts";
 import type { AsyncContext } from "../../../../core/kernel/async_context.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import type { ChurnSet } from "../../../../core/kit/churn_set.ts";
 import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import type { Period } from "../../../shared/backup/partial_restores.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";
@@ -95,7 +96,7 @@ export interface NodeParts {
   /** The tokens of the transaction steps that may commit. */
   readonly commitTokens: Set<string>;
   /** The attempts that a drain waits for. */
-  readonly attempts: Set<Promise<unknown>>;
+  readonly attempts: ChurnSet<Promise<unknown>>;
   isDraining: boolean;
 }
 
