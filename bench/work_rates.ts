@@ -1,26 +1,57 @@
 /**
- * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with the CPU time that a
- * job and a run take in each of our processes.
+ * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with counts of what a job
+ * and a run take. It needs Linux, takes under four minutes, and prints its progress to stderr.
  *
  *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
  */
 import { startOurs } from "./coordination.ts";
-import { cpuOf } from "./lib/cpu.ts";
+import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, medianRatio } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
+import { machineTimes, type WorkCounts } from "./lib/work_counts.ts";
 import { jobPeers, startJobPeer } from "./queues.ts";
 import { startPeer } from "./sessions.ts";
 
 type Row = Report["rows"][number];
 
+/** One side of a comparison. Its client makes the load. */
+interface Side {
+  readonly name: string;
+  readonly client: Program;
+  /** Our processes, by role. A peer has none. */
+  readonly counted: Readonly<Record<string, readonly Program[]>>;
+}
+
+/** One round of one side. */
+interface Sample {
+  readonly rate: number;
+  /** The CPU time of the whole machine for one job or run. */
+  readonly machineUs: number;
+  readonly busyPercent: number;
+  /** For one job or run, by title. */
+  readonly counts: Readonly<Record<string, number>>;
+}
+
+/** The counts of all hosts that are reported, besides CPU times. */
+const hostCounts: readonly (readonly [keyof WorkCounts, string])[] = [
+  ["calls", "calls"],
+  ["entries", "log entries"],
+  ["rows", "rows written"],
+  ["entryBytes", "bytes of log entries, for each copy"],
+  ["syncs", "journal fsyncs of all hosts"],
+  ["writtenBytes", "bytes that all hosts write to files"],
+];
+/** A queue deletes a job that exceeds its retention this long after it has finished, in ms. */
+const deletionMs = 5000;
+
 /** Measures the rates. */
 export async function benchWorkRates(options: BenchOptions): Promise<Report> {
   return {
     bench: "work rates",
-    what: "three hosts and their clients on one machine and disk",
+    what: "three hosts and their clients on one machine and disk; medians of the rounds",
     columns: ["what", "ours", "baseline", "times"].map((key) => ({ key, title: key })),
     rows: [...await jobs(options), ...await runs(options)],
   };
@@ -28,64 +59,109 @@ export async function benchWorkRates(options: BenchOptions): Promise<Report> {
 
 async function jobs(options: BenchOptions): Promise<Row[]> {
   await using stack = new AsyncDisposableStack();
+  progress("starting the queues");
   const program = new URL("./programs/queues.ts", import.meta.url);
   const { client, voters, startWorker } = await startOurs(stack, program);
   const worker = await startWorker();
   await worker.ask("work");
   await client.ask("settled", 1);
-  const rows: Row[] = [];
+  const counted = { adder: [client], worker: [worker], hosts: voters };
+  const sides: Side[] = [{ name: "ours", client, counted }];
   for (const peer of jobPeers.filter(([, server]) => server === "redis")) {
-    await using peerStack = new AsyncDisposableStack();
-    const [adder] = await startJobPeer(peerStack, peer, options) ?? [];
-    if (adder !== undefined) {
-      rows.push(await compare(`jobs/s, to ${peer[0]}`, client, adder, options));
-    }
+    const [adder] = await startJobPeer(stack, peer, options) ?? [];
+    if (adder !== undefined) sides.push({ name: peer[0], client: adder, counted: {} });
   }
-  return [...rows, ...await cpuTimes("job", { client, worker }, voters, options)];
+  const samples = await takeTurns(Math.ceil(options.rounds / 4), sides, async (side) => {
+    // This warms up, and has the measured load delete earlier jobs, as a steady load would.
+    await side.client.ask("rate", 1000 * options.seconds);
+    const sample = await measure("job", side, options);
+    // The last deletions must not slow the next side down.
+    if (side.client === client) await delay(deletionMs);
+    return sample;
+  });
+  return rowsOf("job", samples);
 }
 
 async function runs(options: BenchOptions): Promise<Row[]> {
   await using stack = new AsyncDisposableStack();
+  progress("starting the workflows");
   const program = new URL("./programs/workflows.ts", import.meta.url);
   const { client, voters } = await startOurs(stack, program);
-  const rows: Row[] = [];
-  {
-    await using peerStack = new AsyncDisposableStack();
-    const peer = await startPeer(peerStack, "restate", options, { servers: 1 });
-    if (peer !== undefined) {
-      rows.push(await compare("runs/s, to Restate on one node", client, peer, options));
-    }
+  const ours = { name: "ours", client, counted: { client: [client], hosts: voters } };
+  const sides: Side[] = [ours];
+  const peer = await startPeer(stack, "restate", options, { servers: 1 });
+  if (peer !== undefined) sides.push({ name: "Restate on one node", client: peer, counted: {} });
+  progress("warming up");
+  await takeTurns(1, sides, (side) => side.client.ask("rate", 5000 * options.seconds));
+  const rounds = Math.ceil(options.rounds / 2);
+  const samples = await takeTurns(rounds, sides, (side) => measure("run", side, options));
+  await client.ask("steps", 0);
+  const empty = await measure("run", { ...ours, name: "ours without steps" }, options);
+  return [
+    ...rowsOf("run", samples),
+    { what: "for a run without steps: CPU µs of the machine", ours: empty.machineUs },
+  ];
+}
+
+function takeTurns<T>(
+  rounds: number,
+  sides: readonly Side[],
+  turn: (side: Side) => Promise<T>,
+): Promise<Record<string, T[]>> {
+  return alternate(rounds, Object.fromEntries(sides.map((it) => [it.name, () => turn(it)])));
+}
+
+async function measure(unit: string, side: Side, { seconds }: BenchOptions): Promise<Sample> {
+  const countsBefore = await countsOf(side);
+  const before = machineTimes();
+  const sinceMs = performance.now();
+  const rate = await side.client.ask<number>("rate", 1000 * seconds);
+  const done = rate * (performance.now() - sinceMs) / 1000;
+  const after = machineTimes();
+  const counts = await countsOf(side);
+  for (const title of Object.keys(counts)) {
+    counts[title] = (counts[title] - countsBefore[title]) / done;
   }
-  return [...rows, ...await cpuTimes("run", { client }, voters, options)];
+  const busyUs = after.busyUs - before.busyUs;
+  const busyPercent = 100 * busyUs / (busyUs + after.idleUs - before.idleUs);
+  progress(`${side.name}: ${Math.round(rate)} ${unit}s/s`);
+  return { rate, machineUs: busyUs / done, busyPercent, counts };
 }
 
-async function compare(
-  what: string,
-  own: Program,
-  peer: Program,
-  { seconds, rounds }: BenchOptions,
-): Promise<Row> {
-  const side = (it: Program) => () => it.ask<number>("rate", 1000 * seconds);
-  const sides = { ours: side(own), theirs: side(peer) };
-  await alternate(3, sides); // Warms up both.
-  const { ours, theirs } = await alternate(Math.ceil(rounds / 2), sides);
-  return { what, ours: median(ours), baseline: median(theirs), times: medianRatio(ours, theirs) };
+/** Returns what our processes have done so far, by title. */
+async function countsOf({ counted }: Side): Promise<Record<string, number>> {
+  const counts: Record<string, number> = {};
+  for (const [role, programs] of Object.entries(counted)) {
+    const all = await Promise.all(programs.map((it) => it.ask<WorkCounts>("counts")));
+    const sum = (name: keyof WorkCounts) => all.reduce((sum, it) => sum + it[name], 0);
+    counts[`CPU µs of the ${role}, event loop`] = sum("mainThreadUs");
+    counts[`CPU µs of the ${role}, other threads`] = sum("cpuUs") - sum("mainThreadUs");
+    if (role === "hosts") hostCounts.forEach(([name, title]) => counts[title] = sum(name));
+  }
+  return counts;
 }
 
-/** The load lasts long enough to include writes to SQLite. */
-async function cpuTimes(
-  unit: string,
-  callers: { readonly client: Program; readonly worker?: Program },
-  hosts: readonly Program[],
-  { seconds }: BenchOptions,
-): Promise<Row[]> {
-  const names = [...Object.keys(callers), ...hosts.map((_, at) => `host ${at + 1}`)];
-  const { result: count, us } = await cpuOf([...Object.values(callers), ...hosts], async () => {
-    const sinceMs = performance.now();
-    const rate = await callers.client.ask<number>("rate", 4000 * seconds);
-    return rate * (performance.now() - sinceMs) / 1000;
+function rowsOf(unit: string, { ours, ...peers }: Record<string, Sample[]>): Row[] {
+  const compare = (what: string, theirs: Sample[], of: (sample: Sample) => number): Row => ({
+    what,
+    ours: median(ours.map(of)),
+    baseline: median(theirs.map(of)),
+    times: medianRatio(ours.map(of), theirs.map(of)),
   });
-  return names.map((name, at) => ({ what: `CPU µs for a ${unit}: ${name}`, ours: us[at] / count }));
+  const comparisons = Object.entries(peers).flatMap(([name, theirs]) => [
+    compare(`${unit}s/s, to ${name}`, theirs, (it) => it.rate),
+    compare(`  CPU µs of the machine for a ${unit}`, theirs, (it) => it.machineUs),
+    compare("  % of the cores in use", theirs, (it) => it.busyPercent),
+  ]);
+  const counts = Object.keys(ours[0].counts).map((title) => ({
+    what: `for a ${unit}: ${title}`,
+    ours: median(ours.map((it) => it.counts[title])),
+  }));
+  return [...comparisons, ...counts];
+}
+
+function progress(text: string): void {
+  console.error(`${Math.round(performance.now() / 1000)} s: ${text}`);
 }
 
 if (import.meta.main) await runBenches([benchWorkRates]);

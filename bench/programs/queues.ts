@@ -5,6 +5,7 @@ import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { jobCommands } from "../lib/job_load.ts";
 import { serveCommands } from "../lib/program.ts";
+import { countWork } from "../lib/work_counts.ts";
 import { settled, startNode } from "./sessions.ts";
 
 const queueOf = (name: string) => defineQueue(name, { version: 1, input: z.string() });
@@ -22,6 +23,7 @@ await serveCommands("", {
   settled: (types) => settled(node, Number(types ?? 0)),
   resident: () => Deno.memoryUsage().rss,
   cpu: cpuUs,
+  counts: countWork(),
   pause: queue.pause,
   /** Works on this many more empty queues. */
   async idle(count) {

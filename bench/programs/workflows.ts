@@ -7,6 +7,7 @@ import { delay } from "../lib/delay.ts";
 import { memory } from "../lib/memory.ts";
 import { serveCommands } from "../lib/program.ts";
 import { runCommands } from "../lib/run_load.ts";
+import { countWork } from "../lib/work_counts.ts";
 import { settled, startNode } from "./sessions.ts";
 
 const flow = defineWorkflow("checkout", {
@@ -41,12 +42,17 @@ if (node.self.type === "sclerotia") {
 const start = (input: number | "sleep" | "job" | "tick", id: string = crypto.randomUUID()) =>
   node.workflow(flow, id).start(input);
 
+let steps = 3;
+
 await serveCommands("", {
-  ...runCommands(async (id) => (await start(3, id)).result()),
+  ...runCommands(async (id) => (await start(steps, id)).result()),
+  /** Sets the length of the runs that `rate` and `latency` start. */
+  steps: (count) => steps = Number(count),
   settled: () => settled(node, 1),
   resident: () => Deno.memoryUsage().rss,
   memory,
   cpu: cpuUs,
+  counts: countWork(),
   fill: (count) => forEachConcurrently(Array(count).keys(), 256, () => start("sleep")),
   /** Starts runs, and waits until each has added its job. */
   async fillWithJobs(count) {
