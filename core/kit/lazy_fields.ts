@@ -5,28 +5,27 @@
  * table, and keeps the function's closure until a full garbage collection. These getters are shared.
  */
 
-type Readers<Fields> = { readonly [Name in keyof Fields]: () => Fields[Name] };
-
 /** A property, since a private field could not be read through a proxy or a derived object. */
-const readersKey = Symbol("readers");
+const sourceKey = Symbol("source");
 
-/** Returns a function that gives an object enumerable getters, each of which calls its reader. */
-export function lazyFields<Fields>(
-  ...names: readonly (keyof Fields)[]
-): <T extends object>(object: T, readers: Readers<Fields>) => T & Fields {
+/** Returns a function that copies an object, and adds enumerable getters that read from `source`. */
+export function lazyFields<Source>(
+  ...names: readonly (keyof Source)[]
+): <T extends object>(fields: T, source: Source) => T & Source {
   const getters = names.map((name) => ({
     name,
     descriptor: {
       enumerable: true,
       configurable: true,
-      get(this: { readonly [readersKey]: Readers<Fields> }): unknown {
-        return this[readersKey][name]();
+      get(this: { readonly [sourceKey]: Source }): unknown {
+        return this[sourceKey][name];
       },
     },
   }));
-  return <T extends object>(object: T, readers: Readers<Fields>) => {
-    Object.defineProperty(object, readersKey, { value: readers });
+  return <T extends object>(fields: T, source: Source) => {
+    const object = { ...fields }; // See "Short-lived objects" in CONTRIBUTING.md.
+    Object.defineProperty(object, sourceKey, { value: source });
     for (const { name, descriptor } of getters) Object.defineProperty(object, name, descriptor);
-    return object as T & Fields;
+    return object as T & Source;
   };
 }

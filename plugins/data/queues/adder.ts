@@ -25,13 +25,23 @@ const jobBytes = 1024;
 /** An add whose deadline is this close to its request's gets that request's error, in ms. */
 const sameDeadlineMs = 100;
 
-interface Add extends PromiseWithResolvers<AddedJob[]> {
+/** One call of `add`. It is a class so that V8 does not pretenure it. */
+class Add {
+  readonly answer: PromiseWithResolvers<AddedJob[]> = Promise.withResolvers();
   readonly jobs: readonly NewJob[];
   readonly bytes: number;
   /** See `RequiredFormat`. */
   readonly format: number;
   readonly untilMs: number;
   readonly deadline: Deadline;
+
+  constructor(jobs: readonly NewJob[], bytes: number, untilMs: number, deadline: Deadline) {
+    this.jobs = jobs;
+    this.bytes = bytes;
+    this.format = formatOfJobs(jobs).format;
+    this.untilMs = untilMs;
+    this.deadline = deadline;
+  }
 }
 
 interface Request {
@@ -64,19 +74,11 @@ export class Adder {
     if (signal?.aborted) throw this.#aborted(signal, false);
     if (jobs.length === 0) return [];
     const { host, deadlines } = this.#connection;
-    const { promise, resolve, reject } = Promise.withResolvers<AddedJob[]>();
-    const add: Add = {
-      jobs,
-      bytes: this.#checkSize(jobs),
-      format: formatOfJobs(jobs).format,
-      untilMs: host.now() + timeoutMs,
-      deadline: deadlines.add(timeoutMs, () => {
-        this.#giveUp(add, (isSent) => this.#timedOut(timeoutMs, isSent));
-      }),
-      promise,
-      resolve,
-      reject,
-    };
+    const bytes = this.#checkSize(jobs);
+    const deadline = deadlines.add(timeoutMs, () => {
+      this.#giveUp(add, (isSent) => this.#timedOut(timeoutMs, isSent));
+    });
+    const add = new Add(jobs, bytes, host.now() + timeoutMs, deadline);
     const listener = signal && onAbort(signal, () => {
       this.#giveUp(add, (isSent) => this.#aborted(signal, isSent));
     });
@@ -84,7 +86,7 @@ export class Adder {
     this.#waitingBytes += add.bytes;
     if (!this.#isSending) this.#connection.finishBeforeStop(this.#sendAll());
     try {
-      return await add.promise;
+      return await add.answer.promise;
     } finally {
       add.deadline.cancel();
       listener?.[Symbol.dispose]();
@@ -146,12 +148,12 @@ export class Adder {
       this.#problem = undefined;
       for (const [position, add] of batch.entries()) {
         const added = results[position];
-        if (added === null) add.reject(queueFull(this.#queue));
-        else add.resolve(added);
+        if (added === null) add.answer.reject(queueFull(this.#queue));
+        else add.answer.resolve(added);
       }
     } catch (error) {
       if (!signal.aborted) this.#problem = textOf(error);
-      for (const add of batch) add.reject(error);
+      for (const add of batch) add.answer.reject(error);
     }
     this.#request = undefined;
   }
@@ -160,7 +162,7 @@ export class Adder {
     const request = this.#request;
     const isSent = request?.open.delete(add) ?? false;
     if (!isSent) this.#stopWaiting(add);
-    add.reject(errorOf(isSent));
+    add.answer.reject(errorOf(isSent));
     if (request?.open.size === 0) request.abort.abort();
   }
 

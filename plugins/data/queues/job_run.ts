@@ -75,6 +75,12 @@ export class JobRun {
     return this.#isolate === undefined;
   }
 
+  /** The handler's signal. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    return this.#controller.signal;
+  }
+
   /** Calls the handler, unless the attempt has ended meanwhile. */
   start(): void {
     const { job } = this;
@@ -173,11 +179,10 @@ export class JobRun {
 
   #context(): JobContext {
     const { id, key, attempts } = this.job;
-    const signal = () => (this.#controller ??= new AbortController()).signal;
     const progress = (value: unknown): void => {
       this.progress = encodeValue(value, "progress", queueLimits.progressBytes);
     };
-    return withSignal({ id, key, attempt: attempts, progress }, { signal });
+    return withSignal({ id, key, attempt: attempts, progress }, this);
   }
 
   #end(outcome: Outcome): void {

@@ -41,17 +41,13 @@ type StoredRow = readonly [key: string, value: Uint8Array];
 
 /** True if a stored row is a bundle. */
 export function isBundle(bundling: Bundling, key: string): boolean {
-  return key.endsWith(marker) && stemOf(bundling, key) === key.slice(0, -1);
+  return key.endsWith(marker) && bundling.stem.exec(key)?.[0] === key.slice(0, -1);
 }
 
 /** Returns the members of a bundle in order, or any other row as it is. */
 export function unbundle(bundling: Bundling, row: StoredRow): StoredRow[] {
   const [key, value] = row;
   return isBundle(bundling, key) ? new Bundle(value).rows(key.slice(0, -1)) : [row];
-}
-
-function stemOf({ stem }: Bundling, key: string): string | undefined {
-  return stem.exec(key)?.[0];
 }
 
 /** A decoded bundle. Its values are views of the stored one. */
@@ -112,6 +108,8 @@ class Bundle {
 export class BundledRows implements ShardRows {
   readonly #stored: ShardRows;
   readonly #bundling: Bundling;
+  /** Sticky, so that `test` tells the length of a stem, and no match has to be allocated. */
+  readonly #stem: RegExp;
   readonly #format: () => number;
   /** By stem. Writes change them in place. */
   #cache = new LruCache<Bundle>(cachedBundles);
@@ -120,11 +118,12 @@ export class BundledRows implements ShardRows {
   constructor(stored: ShardRows, bundling: Bundling, format: () => number) {
     this.#stored = stored;
     this.#bundling = bundling;
+    this.#stem = new RegExp(bundling.stem, `${bundling.stem.flags}y`);
     this.#format = format;
   }
 
   get(key: string): Uint8Array | undefined {
-    const stem = stemOf(this.#bundling, key);
+    const stem = this.#stemOf(key);
     if (stem === undefined) return this.#stored.get(key);
     const name = key.slice(stem.length);
     // The key may come from a user, as a job's id does.
@@ -133,7 +132,7 @@ export class BundledRows implements ShardRows {
   }
 
   *scan(prefix: string, after: string, expected: number): Generator<StoredRow> {
-    const start = stemOf(this.#bundling, after) ?? after;
+    const start = this.#stemOf(after) ?? after;
     const isWanted = ([key]: StoredRow): boolean => key > after && key.startsWith(prefix);
     /** The members that are still to come, the next one last. Single rows may lie between them. */
     let members: StoredRow[] = [];
@@ -149,7 +148,7 @@ export class BundledRows implements ShardRows {
 
   prefetch(key: string): Promise<unknown> | undefined {
     const stored = this.#stored;
-    const stem = stemOf(this.#bundling, key);
+    const stem = this.#stemOf(key);
     if (stem === undefined) return stored.prefetch?.(key);
     const reading = this.#cache.get(stem) ? undefined : stored.prefetch?.(stem + marker);
     if (reading !== undefined) return Promise.all([reading, stored.prefetch!(key)]);
@@ -158,7 +157,7 @@ export class BundledRows implements ShardRows {
   }
 
   prefetchRange(after: string, expected: number): Promise<unknown> | undefined {
-    return this.#stored.prefetchRange?.(stemOf(this.#bundling, after) ?? after, expected);
+    return this.#stored.prefetchRange?.(this.#stemOf(after) ?? after, expected);
   }
 
   write(writes: Iterable<RowWrite>, call?: CallResult): void {
@@ -175,9 +174,10 @@ export class BundledRows implements ShardRows {
     const rows: RowWrite[] = [];
     const byStem = new Map<string, RowWrite[]>();
     for (const write of writes) {
-      const stem = stemOf(this.#bundling, write[0]);
-      if (stem === undefined) rows.push(write);
-      else byStem.getOrInsert(stem, []).push(write);
+      const stem = this.#stemOf(write[0]);
+      const others = stem === undefined ? rows : byStem.get(stem);
+      if (others === undefined) byStem.set(stem!, [write]);
+      else others.push(write);
     }
     let rewrittenBytes = 0;
     for (const [stem, own] of byStem) {
@@ -223,6 +223,11 @@ export class BundledRows implements ShardRows {
       if (value !== undefined) rows.push([key, value]);
     }
     if (rows.length > 0) this.#stored.write([...rows, [stem + marker, bundle.encode()]]);
+  }
+
+  #stemOf(key: string): string | undefined {
+    this.#stem.lastIndex = 0;
+    return this.#stem.test(key) ? key.slice(0, this.#stem.lastIndex) : undefined;
   }
 
   #read(stem: string): Bundle {

@@ -19,22 +19,21 @@ export class RowLayout<T> {
 
   pack(object: unknown): unknown[] {
     const fields = object as Record<string, unknown>;
-    const packed = new Array<unknown>(1 + this.#names.length);
     let mask = 0;
+    let length = 1;
     // Most fields are absent, and looking one of those up costs far more than this loop.
     for (const name in fields) {
-      const value = fields[name];
-      const bit = value === undefined ? undefined : this.#bits.get(name);
+      const bit = fields[name] === undefined ? undefined : this.#bits.get(name);
       if (bit === undefined) continue;
       mask |= 1 << bit;
-      packed[1 + bit] = value;
+      length++;
     }
+    const packed = new Array<unknown>(length);
     packed[0] = mask;
-    let length = 1;
-    for (let bit = 0; mask >> bit !== 0; bit++) {
-      if (mask & (1 << bit)) packed[length++] = packed[1 + bit];
+    for (let bit = 0, at = 1; at < length; bit++) {
+      if (mask & (1 << bit)) packed[at++] = fields[this.#names[bit]];
     }
-    return packed.slice(0, length);
+    return packed;
   }
 
   unpack(packed: readonly unknown[]): unknown {

@@ -151,9 +151,10 @@ export class Workers {
   assign({ queue, time, checkpoint }: Step): boolean {
     if (queue.meta.counts.waiting === 0 || this.#held.isDraining) return false;
     let starts = 0;
-    // A worker that gets a job moves to the end of the map, where this loop meets it again.
-    for (const [id, worker] of this.#workers) {
-      const { poll, ref } = worker;
+    // A worker that gets a job moves to the end of the line, where this loop meets it again.
+    const line = [...this.#workers.values()];
+    for (const worker of line) {
+      const { poll, ref, ref: { id } } = worker;
       if (!poll?.request.isKnown || poll.bytes >= messageBytes) continue;
       const { concurrency, number, reader, suspects, settings } = poll.request;
       if (jobsOf(queue, id).size + poll.revoked.length >= concurrency) continue;
@@ -164,11 +165,17 @@ export class Workers {
       const job = startJob(queue, attempt, { reader, version: settings.version, suspects }, time);
       if (job === undefined) continue;
       if (job !== "skipped") addAssignment(poll, job, queue.jobs.inputOf(job));
-      this.#workers.delete(id);
-      this.#workers.set(id, worker);
+      line.push(worker);
+      this.#moveToEnd(worker);
       checkpoint();
     }
     return false;
+  }
+
+  #moveToEnd(worker: Worker): void {
+    if (this.#workers.size === 1) return;
+    this.#workers.delete(worker.ref.id);
+    this.#workers.set(worker.ref.id, worker);
   }
 
   /** After a step's changes are appended, answers the requests that have news and holds the others. */

@@ -173,15 +173,16 @@ export class Queue {
     let next = limitEnd === 0 ? Infinity : limitEnd;
     next = Math.min(next, promoteDelayedJob(jobs, this.keys, time));
     for (const state of finishedStates) {
-      const deleted = (id: string): void => {
-        if (state !== "failed") return;
-        this.meta.failedDeleted = (this.meta.failedDeleted ?? 0) + 1;
-        this.expired.push(id);
-      };
-      next = Math.min(next, deleteOldestJob(jobs, state, time, deleted));
+      next = Math.min(next, deleteOldestJob(jobs, state, time, this.#noteDeletion));
     }
     return Math.min(next, expireNextRow(jobs, this.keys, time));
   }
+
+  readonly #noteDeletion = (id: string, state: FinishedState): void => {
+    if (state !== "failed") return;
+    this.meta.failedDeleted = (this.meta.failedDeleted ?? 0) + 1;
+    this.expired.push(id);
+  };
 
   /** Returns how long the oldest waiting job has waited. */
   oldestWaitingMs(time: number): number {

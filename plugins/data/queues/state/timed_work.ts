@@ -26,7 +26,7 @@ export function deleteOldestJob(
   jobs: Jobs,
   state: FinishedState,
   time: number,
-  deleted: (id: string) => void,
+  deleted: (id: string, state: FinishedState) => void,
 ): number {
   const { counts, settings } = jobs.meta;
   if (counts[state] <= 0) return Infinity;
@@ -41,7 +41,7 @@ export function deleteOldestJob(
   }
   if (dueAt > time) return dueAt;
   jobs.delete({ id, place, hasInputRow });
-  deleted(id);
+  deleted(id, state);
   return dueAt;
 }
 

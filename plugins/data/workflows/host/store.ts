@@ -381,7 +381,10 @@ export class RunStore {
   #changed(): void {
     const isDue = this.#mustFlush || this.#table.bufferedBytes >= checkpointBytes;
     if (isDue && !this.#isAtomic) this.#flush();
-    if (this.#flushing !== undefined) return;
+    if (this.#flushing === undefined) this.#flushSoon();
+  }
+
+  #flushSoon(): void {
     this.#flushing = this.#host.barrier().then(() => {
       this.#flushing = undefined;
       this.#committing = undefined;
@@ -399,7 +402,8 @@ export class RunStore {
 
 /** Returns an upper estimate of a step's values and errors, in bytes. */
 export function stepBytes(step: StepRecord): number {
-  return sizeOf(step) + sizeOf(step.undo ?? {}) + sizeOf(step.reply ?? {});
+  const { undo, reply } = step;
+  return sizeOf(step) + (undo ? sizeOf(undo) : 0) + (reply ? sizeOf(reply) : 0);
 }
 
 function sizeOf({ value, error, failures }: Partial<Progress>): number {

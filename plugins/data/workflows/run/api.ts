@@ -5,7 +5,6 @@ import {
   workflowLimits,
   type WorkflowRun,
 } from "../../../../core/contracts/workflows.ts";
-import { currentContext } from "../../../../core/kernel/async_context.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { checkQueue, durationIn } from "../../../../core/kit/define_queue.ts";
 import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
@@ -67,7 +66,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
     (kind: "step" | "transaction") => (name: string, work: () => unknown, options: Options) =>
       calls.reach(kind, name, options, () => {
         check(kind, name, "the second argument", work, option.function);
-        return { kind, name, work, options, context: currentContext() };
+        return { kind, name, work, options, context: replay.rejections.stepContext() };
       });
   const remote = (kind: "job" | "child") =>
   (
@@ -79,7 +78,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
     calls.reach(kind, name, options, () => {
       (kind === "job" ? checkQueue : checkWorkflow)(`run.${kind}("${name}")`, target);
       const input = encodeValue(value, () => `the input of the step "${name}"`);
-      return { kind, name, target, input, options, context: currentContext() };
+      return { kind, name, target, input, options, context: replay.rejections.stepContext() };
     });
   const api: Record<keyof WorkflowRun, unknown> = {
     id: owner.record.id,
@@ -105,7 +104,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return api as WorkflowRun;
+  return { ...api } as WorkflowRun; // V8 would pretenure the literal, and with it the whole run.
 }
 
 class BodyCalls {

@@ -11,7 +11,7 @@ import { type JobOutcome, watchedJobsFormat } from "../../../shared/shards/watch
 import { watchedJobsOf } from "../host/job_feed.ts";
 import type { StepRecord } from "../records.ts";
 import { restoredError, storedError } from "../values.ts";
-import { completion } from "./attempt.ts";
+import { completion } from "./running_attempt.ts";
 import { isAborted, isCancelled, needsCertainty } from "./cancellation.ts";
 import type { AttemptEnd } from "./failures.ts";
 import type { Task, TaskOwner } from "./task.ts";

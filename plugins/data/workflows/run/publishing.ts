@@ -24,6 +24,8 @@ export function missingFormat({ shard }: TaskOwner, replay: Replay): string | un
 export function publish(owner: TaskOwner, replay: Replay): void {
   const { store, record } = owner;
   const { effects } = replay;
+  const isEmpty = effects.replies.length + effects.turns.length === 0;
+  if (isEmpty && effects.status === undefined) return;
   const replies = effects.replies.splice(0);
   const turns = effects.turns.splice(0);
   // The body still gets the outcomes of steps that are about to be undone.

@@ -7,6 +7,7 @@
  * `globalThis.dispatchEvent`.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
+import { type AsyncContext, currentContext } from "../../../../core/kernel/async_context.ts";
 
 /** Set in a body's code. Deno reports a rejection in the async context in which it happened. */
 const bodies = new AsyncLocalStorage<BodyRejections | undefined>();
@@ -21,11 +22,25 @@ export class BodyRejections {
   /** Takes the error of each such promise that is not a step's own. */
   onBranchFailure: (error: unknown) => void = () => {};
   readonly #ofSteps = new Set<Promise<unknown>>();
+  /** The context in which the body has last started a step, and the one that its steps get. */
+  #bodyContext: AsyncContext;
+  #stepContext: AsyncContext;
 
   /** Runs code of the body. */
   inside<T>(body: () => T): T {
     if (!isIntercepting) interceptEvents();
     return bodies.run(this, body);
+  }
+
+  /** Returns the current async context for a step, whose rejections are not the body's. */
+  stepContext(): AsyncContext {
+    const context = currentContext();
+    // Deriving a context copies it, and most bodies have only one.
+    if (context !== this.#bodyContext) {
+      this.#bodyContext = context;
+      this.#stepContext = bodies.run(undefined, currentContext);
+    }
+    return this.#stepContext;
   }
 
   /** Rejects a step's promise, which the body may await many turns later. */
@@ -39,11 +54,6 @@ export class BodyRejections {
     this.unawaited.set(promise, error);
     if (!this.#ofSteps.has(promise)) this.onBranchFailure(error);
   }
-}
-
-/** Runs a step, whose rejections are not the body's although it shares the body's async context. */
-export function outsideBody<T>(work: () => T): T {
-  return bodies.run(undefined, work);
 }
 
 /** It is never undone, because a dropped body may still reject. */

@@ -22,7 +22,23 @@ export type BodyEnd =
   | { readonly state: "failed"; readonly error: unknown; readonly isThrown: boolean }
   | { readonly state: "continued"; readonly value: unknown; readonly next: WorkflowDefinition };
 
-type Call = Task & PromiseWithResolvers<unknown>;
+/** A step that the body has reached. A pretenured literal would keep the whole run alive. */
+class Call implements Task {
+  readonly spec: StepSpec;
+  readonly step: StepRecord;
+  readonly progress: StepRecord;
+  readonly outcome: PromiseWithResolvers<unknown> = Promise.withResolvers();
+  abort: Task["abort"];
+  interrupt: Task["interrupt"];
+  declare isCancelled?: true;
+  declare isReplaced?: true;
+
+  constructor(spec: StepSpec, step: StepRecord) {
+    this.spec = { ...spec };
+    this.step = step;
+    this.progress = step;
+  }
+}
 
 /** A step of a dry run. It may have a made-up result, which need not be plain data. */
 export interface DryStep extends StepRecord {
@@ -149,11 +165,13 @@ export class Replay {
     this.#added.delete(call);
     this.#isRetracing = order < this.#passed || step.change === "added";
     if (step.error === undefined) {
-      return this.#turn(() => call.resolve(step.value ? decode(step.value) : step.placeholder));
+      return this.#turn(() =>
+        call.outcome.resolve(step.value ? decode(step.value) : step.placeholder)
+      );
     }
     const error = restoredError(step.error);
     stepErrors.set(error, step);
-    return this.#turn(() => this.rejections.rejectStep(call, error));
+    return this.#turn(() => this.rejections.rejectStep(call.outcome, error));
   }
 
   /** Ends the body because it has broken a rule or a limit. */
@@ -171,7 +189,7 @@ export class Replay {
     const call = this.#addCall(spec, time);
     if (call.step.change === "added") this.#added.add(call);
     if (call.step.order !== undefined) this.#makeReady(call);
-    return call.promise;
+    return call.outcome.promise;
   }
 
   /** Returns the recorded value of a name, which is `value` the first time. */
@@ -268,8 +286,7 @@ export class Replay {
       this.mismatch ??= this.#describeMismatch(step, spec);
     }
     if (this.mismatch === undefined) step.hasUndo = options?.undo && true;
-    const { promise, resolve, reject } = Promise.withResolvers();
-    const call = { spec, step, progress: step, promise, resolve, reject };
+    const call = new Call(spec, step);
     this.reached.set(name, call);
     if (step.name !== name) this.#renamed.set(step.name, call);
     if (step.endedAt === undefined) this.opened.push(call);

@@ -1,0 +1,129 @@
+/** Runs the user's function of a step, but not beyond its timeout or the run's stay on this node. */
+import type { StepContext, StepEmitter } from "../../../../core/contracts/workflows.ts";
+import { abortSafely } from "../../../../core/kernel/callback.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { errorFields } from "../../../../core/kernel/host.ts";
+import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
+import { idempotencyKeyOf } from "../values.ts";
+import { cancelledError } from "./cancellation.ts";
+import { type AttemptEnd, failureOf } from "./failures.ts";
+import { StepEvents } from "./publishing.ts";
+import { encodeResult, type Task, taskLabel, type TaskOwner } from "./task.ts";
+import { runTransaction } from "./transaction.ts";
+
+const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal">>(
+  "idempotencyKey",
+  "signal",
+);
+
+/** One call of the function of a step or undo. */
+export class RunningAttempt {
+  readonly #owner: TaskOwner;
+  readonly #task: Task;
+  /** These two may change in the records while a function that was given up goes on. */
+  readonly #seed: string;
+  readonly #round: number | undefined;
+  readonly #events: StepEvents;
+  readonly #ended = Promise.withResolvers<AttemptEnd>();
+  /** Created on demand, since it costs more than all else in an empty step. */
+  #controller: AbortController | undefined;
+  #isInterrupted = false;
+
+  constructor(owner: TaskOwner, task: Task) {
+    this.#owner = owner;
+    this.#task = task;
+    this.#seed = owner.record.seed;
+    this.#round = task.step.round;
+    this.#events = new StepEvents(owner, task);
+  }
+
+  /** See `StepContext`. */
+  get idempotencyKey(): string {
+    const { step, progress } = this.#task;
+    const named = { name: step.name, round: this.#round };
+    return idempotencyKeyOf({ seed: this.#seed }, named, progress !== step);
+  }
+
+  /** See `StepContext`. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    return this.#controller.signal;
+  }
+
+  /** Calls the function, and returns how it has ended. */
+  async run(): Promise<AttemptEnd> {
+    const task = this.#task;
+    const context: StepContext & StepEmitter = withGetters({
+      attempt: task.progress.attempts,
+      emit: (event: unknown) => this.#events.emit(event),
+    }, this);
+    const abort = (error: unknown): void => this.#abort(error);
+    task.abort = abort;
+    task.interrupt = () => this.#interrupt();
+    using _timer = this.#startTimer();
+    const returned = task.spec.kind === "step"
+      ? runStep(task, context)
+      : runTransaction(this.#owner, task, context);
+    returned.then((end) => {
+      this.#ended.resolve(this.#isInterrupted ? asAborted(task, end) : end);
+    }, abort);
+    const end = await this.#ended.promise;
+    this.#events.end(end.kind === "completed");
+    task.interrupt = undefined;
+    return end;
+  }
+
+  #startTimer(): Disposable | undefined {
+    const { kind, options } = this.#task.spec;
+    if (kind !== "step" || options?.timeout === undefined) return undefined;
+    const ms = parseDuration(options.timeout);
+    return this.#owner.workflow.parts.host.after(ms, () => {
+      const message = `${taskLabel(this.#task)} exceeded its timeout of ${ms} ms`;
+      this.#abort(new MycnetError("deadline_exceeded", message));
+    });
+  }
+
+  #abort(error: unknown): void {
+    this.#ended.resolve({ kind: "unknown", error });
+    this.#abortSignal(error);
+  }
+
+  #interrupt(): void {
+    this.#isInterrupted = true;
+    this.#abortSignal(cancelledError(this.#task));
+  }
+
+  #abortSignal(reason: unknown): void {
+    const { log } = this.#owner.workflow.parts.host;
+    this.#controller ??= new AbortController();
+    abortSafely(this.#controller, reason, (error) => {
+      log.error("Abort listener of a step threw.", errorFields(error));
+    });
+  }
+}
+
+/** An attempt that was asked to abort and then throws has had no effect. */
+function asAborted(task: Task, end: AttemptEnd): AttemptEnd {
+  if (end.kind === "completed" || end.kind === "unrecorded") return end;
+  return { kind: "aborted", error: cancelledError(task) };
+}
+
+async function runStep(task: Task, context: StepContext): Promise<AttemptEnd> {
+  let value: unknown;
+  try {
+    value = await task.spec.work!(context as never);
+  } catch (error) {
+    return failureOf(error);
+  }
+  return completion(task, value);
+}
+
+/** Returns the end of an attempt that has taken effect. */
+export function completion(task: Task, value: unknown): AttemptEnd {
+  try {
+    return { kind: "completed", value: encodeResult(task, value) };
+  } catch (error) {
+    return { kind: "unrecorded", error };
+  }
+}
