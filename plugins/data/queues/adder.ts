@@ -5,10 +5,10 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { AddedJob } from "../../../core/contracts/queues.ts";
-import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import type { Deadline } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/timeout.ts";
+import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import {
   BatchSize,
   formatOfJobs,

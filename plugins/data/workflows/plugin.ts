@@ -17,8 +17,8 @@ import { healthSources, metricFamilies, tracer } from "../../../core/contracts/t
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { type Workflows, workflows } from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
-import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import {
   decodePeriods,

@@ -1,9 +1,9 @@
 /** The requests that a host holds until it has news. */
 import type { CallContext } from "../../../core/contracts/services.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { ChurnSet } from "../../../core/kit/churn_set.ts";
 import { type Deadline, Deadlines } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/timeout.ts";
+import { ChurnSet } from "../collections/churn_set.ts";
 
 /** The time that an answer gets to be committed and reach its caller, in ms. */
 const answerMs = 2000;

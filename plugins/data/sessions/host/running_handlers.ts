@@ -8,9 +8,9 @@
  */
 import type { PendingMove } from "../../../../core/contracts/replication_log.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
-import { ChurnSet } from "../../../../core/kit/churn_set.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import type { HandlerRun } from "./handler_run.ts";
 import type { SessionMethod } from "./session_type.ts";
 

@@ -9,8 +9,8 @@ import type {
 } from "../../../../core/contracts/workflows.ts";
 import type { AsyncContext } from "../../../../core/kernel/async_context.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
-import type { ChurnSet } from "../../../../core/kit/churn_set.ts";
 import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import type { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import type { Period } from "../../../shared/backup/partial_restores.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
