@@ -108,7 +108,7 @@ export class EngineRunner {
 
   #prefetch(method: string, input: unknown, key: string): Promise<unknown> | undefined {
     try {
-      return this.#running?.engine.prefetch?.(method, input, key);
+      return this.#running?.engine.prefetch?.(method, input, key) ?? this.#term.copy.untilRoom();
     } catch {
       return undefined; // The call meets the same error.
     }
