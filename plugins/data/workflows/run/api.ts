@@ -104,7 +104,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return { ...api } as WorkflowRun; // V8 would pretenure the literal, and with it the whole run.
+  return api as WorkflowRun;
 }
 
 class BodyCalls {

@@ -22,7 +22,7 @@ export type BodyEnd =
   | { readonly state: "failed"; readonly error: unknown; readonly isThrown: boolean }
   | { readonly state: "continued"; readonly value: unknown; readonly next: WorkflowDefinition };
 
-/** A step that the body has reached. A pretenured literal would keep the whole run alive. */
+/** A step that the body has reached. */
 class Call implements Task {
   readonly spec: StepSpec;
   readonly step: StepRecord;
