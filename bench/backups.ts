@@ -9,6 +9,7 @@
 import assert from "node:assert/strict";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
+import { threadCpuUs } from "./lib/cpu.ts";
 import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
@@ -108,9 +109,12 @@ async function measureSource(sessions: number, file: string, { seconds }: BenchO
 async function measureRestore(sessions: number, file: string) {
   await using stack = new AsyncDisposableStack();
   const cluster = await startOurs(stack, program);
+  const cpu = () => [threadCpuUs(cluster.voters), threadCpuUs(cluster.voters, "worker-")];
+  const before = cpu();
   const result = await mycnet(cluster, ["restore", file]);
+  const [hostUs, sqliteUs] = cpu().map((it, at) => (it - before[at]) / 3 / sessions);
   assert.equal(await cluster.client.ask("count"), sessions);
-  return result;
+  return { ...result, hostUs, sqliteUs };
 }
 
 /** Returns the seconds of a peer's commands, or none if it is missing. */
@@ -139,7 +143,9 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   rows.push(
     row("sessions listed/s, to Redis's SCAN with MGET", sessions / list, scan && sessions / scan),
     row("s for a backup, to pg_dump -Fc", backup.seconds, dump, "2"),
-    row("s for a restore, to pg_restore", restore.seconds, load, "6"),
+    row("s for a restore, to pg_restore", restore.seconds, load, "5"),
+    row("its CPU µs for a session, per host", restore.hostUs),
+    row("of those, in SQLite's threads", restore.sqliteUs),
     row("MB in the file", Deno.statSync(file).size / 1e6),
     ...Object.entries({ backup, restore }).flatMap(([name, it]) => [
       row(`${name}: extra MiB of a host`, it.hostMiB, undefined, "100"),

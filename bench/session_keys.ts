@@ -4,19 +4,23 @@
  *
  *     deno run -A bench/session_keys.ts [--seconds 3] [--json]
  *
- * There are a third of a million sessions for each of `--seconds`. It needs Linux, a C compiler, and
- * a TMPDIR on a real disk that nothing else writes.
+ * There are a third of a million sessions for each of `--seconds`. Calls create up to a million, and
+ * a restore creates more. It needs Linux, a C compiler, and a TMPDIR on a real disk that nothing else
+ * writes.
  */
+import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";
+import { rootPath } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
+import { writeBackup } from "./lib/backup_file.ts";
 import { need } from "./lib/comparison.ts";
-import { cpuOf } from "./lib/cpu.ts";
+import { cpuOf, threadCpuUs } from "./lib/cpu.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
-import type { Layout } from "./programs/session_keys.ts";
+import { type Layout, newState } from "./programs/session_keys.ts";
 import { startPeer } from "./sessions.ts";
 
 type Row = Report["rows"][number];
@@ -25,6 +29,7 @@ type Cluster = Awaited<ReturnType<typeof startOurs>>;
 const program = new URL("./programs/session_keys.ts", import.meta.url);
 const small: Layout = { shards: 32, stateBytes: 200 };
 const fewKeys = 10_000;
+const mostKeysByCalls = 1_000_000;
 
 function row(what: string, ours: number, baseline?: number, target = ""): Row {
   return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
@@ -44,16 +49,30 @@ async function fill({ client }: Cluster, from: number, to: number, step: number)
   }
 }
 
+async function restore({ client, folder }: Cluster, count: number): Promise<void> {
+  const file = `${folder}/generated.backup`;
+  writeBackup(file, { type: "account", shards: small.shards, count, state: () => newState(small) });
+  const target = ["--state-dir", folder, "--node", "voter-0"];
+  const args = ["run", "-A", `${rootPath}mod.ts`, "restore", file, "--overwrite", ...target];
+  const { success, stderr } = await new Deno.Command(Deno.execPath(), { args }).output();
+  assert.ok(success, new TextDecoder().decode(stderr));
+  await client.ask("restored", count);
+}
+
 /** The time is long enough to include the writes that are deferred. */
 async function updates({ client, voters, folder }: Cluster, ms: number) {
   const run = (ms: number) => client.ask<Round[]>("loads", [{ what: "any", inFlight: 256, ms }]);
   await run(ms / 2);
   const writtenBefore = diskBytes(folder);
-  const { result: [{ calls, perSecond }], us } = await cpuOf(voters, () => run(ms));
+  const sqliteBefore = threadCpuUs(voters, "worker-");
+  const { result: [{ calls, perSecond }], us } = await cpuOf([client, ...voters], () => run(ms));
+  const [clientUs, ...hostUs] = us;
   return {
     perSecond,
     diskBytes: (diskBytes(folder) - writtenBefore) / voters.length / calls,
-    cpuUs: us.reduce((a, b) => a + b) / voters.length / calls,
+    cpuUs: hostUs.reduce((a, b) => a + b) / voters.length / calls,
+    sqliteUs: (threadCpuUs(voters, "worker-") - sqliteBefore) / voters.length / calls,
+    clientUs: clientUs / calls,
   };
 }
 
@@ -93,7 +112,8 @@ async function measureKeys(keys: number, ms: number) {
   await cluster.client.ask("settled");
   await fill(cluster, 0, fewKeys, fewKeys);
   const few = await updates(cluster, ms);
-  await fill(cluster, fewKeys, keys, 100_000);
+  if (keys > mostKeysByCalls) await restore(cluster, keys);
+  else await fill(cluster, fewKeys, keys, 100_000);
   const many = await updates(cluster, ms);
   const peak = await peakMiB(cluster);
   const fast = await cachedP99(cluster, 16, ms / 3);
@@ -105,6 +125,8 @@ async function measureKeys(keys: number, ms: number) {
     row("updates/s, to 10,000 keys", many.perSecond, few.perSecond, "0.7"),
     row("disk bytes for each, per host", many.diskBytes, few.diskBytes, "2,500 bytes"),
     row("CPU µs for each, per host", many.cpuUs, few.cpuUs),
+    row("of those, in SQLite's reader and writer threads", many.sqliteUs, few.sqliteUs),
+    row("CPU µs for each, of the client", many.clientUs, few.clientUs),
     row("peak MiB of a host", peak),
     row("p99 ms of cached keys beside cold ones with 1 ms a read, to no delay", slow, fast, "2"),
     row("the same, to no cold ones", slow, alone, "2"),

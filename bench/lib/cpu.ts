@@ -19,3 +19,20 @@ export async function cpuOf<T>(
   const after = await all();
   return { result, us: after.map((it, i) => it - before[i]) };
 }
+
+/** Returns the CPU time of these programs' threads whose names start with `prefix`, in µs. */
+export function threadCpuUs(programs: readonly Program[], prefix = ""): number {
+  let ns = 0;
+  for (const { pid } of programs) {
+    for (const { name } of Deno.readDirSync(`/proc/${pid}/task`)) {
+      const read = (file: string): string =>
+        Deno.readTextFileSync(`/proc/${pid}/task/${name}/${file}`);
+      try {
+        if (read("comm").startsWith(prefix)) ns += parseInt(read("schedstat"));
+      } catch {
+        // The thread has ended.
+      }
+    }
+  }
+  return ns / 1000;
+}

@@ -28,14 +28,18 @@ function typeOf({ shards }: Layout) {
   });
 }
 
+/** Returns the state of a new session. */
+export function newState({ stateBytes }: Layout): { balance: number; notes: string } {
+  const randomBytes = Math.round((stateBytes - 20) * 3 / 4);
+  return { balance: 0, notes: crypto.getRandomValues(new Uint8Array(randomBytes)).toBase64() };
+}
+
 function hostCommands(node: Node): Commands {
   return {
     host(argument) {
       const layout = argument as Layout;
-      const randomBytes = Math.round((layout.stateBytes - 20) * 3 / 4);
-      const notes = () => crypto.getRandomValues(new Uint8Array(randomBytes)).toBase64();
       node.host(typeOf(layout), {
-        create: () => ({ balance: 0, notes: notes() }),
+        create: () => newState(layout),
         add: (amount, { state }) => state.balance += amount,
       });
     },
@@ -63,6 +67,8 @@ function clientCommands(node: Node): Commands {
       forEachConcurrently(Array(callers), callers, async () => {
         while (filled < Number(count)) await add(filled++);
       }),
+    restored: (count) => void (filled = Number(count)),
+    cpu: cpuUs,
     /** Runs several loads side by side. */
     loads: (all) => Promise.all((all as LoadOptions[]).map((it) => load(starts, it))),
   };
