@@ -129,13 +129,13 @@ export class ShardCopy implements Disposable {
     return this.#lastFlush;
   }
 
-  /** Returns a promise if changes should wait for the database or a snapshot. It never rejects. */
-  untilRoom(): Promise<unknown> | undefined {
+  /** Returns a promise if a row's change should wait for the database or a snapshot. It never rejects. */
+  untilRoom(key?: string): Promise<unknown> | undefined {
     if (this.#dirtyBytes > backlogBytes && this.problem === undefined) {
       return this.#lastFlush.then(() => this.flushSoon());
     }
     if (this.#snapshots.size === 0) return undefined;
-    return this.#snapshots.values().map((it) => it.throttle.untilCredit()).find(Boolean);
+    return this.#snapshots.values().map((it) => it.untilRoom(key)).find(Boolean);
   }
 
   /** Counts the sessions that are in memory. */
@@ -315,7 +315,7 @@ export class ShardCopy implements Disposable {
 
   /** As `ShardState.snapshot`. */
   async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
-    const snapshot = new Snapshot({
+    using snapshot = new Snapshot({
       stored: this.#storedIsStale ? undefined : this.#stored,
       isUnwritten: (key) => this.#dirty.has(key) || this.#flushing?.has(key) === true,
       receipts: () => {
@@ -331,7 +331,6 @@ export class ShardCopy implements Disposable {
       yield* snapshot.chunks(advance);
     } finally {
       this.#snapshots.delete(snapshot);
-      snapshot.throttle[Symbol.dispose]();
     }
   }
 

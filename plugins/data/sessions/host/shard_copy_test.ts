@@ -133,13 +133,17 @@ Deno.test("a snapshot ends although callers would change rows faster than it is 
   let stalls = 0;
   for await (const chunk of source.snapshot(() => {})) {
     sentBytes += chunk.length;
-    const room = source.untilRoom();
-    if (room === undefined) {
+    if (source.untilRoom() === undefined) {
       for (let caller = 0; caller < 30; caller++) put(source, random.pick(keys), value);
     } else if (timers.size > 0 && stalls === 0) {
       stalls++;
-      timers.forEach((run) => run());
-      await room;
+      assert.equal(source.untilRoom("99"), undefined, "a row that has not been sent is free");
+      for (let wait = 0; wait < 4; wait++) {
+        const waiting = source.untilRoom();
+        assert.ok(waiting);
+        timers.forEach((run) => run());
+        await waiting;
+      }
       assert.equal(source.untilRoom(), undefined, "a stalled transfer holds no change back");
     }
   }

@@ -33,8 +33,8 @@ export interface SnapshotSource {
 }
 
 /** One transfer. */
-export class Snapshot {
-  readonly throttle: WriteThrottle;
+export class Snapshot implements Disposable {
+  readonly #throttle: WriteThrottle;
   readonly #source: SnapshotSource;
   /** The last key whose page has been read, as it is compared. */
   #position = "";
@@ -44,16 +44,14 @@ export class Snapshot {
   #failure: MycnetError | undefined;
 
   constructor(source: SnapshotSource, host: Pick<Host, "after">) {
-    this.throttle = new WriteThrottle(host);
+    this.#throttle = new WriteThrottle(host);
     this.#source = source;
   }
 
   /** Notes a row that is unwritten at the start, or changes later. */
   add(row: Row): void {
     if (this.#failure !== undefined) return;
-    if (!this.#changed.has(row.key) && sortable(row.key) <= this.#position) {
-      this.throttle.changed(sizeOfRow(row));
-    }
+    if (this.#hasSent(row.key)) this.#throttle.changed(sizeOfRow(row));
     this.#forget(row.key);
     this.#changed.set(row.key, row);
     this.#changedBytes += sizeOfRow(row);
@@ -61,11 +59,20 @@ export class Snapshot {
     this.fail(new MycnetError("overloaded", "the shard changes faster than it can be copied"));
   }
 
+  /** Returns a promise if a change should wait. @param key that of its row, if it is known. */
+  untilRoom(key: string | undefined): Promise<void> | undefined {
+    return key === undefined || this.#hasSent(key) ? this.#throttle.untilCredit() : undefined;
+  }
+
+  [Symbol.dispose](): void {
+    this.fail(new MycnetError("closed", "the snapshot has ended"));
+  }
+
   /** Has the transfer end with an error. */
   fail(error: MycnetError): void {
     this.#failure = error;
     this.#changed.clear();
-    this.throttle[Symbol.dispose]();
+    this.#throttle[Symbol.dispose]();
   }
 
   /** Returns the chunks. @param advance as for `ShardState.snapshot`. */
@@ -86,7 +93,7 @@ export class Snapshot {
     const rows = [...this.#changed.values()];
     if (this.#failure !== undefined) throw this.#failure;
     advance();
-    this.fail(new MycnetError("closed", "the snapshot has ended"));
+    this[Symbol.dispose]();
     yield* groupRows(rows, chunkBytes).map(rowsChunk);
     for (const chunk of receipts) {
       yield joinBytes([Uint8Array.of(chunkKinds.receipts), chunk]);
@@ -101,8 +108,13 @@ export class Snapshot {
       if (this.#failure !== undefined) throw this.#failure;
       advance();
       yield rowsChunk(group);
-      this.throttle.sent(group.reduce((sum, it) => sum + sizeOfRow(it), 0));
+      this.#throttle.sent(group.reduce((sum, it) => sum + sizeOfRow(it), 0));
     }
+  }
+
+  /** True if a change of this row adds to what has to be sent. */
+  #hasSent(key: string): boolean {
+    return !this.#changed.has(key) && sortable(key) <= this.#position;
   }
 
   /** Forgets the rows after the position that later pages will have. */

@@ -103,7 +103,7 @@ export class Term {
   prefetch(key: string): Promise<void> | undefined {
     const row = recordRow(key);
     const read = () => this.#rows.has(row) ? undefined : this.copy.prefetch(row);
-    return this.copy.untilRoom()?.then(read) ?? read();
+    return this.copy.untilRoom(row)?.then(read) ?? read();
   }
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */

@@ -6,15 +6,16 @@ import type { Host, Timer } from "../../../../core/kernel/host.ts";
 
 /** The changes that may run ahead of the transfer, in bytes. */
 const burstBytes = 8 * 1024 * 1024;
-/** The longest wait, in ms. A transfer that stalls must not stop the shard. */
+/** The longest wait, in ms. */
 const maxWaitMs = 1000;
+/** After so many of those without a chunk, the transfer has stalled, and must not slow the shard. */
+const stalledAfterWaits = 4;
 
 /** A token bucket that is filled by the bytes sent. */
 export class WriteThrottle implements Disposable {
   readonly #host: Pick<Host, "after">;
   #creditBytes = burstBytes;
-  /** True from a wait that has timed out until the next chunk. */
-  #isStalled = false;
+  #waitsSinceChunk = 0;
   #waiting: { readonly done: PromiseWithResolvers<void>; readonly timer: Timer } | undefined;
 
   constructor(host: Pick<Host, "after">) {
@@ -29,17 +30,17 @@ export class WriteThrottle implements Disposable {
   /** Notes a chunk that the new copy has confirmed. */
   sent(bytes: number): void {
     this.#creditBytes = Math.min(burstBytes, this.#creditBytes + bytes / 2);
-    this.#isStalled = false;
+    this.#waitsSinceChunk = 0;
     if (this.#creditBytes >= 0) this.#release();
   }
 
   /** Returns a promise if changes should wait. */
   untilCredit(): Promise<void> | undefined {
-    if (this.#creditBytes >= 0 || this.#isStalled) return undefined;
+    if (this.#creditBytes >= 0 || this.#waitsSinceChunk >= stalledAfterWaits) return undefined;
     this.#waiting ??= {
       done: Promise.withResolvers(),
       timer: this.#host.after(maxWaitMs, () => {
-        this.#isStalled = true;
+        this.#waitsSinceChunk++;
         this.#release();
       }),
     };
