@@ -64,7 +64,7 @@ const plugin: Plugin<Queues> = definePlugin({
   setup({ host, needs, signal, own, contribute }): Queues {
     const { id: node, type } = needs.identity.self;
     const connection = own(new Connection(host, needs, signal));
-    const held = new HeldCalls(host);
+    const held = own(new HeldCalls(host));
     const hosting = new QueueHost({ ...needs, host, held });
     const clients = new WeakMap<QueueDefinition, QueueClient>();
     const starts = new JobStarts(host);

@@ -85,7 +85,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       attempts: new ChurnSet(),
       isDraining: false,
     };
-    const hosting = new WorkflowHost({ ...needs, parts, held: new HeldCalls(host) });
+    const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
     own(parts.tracing.follow(needs.tracers));
     contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
     contribute(runningWork, () => hosting.hasRunningSteps);

@@ -33,7 +33,7 @@ class Hold implements Disposable {
 }
 
 /** The time limits of one node's held requests. */
-export class HeldCalls {
+export class HeldCalls implements Disposable {
   readonly #deadlines: Deadlines;
   readonly #holds = new ChurnSet<Hold>();
   #maxMs = Infinity;
@@ -59,5 +59,11 @@ export class HeldCalls {
   drain(): void {
     this.#maxMs = drainingMs;
     for (const { expire } of this.#holds) expire();
+  }
+
+  /** Ends all waits, and the timer that outlasts them, which would keep the process alive. */
+  [Symbol.dispose](): void {
+    this.drain();
+    this.#deadlines[Symbol.dispose]();
   }
 }
