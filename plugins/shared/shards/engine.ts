@@ -64,6 +64,9 @@ export interface ShardRows {
   prefetchRange?(after: string, expected: number): Promise<unknown> | undefined;
 }
 
+/** How long work waits for a background read, in ms. A worker's heartbeat must not wait longer. */
+export const prefetchMs = 1000;
+
 /** Joins prefetches. Like each of them, it returns no promise if there is nothing to read. */
 export function allPrefetched(
   prefetches: readonly (Promise<unknown> | undefined)[],

@@ -74,3 +74,11 @@ scenario("a slow read holds up only its run, whose calls keep their order", once
   assert.equal(await cancelled, true);
   assert.equal(await late, "refused");
 });
+
+scenario("runs wake although a background read hangs", once, async (sim) => {
+  const { woken } = await coldRuns(sim, "sleep");
+  using reads = watchReads(sim, 60_000);
+  await sim.until(() => reads.background > 0, 700_000);
+  await sim.until(() => woken.length === count, 10_000);
+  await sim.run(600_000);
+});

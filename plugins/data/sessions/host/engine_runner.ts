@@ -15,15 +15,16 @@ import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import { BundledRows } from "../../../shared/shards/bundles.ts";
-import type {
-  Bundling,
-  CallResult,
-  EngineDefinition,
-  EngineShard,
-  FollowedRow,
-  RowWrite,
-  ShardEngine,
-  ShardRows,
+import {
+  type Bundling,
+  type CallResult,
+  type EngineDefinition,
+  type EngineShard,
+  type FollowedRow,
+  prefetchMs,
+  type RowWrite,
+  type ShardEngine,
+  type ShardRows,
 } from "../../../shared/shards/engine.ts";
 import type { PendingOutcomes } from "../participant/pending_outcomes.ts";
 import { receiptOf } from "./calls.ts";
@@ -34,8 +35,6 @@ import type { Term } from "./term.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
 const outcomesMs = 1000;
-/** How long a call waits for a background read, in ms. A worker's heartbeat must not wait longer. */
-const prefetchMs = 1000;
 /** How many of a row's events are kept for subscribers that resume. */
 const retention = { count: 1000, bytes: sessionLimits.retainedEventBytes };
 

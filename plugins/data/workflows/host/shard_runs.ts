@@ -2,9 +2,10 @@
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { textOf } from "@mycnet/protocols/text";
 import { parseDuration } from "../../../../core/kernel/config.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import { allPrefetched, type EngineShard } from "../../../shared/shards/engine.ts";
+import { allPrefetched, type EngineShard, prefetchMs } from "../../../shared/shards/engine.ts";
 import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";
@@ -201,7 +202,7 @@ export class ShardRuns implements RunHost {
     const reading = this.#prefetchDue();
     if (reading === undefined) return this.tick();
     this.#isPrefetching = true;
-    void reading.then(() => {
+    void raceTimeout(this.workflow.parts.host, prefetchMs, reading, () => {}).then(() => {
       this.#isPrefetching = false;
       if (!this.shard.signal.aborted) this.tick();
     });
