@@ -27,12 +27,14 @@ import { chunkKinds, Snapshot } from "./snapshot.ts";
 import type { Checkpoint, StoredShard } from "./stored_shard.ts";
 
 const retryMs = 1000;
+/** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
+const hungFlushMs = 30_000;
 const deferredBytes = 128 * 1024;
 /** The row that holds the last entry whose changes a loaded snapshot may have included. */
 const snapshotEndRow = "s";
 /** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
 const maxReplayBytes = 64 * 1024 * 1024;
-/** With this much unwritten data, changes wait for the flush, or are refused if that has failed. */
+/** With this much unwritten data, changes wait for the flush, or are refused if it fails or hangs. */
 const backlogBytes = 16 * 1024 * 1024;
 /** With this much, changes that cannot wait are refused. Those in flight add up to `backlogBytes`. */
 const refusingBytes = 3 * backlogBytes;
@@ -81,6 +83,7 @@ export class ShardCopy implements Disposable {
   /** Counts the flushes that have started. */
   #flushNumber = 0;
   #flushes = 0;
+  #flushStartedMs = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
   #retryAt = -Infinity;
 
@@ -121,7 +124,7 @@ export class ShardCopy implements Disposable {
 
   /** True while the database is too far behind to accept more changes. */
   get isBacklogged(): boolean {
-    return this.#dirtyBytes > (this.problem === undefined ? refusingBytes : backlogBytes);
+    return this.#dirtyBytes > (this.#isStuck ? backlogBytes : refusingBytes);
   }
 
   /** Resolves when the flushes that have been started have ended. It never rejects. */
@@ -131,7 +134,7 @@ export class ShardCopy implements Disposable {
 
   /** Returns a promise if a row's change should wait for the database or a snapshot. It never rejects. */
   untilRoom(key?: string): Promise<unknown> | undefined {
-    if (this.#dirtyBytes > backlogBytes && this.problem === undefined) {
+    if (this.#dirtyBytes > backlogBytes && !this.#isStuck) {
       return this.#lastFlush.then(() => this.flushSoon());
     }
     if (this.#snapshots.size === 0) return undefined;
@@ -286,6 +289,12 @@ export class ShardCopy implements Disposable {
     if (this.#dirty.values().some((it) => it.value === undefined)) await this.checkpoint(0);
   }
 
+  /** True if the last flush has failed, or the current one hangs. */
+  get #isStuck(): boolean {
+    if (this.problem !== undefined) return true;
+    return this.#flushing !== undefined && this.#host.now() - this.#flushStartedMs > hungFlushMs;
+  }
+
   get #mayFlush(): boolean {
     return this.#flushes === 0 && (this.problem === undefined || this.#host.now() >= this.#retryAt);
   }
@@ -411,6 +420,7 @@ export class ShardCopy implements Disposable {
     const sequence = this.applied;
     if (rows.size === 0 && sequence === this.#storedSequence) return;
     this.#flushNumber++;
+    this.#flushStartedMs = this.#host.now();
     this.#flushing = rows;
     this.#dirty = new Map();
     this.#dirtyBytes = this.#replayBytes = 0;
