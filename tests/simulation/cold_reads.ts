@@ -8,6 +8,7 @@ export function watchReads(sim: Simulation, delayMs: number) {
   const reads = {
     blocking: 0,
     background: 0,
+    backgroundBytes: 0,
     [Symbol.dispose]: () => void Object.assign(BlockStore.prototype, { read, fetchAll }),
   };
   BlockStore.prototype.read = function (id) {
@@ -17,7 +18,9 @@ export function watchReads(sim: Simulation, delayMs: number) {
   BlockStore.prototype.fetchAll = async function (ids) {
     reads.background++;
     await sim.run(delayMs);
-    return await fetchAll.call(this, ids);
+    const blocks = await fetchAll.call(this, ids);
+    for (const block of blocks.values()) reads.backgroundBytes += block.length;
+    return blocks;
   };
   return reads;
 }

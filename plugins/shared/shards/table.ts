@@ -2,10 +2,13 @@
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { RowLayout } from "./row_layout.ts";
-import type { CallResult, RowWrite, ShardRows } from "./engine.ts";
+import { allPrefetched, type CallResult, type RowWrite, type ShardRows } from "./engine.ts";
 
 /** The number of an index's first entries that are read at a time. Twice as many may be in memory. */
 const pageRows = 512;
+/** The rows that `prefetchSeries` reads at a time: few at first, since they may be large. */
+const firstGroupRows = 4;
+const maxGroupRows = 16;
 /** The assumed size of a small row, in bytes. */
 const rowBytes = 300;
 
@@ -56,12 +59,6 @@ export class Table {
     if (buffered !== undefined) return buffered.value as T;
     const bytes = this.#rows.get(this.#prefix + key);
     return bytes && this.#decode(key, bytes) as T;
-  }
-
-  /** Like `get`, but does not decode the row. */
-  has(key: string): boolean {
-    const buffered = this.#writes.get(key);
-    return (buffered ? buffered.value : this.#rows.get(this.#prefix + key)) !== undefined;
   }
 
   /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
@@ -138,6 +135,38 @@ export class Table {
     return this.prefetchAfter(reading, followHead);
   }
 
+  /**
+   * Like `prefetch`, for rows of any size. It ends at the first one that is missing, or once they
+   * add up to `maxBytes`: more would only push each other out of the cache.
+   */
+  prefetchSeries(
+    count: number,
+    keyOf: (index: number) => string,
+    maxBytes: number,
+  ): Promise<unknown> | undefined {
+    let index = 0;
+    let bytes = 0;
+    let readEnd = 0;
+    const proceed = (): Promise<unknown> | undefined => {
+      for (; index < count && bytes < maxBytes; index++) {
+        const key = keyOf(index);
+        const reading = this.prefetch(key);
+        if (reading !== undefined) return index < readEnd ? reading : readGroup();
+        const size = this.#sizeOf(key);
+        if (size === undefined) break;
+        bytes += size;
+      }
+      return undefined;
+    };
+    const readGroup = (): Promise<unknown> | undefined => {
+      const rows = Math.min(Math.max(index, firstGroupRows), maxGroupRows, count - index);
+      readEnd = index + rows;
+      const group = Array.from({ length: rows }, (_, at) => this.prefetch(keyOf(index + at)));
+      return this.prefetchAfter(allPrefetched(group), proceed);
+    };
+    return proceed();
+  }
+
   /** Starts a prefetch that depends on the rows of another. Its promise never rejects either. */
   prefetchAfter(
     reading: Promise<unknown> | undefined,
@@ -196,6 +225,13 @@ export class Table {
     row.value = value;
     this.bufferedBytes += extraBytes;
     return row;
+  }
+
+  /** Returns the stored size of a row, 0 for a buffered one, or undefined if it is missing. */
+  #sizeOf(key: string): number | undefined {
+    const buffered = this.#writes.get(key);
+    if (buffered === undefined) return this.#rows.get(this.#prefix + key)?.length;
+    return buffered.value === undefined ? undefined : 0;
   }
 
   #layoutOf(key: string): RowLayout<unknown> | undefined {

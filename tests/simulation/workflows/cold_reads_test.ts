@@ -82,3 +82,19 @@ scenario("runs wake although a background read hangs", once, async (sim) => {
   await sim.until(() => woken.length === count, 10_000);
   await sim.run(600_000);
 });
+
+scenario("the pages of a large run do not each read all of it", once, async (sim) => {
+  const steps = 100;
+  const stepBytes = 200_000;
+  const cluster = await Cluster.start(sim, "a", (node) =>
+    node.host(flow, async (_, run) => {
+      for (let at = 0; at < steps; at++) await run.step(`${at}`, () => new Uint8Array(stepBytes));
+    }));
+  const run = () => cluster.node.workflow(flow, "large");
+  await run().start(0);
+  await run().result();
+  await makeCold(sim, cluster.hosts[0]);
+  using reads = watchReads(sim, 5);
+  assert.equal((await run().get()).steps.length, steps);
+  assert.ok(reads.backgroundBytes < 1.5 * steps * stepBytes, `${reads.backgroundBytes} bytes`);
+});

@@ -3,7 +3,7 @@ import { allPrefetched } from "../../../shared/shards/engine.ts";
 import type { IndexEntry } from "../state/jobs.ts";
 import { readyIndexes } from "../state/keys.ts";
 import type { Queue } from "../state/queue.ts";
-import type { Requests, SyncRequest } from "../wire.ts";
+import { messageBytes, type Requests, type SyncRequest } from "../wire.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
 
 /** The most jobs that are read for one request. */
@@ -35,16 +35,18 @@ export function prefetchFor(
   }
 }
 
-/** Reads as many jobs from the head of the backlog as a worker has room for. */
+/** Reads as many jobs from the head of the backlog as a worker and one answer have room for. */
 function prefetchNextJobs(queue: Queue, request: SyncRequest): Promise<unknown> | undefined {
   const { counts } = queue.meta;
   let room = Math.min(request.concurrency - request.holding.length, counts.waiting, maxJobs);
   if (room <= 0) return undefined;
   const prefetchJobs = (entries: (readonly [string, IndexEntry])[]) => {
     room -= entries.length;
-    return allPrefetched(
-      entries.map(([, [id, , hasInputRow]]) => prefetchJob(queue, id, hasInputRow)),
-    );
+    const inputs = entries.filter(([, [, , hasInputRow]]) => hasInputRow).map(([, [id]]) => id);
+    return allPrefetched([
+      ...entries.map(([, [id]]) => prefetchJob(queue, id, false)),
+      queue.jobs.table.prefetchSeries(inputs.length, (at) => `input/${inputs[at]}`, messageBytes),
+    ]);
   };
   const prefetches: (Promise<unknown> | undefined)[] = [];
   for (const index of readyIndexes) {

@@ -4,10 +4,12 @@ import { allPrefetched } from "../../../shared/shards/engine.ts";
 import type { Table } from "../../../shared/shards/table.ts";
 import type { RunRecord } from "../records.ts";
 
-/** The number of steps that are read at a time, since nothing tells how many a run has. */
-const pageSteps = 16;
+/** The most signals that are read for a run. */
+const maxSignals = 16;
 /** Later steps are left to blocking reads, so that a long run does not hold up the others. */
 const maxSteps = 256;
+/** The same in bytes, for its steps and for its signals. */
+const maxBytes = 256 * 1024;
 
 /** Returns when the run of an index entry entered its state, or will wake. */
 export function timeOfEntry(key: string): number {
@@ -45,26 +47,11 @@ export class RunPrefetcher {
     const table = this.#table;
     const run = table.get<RunRecord>(`run/${id}`);
     if (run === undefined) return undefined;
+    const signals = (run.inbox ?? []).slice(0, maxSignals);
     return allPrefetched([
-      this.#steps(run.number, 0),
+      table.prefetchSeries(maxSteps, (index) => `step/${run.number}.${index}`, maxBytes),
       run.hasEvents && table.prefetch(`status/${id}`),
-      ...(run.inbox ?? []).slice(0, pageSteps).map(([, row]) => table.prefetch(`signal/${row}`)),
+      table.prefetchSeries(signals.length, (index) => `signal/${signals[index][1]}`, maxBytes),
     ]);
-  }
-
-  #steps(number: number, from: number): Promise<unknown> | undefined {
-    const table = this.#table;
-    const keyOf = (index: number): string => `step/${number}.${index}`;
-    for (let index = from; index < maxSteps; index++) {
-      if (table.prefetch(keyOf(index)) !== undefined) {
-        const page = Array.from({ length: pageSteps }, (_, at) => keyOf(index + at));
-        return table.prefetchAfter(
-          allPrefetched(page.map((it) => table.prefetch(it))),
-          () => table.has(page.at(-1)!) ? this.#steps(number, index + pageSteps) : undefined,
-        );
-      }
-      if (!table.has(keyOf(index))) break;
-    }
-    return undefined;
   }
 }
