@@ -64,8 +64,11 @@ export interface ShardRows {
   prefetchRange?(after: string, expected: number): Promise<unknown> | undefined;
 }
 
-/** How long work waits for a background read, in ms. A worker's heartbeat must not wait longer. */
-export const prefetchMs = 1000;
+/**
+ * How long work waits for a background read, in ms. Two of a worker's heartbeats, each with this
+ * wait, must fit into the lease of the shortest `silenceTimeout`.
+ */
+export const prefetchMs = 400;
 
 /** Joins prefetches. Like each of them, it returns no promise if there is nothing to read. */
 export function allPrefetched(

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { makeCold, watchReads } from "../cold_reads.ts";
 import { scenario } from "../harness.ts";
-import { Cluster, many, once, queueOf } from "./fixture.ts";
+import { Cluster, many, once, queueOf, sleep } from "./fixture.ts";
 
 const jobs = queueOf();
 
@@ -91,4 +91,17 @@ scenario("large inputs are read no further ahead than an answer reaches", once, 
   await sim.until(() => ran === count, 60_000);
   assert.ok(reads.backgroundBytes < 1.5 * count * inputBytes, `${reads.backgroundBytes} bytes`);
   assert.ok(reads.blocking < 10, "a row is read again only when the full cache was emptied");
+});
+
+scenario("a worker with the shortest lease works on while reads hang", once, async (sim) => {
+  const { cluster } = await coldBacklog(sim, 500);
+  using _reads = watchReads(sim, 30_000);
+  let completed = 0;
+  cluster.node.work(jobs, async (_, { signal }) => {
+    await sleep(3000, signal);
+    completed++;
+  }, { concurrency: 100, silenceTimeout: "2s" });
+  await sim.until(() => completed === 500, 25_000);
+  await sim.run(120_000);
+  assert.equal(completed, 500);
 });
