@@ -167,12 +167,13 @@ const nodeSettings = z.strictObject({
     diskBytes: z.number().nonnegative().optional(),
   }).optional().describe("The node's resource capacity."),
   memoryLimit: z.union([z.string().max(32), z.number().positive()])
-    .refine((it) => !Number.isNaN(bytesOf(it)), {
-      error: 'must be a size such as "512Mi", with the unit Ki, Mi, Gi, Ti, k, M, G or T, or a ' +
-        "number of bytes without quotes",
-      abort: true,
+    .refine((it) => bytesOf(it) >= minMemoryLimitBytes, {
+      error: ({ input }) =>
+        Number.isNaN(bytesOf(input as string | number))
+          ? 'must be a size such as "512Mi", with the unit Ki, Mi, Gi, Ti, k, M, G or T, or a ' +
+            "number of bytes without quotes"
+          : 'must be a size of at least "192Mi"',
     })
-    .refine((it) => bytesOf(it) >= minMemoryLimitBytes, 'must be a size of at least "192Mi"')
     .optional().describe(
       'The memory that the process may use, such as "512Mi" or "2Gi". The node sizes its caches ' +
         "from it, and refuses new work close to it. Default: the container's limit, or the " +

@@ -91,7 +91,8 @@ export class MemoryGuard implements Disposable {
   /** The memory in use and its limit, for messages. */
   get usage(): string {
     const inMiB = (bytes: number) => Math.round(bytes / mebibyte);
-    return `${inMiB(this.#usage.residentBytes)} of ${inMiB(this.limitBytes)} MiB in use`;
+    const limit = this.limitBytes === Infinity ? "" : ` of ${inMiB(this.limitBytes)}`;
+    return `${inMiB(this.#usage.residentBytes)}${limit} MiB in use`;
   }
 
   health(): HealthReport {
