@@ -180,5 +180,8 @@ scenario("they do so behind middleware too", often, async (sim) => {
 });
 
 Deno.test("outsideEffects must be a boolean", () => {
-  assert.throws(() => withScript("no" as never), /script has outsideEffects: no; it must be true/);
+  assert.throws(
+    () => withScript("no" as never),
+    /script has outsideEffects: "no"; it must be true/,
+  );
 });
