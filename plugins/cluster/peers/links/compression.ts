@@ -41,9 +41,8 @@ const bestEffortBytes = 64 * 1024;
 /** A body must shrink below this fraction of its size, as blocks must in ZFS and RocksDB. */
 const maxRatio = 7 / 8;
 /**
- * Shard batches are frequent and delay every commit, so they are compressed only where the network
- * is the bottleneck: between datacenters, at the highest level, or on a link with a backlog. In the
- * last case they must have this size, below which setting zstd up costs more than it saves.
+ * Shard batches below this size are compressed only between datacenters or at the highest level,
+ * where the network is the bottleneck. They are frequent and delay every commit, and setting zstd up costs more than it saves.
  */
 const smallBatchBytes = 32 * 1024;
 const shardBatch = messageTypes["shards.batch"];
@@ -224,8 +223,8 @@ export class LinkCompressor implements LinkCompression {
       return this.#leave();
     }
     const level = this.#adaptiveLevel.levelFor(bytes.length);
-    const isLanBatch = type === shardBatch && !this.isWan && level < steps[2];
-    if (isLanBatch && (bytes.length < smallBatchBytes || this.#keepsUp)) return this.#leave();
+    const isSmallBatch = type === shardBatch && bytes.length < smallBatchBytes;
+    if (isSmallBatch && !this.isWan && level < steps[2]) return this.#leave();
     // After a failure, try a sample first.
     if (known.failures > 0 && bytes.length > 4 * sampleBytes) {
       const sample = bytes.subarray(0, sampleBytes);
@@ -258,11 +257,6 @@ export class LinkCompressor implements LinkCompression {
       counters.bytesExpanded += whole.length;
     }
     return whole;
-  }
-
-  /** True unless messages queue up for the network. */
-  get #keepsUp(): boolean {
-    return this.#load !== undefined && this.#load.backlog() < backlogBytes;
   }
 
   #deflate(bytes: Uint8Array, level: number): Uint8Array {

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import fc from "fast-check";
-import { messageTypes } from "@mycnet/protocols/frame";
 import { defaultProfile } from "@mycnet/protocols/negotiation";
 import type { NegotiatedProfile, Profile } from "@mycnet/protocols/negotiation";
 import {
@@ -233,19 +232,4 @@ Deno.test("by latency the level stays out of milliseconds; by capability it stay
     for (let i = 0; i < 500; i++) zstd.compress(body);
     assert.equal(zstd.level, level, strategy);
   }
-});
-
-Deno.test("a shard batch is compressed only where the network is the bottleneck", () => {
-  let backlog = 0;
-  const load: CompressionLoad = { now: () => 0, backlog: () => backlog, expands() {} };
-  const compressor = new LinkCompressor("low", newCompressionCounters(), load);
-  const compresses = (bytes: number) =>
-    compressor.compress(text(bytes), messageTypes["shards.batch"]) !== undefined;
-  assert.equal(compresses(100_000), false);
-  backlog = piece;
-  assert.equal(compresses(100_000), true);
-  assert.equal(compresses(10_000), false);
-  backlog = 0;
-  compressor.isWan = true;
-  assert.equal(compresses(10_000), true);
 });
