@@ -9,6 +9,7 @@
 import assert from "node:assert/strict";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
+import { writeBackup } from "./lib/backup_file.ts";
 import { threadCpuUs } from "./lib/cpu.ts";
 import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
@@ -22,6 +23,9 @@ type Row = Report["rows"][number];
 type Cluster = Awaited<ReturnType<typeof startOurs>>;
 
 const program = new URL("./programs/backups.ts", import.meta.url);
+
+const sessionBytes = 200;
+const largeBytes = 64_000;
 
 async function secondsOf(work: () => unknown): Promise<number> {
   const startMs = performance.now();
@@ -117,6 +121,17 @@ async function measureRestore(sessions: number, file: string) {
   return { ...result, hostUs, sqliteUs };
 }
 
+/** Restores as many bytes in a few large sessions, which leaves out the work for each session. */
+async function measureBytesAlone(sessions: number, file: string) {
+  const count = Math.ceil(sessions * sessionBytes / largeBytes);
+  const state = () => ({
+    balance: 0,
+    notes: crypto.getRandomValues(new Uint8Array(largeBytes / 2)).toHex(),
+  });
+  writeBackup(file, { type: "account", shards: 32, count, state });
+  return await measureRestore(count, file);
+}
+
 /** Returns the seconds of a peer's commands, or none if it is missing. */
 async function measurePeer(
   name: "redis" | "postgres",
@@ -138,6 +153,7 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   const [sessions, file] = [Math.round(options.seconds * 1e6 / 3), `${folder.path}/bench.backup`];
   const { rows, list, backup, statusMiB } = await measureSource(sessions, file, options);
   const restore = await measureRestore(sessions, file);
+  const bytesAlone = await measureBytesAlone(sessions, `${file}.large`);
   const [dump, load] = await measurePeer("postgres", ["backup", "restore"], file, options);
   const [scan] = await measurePeer("redis", ["list"], file, options);
   rows.push(
@@ -146,6 +162,7 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
     row("s for a restore, to pg_restore", restore.seconds, load, "5"),
     row("its CPU µs for a session, per host", restore.hostUs),
     row("of those, in SQLite's threads", restore.sqliteUs),
+    row("s for the same bytes in sessions of 64 KB", bytesAlone.seconds, load),
     row("MB in the file", Deno.statSync(file).size / 1e6),
     ...Object.entries({ backup, restore }).flatMap(([name, it]) => [
       row(`${name}: extra MiB of a host`, it.hostMiB, undefined, "100"),

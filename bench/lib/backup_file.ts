@@ -1,11 +1,14 @@
 /** Writes a backup of generated sessions, since a restore fills a cluster much faster than calls. */
 import { encode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication";
-import { type Block, packBlock, type SessionImage } from "../../plugins/shared/backup/blocks.ts";
+import {
+  type Block,
+  blockBytes,
+  packBlock,
+  type SessionImage,
+} from "../../plugins/shared/backup/blocks.ts";
 import { BackupWriter } from "../../plugins/shared/backup/file.ts";
 import { currentRelease } from "../../plugins/shared/node/release.ts";
-
-const blockSessions = 1024;
 
 /** The sessions `key-0` and so on of one type. */
 export interface GeneratedSessions {
@@ -27,6 +30,7 @@ function* blocksOf({ type, shards, count, state }: GeneratedSessions): Generator
   const takenAt = Date.now();
   yield { kind: "header", cluster: "bench", release: currentRelease, takenAt, types: [type] };
   const empty = { kind: "sessions", type, results: [], lastEvent: 0 } as const;
+  const blockSessions = Math.ceil(blockBytes / encode(state()).length);
   const groups = Array.from({ length: shards }, (): SessionImage[] => []);
   for (let digit = 0; digit < 10; digit++) {
     for (const number of inTextOrder(digit, count)) {

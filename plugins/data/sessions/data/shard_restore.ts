@@ -124,7 +124,7 @@ export const shardRestore: ShardHandlers<Names> = {
     const usedEvents = eventFloor(term.read);
     for (const image of sessions) addSession(type, image, usedEvents, all, term.restore.eventFloor);
     const time = type.host.wallTime();
-    for (const rows of groupRows(all, entryBytes)) term.append({ time, rows });
+    for (const rows of groupRows(all, entryBytes)) term.load(rows, time);
     await term.answer(null);
     // Rows must not arrive faster than the database takes them.
     await term.copy.flushed;

@@ -10,6 +10,7 @@ import {
   ShardParticipant,
   type TransactionDependencies,
 } from "../participant/shard_participant.ts";
+import { bulkBlockOf } from "./bulk_entry.ts";
 import { Calls } from "./calls.ts";
 import type { PendingChange } from "./change_batch.ts";
 import { CutRows } from "./cut_rows.ts";
@@ -69,6 +70,9 @@ export class Shard implements ShardState {
 
   apply(entry: Uint8Array, sequence: number): void {
     if (this.primary === undefined) return this.copy.defer(entry, sequence);
+    // A restore's rows need no attention here, since all of the shard is looked at when it opens.
+    const block = bulkBlockOf(entry);
+    if (block !== undefined) return this.copy.applyBlock(block, sequence);
     const { term, scheduler, outbox, engine } = this.primary;
     const changes: readonly PendingChange[] = term.take(sequence) ??
       [this.copy.decode(entry, sequence)];

@@ -20,7 +20,9 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { bulkBlockOf } from "./bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
+import { Memtable, rowsOf } from "./memtable.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
 import { type LiveRow, overlay, type RowRange, sizeOfRow, sortedRows } from "./row_order.ts";
 import { chunkKinds, Snapshot } from "./snapshot.ts";
@@ -62,15 +64,14 @@ export class ShardCopy implements Disposable {
     { size: () => this.#cacheBytes, release: () => this.#emptyCache() },
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
     // Rows that cannot be written yet are bounded by the backlog limits instead.
-    { size: () => this.#mayFlush ? this.#dirtyBytes : 0, release: () => this.flushSoon() },
+    { size: () => this.#mayFlush ? this.#dirty.bytes : 0, release: () => this.flushSoon() },
   ];
   /** Entries that a backup has not merged into the dirty rows yet. */
   readonly #deferred: ChangeBuffer;
-  #dirty = new Map<string, Row>();
-  #dirtyBytes = 0;
+  #dirty = new Memtable();
   /** The size of all rows that were applied since the last flush. */
   #replayBytes = 0;
-  #flushing: ReadonlyMap<string, Row> | undefined;
+  #flushing: Memtable | undefined;
   /** Rows that were recently read from the database, and have not changed since. */
   readonly #cache = new Map<string, Row>();
   #cacheBytes = 0;
@@ -119,12 +120,12 @@ export class ShardCopy implements Disposable {
 
   /** The estimated size of the rows that wait to be written, in bytes. */
   get dirtyBytes(): number {
-    return this.#dirtyBytes;
+    return this.#dirty.bytes;
   }
 
   /** True while the database is too far behind to accept more changes. */
   get isBacklogged(): boolean {
-    return this.#dirtyBytes > (this.#isStuck ? backlogBytes : refusingBytes);
+    return this.#dirty.bytes > (this.#isStuck ? backlogBytes : refusingBytes);
   }
 
   /** Resolves when the flushes that have been started have ended. It never rejects. */
@@ -134,7 +135,7 @@ export class ShardCopy implements Disposable {
 
   /** Returns a promise if a row's change should wait for the database or a snapshot. It never rejects. */
   untilRoom(key?: string): Promise<unknown> | undefined {
-    if (this.#dirtyBytes > backlogBytes && !this.#isStuck) {
+    if (this.#dirty.bytes > backlogBytes && !this.#isStuck) {
       return this.#lastFlush.then(() => this.flushSoon());
     }
     if (this.#snapshots.size === 0) return undefined;
@@ -234,8 +235,25 @@ export class ShardCopy implements Disposable {
     this.#checkBacklog();
   }
 
+  /** Like `apply`, for the block of a bulk entry. */
+  applyBlock(block: Uint8Array, sequence: number): void {
+    this.catchUp();
+    if (this.#snapshots.size > 0) {
+      return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
+    }
+    this.#dirty.addBlock(block);
+    this.#emptyCache();
+    this.#replayBytes += block.length;
+    this.applied = sequence;
+    this.#changed?.();
+    this.#budget.grew(block.length);
+    this.#checkBacklog();
+  }
+
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
   defer(entry: Uint8Array, sequence: number): void {
+    const block = bulkBlockOf(entry);
+    if (block !== undefined) return this.applyBlock(block, sequence);
     const before = this.#deferred.bytes;
     if (hasDifferences(entry) || !this.#deferred.add(entry)) {
       return this.apply(this.decode(entry, sequence), sequence);
@@ -268,9 +286,9 @@ export class ShardCopy implements Disposable {
   }
 
   #checkBacklog(): void {
-    if (this.#dirtyBytes < this.#budget.bytes && this.#replayBytes < maxReplayBytes) return;
+    if (this.#dirty.bytes < this.#budget.bytes && this.#replayBytes < maxReplayBytes) return;
     this.flushSoon();
-    if (this.#dirtyBytes > maxBacklogBytes && this.problem !== undefined) {
+    if (this.#dirty.bytes > maxBacklogBytes && this.problem !== undefined) {
       throw new MycnetError(
         "unavailable",
         `too many session changes are unwritten: ${this.problem}`,
@@ -286,7 +304,7 @@ export class ShardCopy implements Disposable {
   /** Flushes if rows were deleted. They take little memory, so the budget might never do that. */
   async flushDeletions(): Promise<void> {
     this.catchUp();
-    if (this.#dirty.values().some((it) => it.value === undefined)) await this.checkpoint(0);
+    if (this.#dirty.parts().rows.some((it) => it.value === undefined)) await this.checkpoint(0);
   }
 
   /** True if the last flush has failed, or the current one hangs. */
@@ -313,8 +331,8 @@ export class ShardCopy implements Disposable {
         it.fail(new MycnetError("aborted", reason));
       }
       this.#deferred.take();
-      this.#dirty = new Map();
-      this.#dirtyBytes = this.applied = 0;
+      this.#dirty = new Memtable();
+      this.applied = 0;
       this.#emptyCache();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
@@ -333,7 +351,7 @@ export class ShardCopy implements Disposable {
       },
     }, this.#host);
     for (const rows of [this.#flushing, this.#dirty]) {
-      rows?.forEach((it) => snapshot.add(it));
+      rows?.values().forEach((it) => snapshot.add(it));
     }
     this.#snapshots.add(snapshot);
     try {
@@ -352,7 +370,7 @@ export class ShardCopy implements Disposable {
     }
     for (const row of decodeChange(body).rows) this.#put(row);
     // The snapshot must not arrive faster than it is written.
-    await (this.#dirtyBytes >= this.#budget.bytes ? this.checkpoint(0) : this.#lastFlush);
+    await (this.#dirty.bytes >= this.#budget.bytes ? this.checkpoint(0) : this.#lastFlush);
   }
 
   /** Returns up to `limit` rows that are due at `time`, leaving out those in `skip`. */
@@ -364,8 +382,8 @@ export class ShardCopy implements Disposable {
       if (due <= time && keys.length < limit) keys.push(key);
       else next = Math.min(next, due);
     };
-    this.#dirty.forEach(consider);
-    this.#flushing?.forEach((row) => this.#dirty.has(row.key) || consider(row));
+    this.#dirty.values().forEach(consider);
+    this.#flushing?.values().forEach((row) => this.#dirty.has(row.key) || consider(row));
     for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
       const rows = this.#stored.earliest(count);
       for (const { key, due } of rows.slice(seen)) {
@@ -390,11 +408,10 @@ export class ShardCopy implements Disposable {
 
   #put(row: Row): void {
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
-    const before = this.#dirty.get(row.key);
-    this.#dirty.set(row.key, row);
-    const grown = sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
-    this.#dirtyBytes += grown;
-    const cached = before === undefined ? this.#cache.get(row.key) : undefined;
+    const before = this.#dirty.bytes;
+    this.#dirty.set(row);
+    const grown = this.#dirty.bytes - before;
+    const cached = this.#cache.get(row.key);
     if (cached !== undefined) {
       this.#cache.delete(row.key);
       this.#cacheBytes -= sizeOfRow(cached);
@@ -416,22 +433,25 @@ export class ShardCopy implements Disposable {
 
   async #flush(): Promise<void> {
     this.catchUp();
-    const rows = this.#dirty;
+    const memtable = this.#dirty;
     const sequence = this.applied;
-    if (rows.size === 0 && sequence === this.#storedSequence) return;
+    const isEmpty = memtable.bytes === 0;
+    if (isEmpty && sequence === this.#storedSequence) return;
     this.#flushNumber++;
     this.#flushStartedMs = this.#host.now();
-    this.#flushing = rows;
-    this.#dirty = new Map();
-    this.#dirtyBytes = this.#replayBytes = 0;
+    this.#flushing = memtable;
+    this.#dirty = new Memtable();
+    this.#replayBytes = 0;
     try {
       const checkpoint = { sequence, receipts: this.receipts.save() };
-      await this.#stored.write(rows.values(), checkpoint, this.#storedIsStale);
+      if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
+      const { rows, blocks } = memtable.parts();
+      await this.#stored.write(rows, checkpoint, this.#storedIsStale, blocks);
       this.#storedIsStale = false;
-      this.#storedSequence = sequence || (rows.size > 0 ? -1 : 0);
+      this.#storedSequence = sequence || (isEmpty ? 0 : -1);
       this.problem = undefined;
     } catch (error) {
-      for (const row of rows.values()) if (!this.#dirty.has(row.key)) this.#put(row);
+      for (const row of memtable.values()) if (!this.#dirty.has(row.key)) this.#put(row);
       this.problem = textOf(error);
       this.#retryAt = this.#host.now() + retryMs;
       throw error;

@@ -7,11 +7,13 @@ import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import type { Databases, Sealer } from "../../../../core/contracts/store.ts";
 import { Random } from "../../../../simulator/random.ts";
 import { tempFolder } from "../../../../tests/harness/processes.ts";
-import { storedRows } from "../../../../tests/harness/session_rows.ts";
+import { sessionsIn, storedRows } from "../../../../tests/harness/session_rows.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
 import { startPlugin } from "../../../../tests/harness/start_plugin.ts";
 import databasesPlugin from "../../../cluster/storage/databases.ts";
 import { openInMemory, openOnDisk, SessionDatabase } from "./database.ts";
+import { encodeBulk } from "./bulk_entry.ts";
+import { inKeyOrder } from "./row_order.ts";
 import { encryptAll } from "./encryption.ts";
 import { RowBudget } from "./row_budget.ts";
 import { ShardCopy } from "./shard_copy.ts";
@@ -95,6 +97,47 @@ Deno.test("a copy matches its log through flushes, disk failures, restarts and s
     await copy.checkpoint(0);
   }
 });
+
+for (const layout of ["table", "tree", "encrypted tree"]) {
+  Deno.test(`bulk entries in a ${layout} act like the same rows in other entries`, async () => {
+    const flip = (_what, bytes) => bytes.map((it) => ~it);
+    const sealer = layout === "encrypted tree" ? { keyId: "1", seal: flip, open: flip } : undefined;
+    for (let seed = 1; seed <= 8; seed++) {
+      const random = new Random(seed);
+      using file = new DatabaseSync(":memory:");
+      const database = new SessionDatabase(sessionsIn(file).file, sealer);
+      if (layout !== "table") database.addTreesNow();
+      let copy = await open(database, 0, 4000);
+      const model = new Map();
+      const newRow = () => {
+        const key = random.pick(['"', '"\uffff', '"😀', "e"]) + random.below(20);
+        return { key, value: encode(random.below(1e6)), due: random.below(2) * 70 };
+      };
+      for (let step = 0; step < 150; step++) {
+        const isBulk = random.chance(0.7);
+        const rows = Array.from({ length: isBulk ? 1 + random.below(9) : 1 }, newRow);
+        if (!isBulk && random.chance(0.5)) rows[0] = { ...rows[0], value: undefined, due: 0 };
+        copy.defer(isBulk ? encodeBulk(rows) : encodeChange({ time: 0, rows }), copy.applied + 1);
+        for (const row of rows) model.set(row.key, row);
+        const action = random.below(12);
+        if (action === 0) {
+          file.exec("PRAGMA query_only=1");
+          await assert.rejects(copy.checkpoint(0), { code: "unavailable" });
+          file.exec("PRAGMA query_only=0");
+        } else if (action === 1) {
+          await copy.checkpoint(0);
+          copy = await open(database, 0, 4000);
+          const live = inKeyOrder([...model.values()].filter((it) => it.value));
+          assert.deepEqual([...copy.scan(["", "~"])], live);
+        } else if (action < 6) await Promise.resolve();
+        copy.catchUp();
+        const { key } = newRow();
+        assert.deepEqual(copy.get(key), model.get(key)?.value);
+      }
+      await copy.checkpoint(0);
+    }
+  });
+}
 
 Deno.test("a snapshot of many pages has the state as of its end", async () => {
   for (let seed = 1; seed <= 3; seed++) {

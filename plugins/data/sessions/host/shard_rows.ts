@@ -9,6 +9,7 @@ import type { SqlBatch } from "../../../../core/contracts/store.ts";
 import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
+import type { RowCursor } from "./lsm/block.ts";
 import { BlockStore } from "./lsm/block_store.ts";
 import type { DueRow } from "./lsm/due_rows.ts";
 import { StoredTree } from "./lsm/stored_tree.ts";
@@ -80,7 +81,7 @@ export class ShardRows {
 
   /** Resolves when the operations that have been started have ended. */
   get idle(): Promise<unknown> {
-    return this.#turns.idle;
+    return this.#reads.idle.then(() => this.#turns.idle);
   }
 
   /** Waits for earlier writes, and checks the list of SSTables. */
@@ -113,11 +114,17 @@ export class ShardRows {
 
   /** Returns the next rows after a key, or undefined at the end. */
   page(after: string): Promise<RowPage | undefined> {
-    return this.#read(async () => {
-      if (this.tree === undefined) return this.#plainPage(after);
+    return this.#reads.take(async () => {
       const rows: StoredRow[] = [];
-      const last = await this.tree.visit(after, (it) => rows.push(it.row()!));
-      return last === undefined ? undefined : { rows, last };
+      const add = (cursor: RowCursor) => rows.push(cursor.row()!);
+      // A turn would give a new copy only one page for each flush of a busy shard.
+      const unqueued = await this.tree?.tryVisit(after, add);
+      if (unqueued !== undefined) return { rows, last: unqueued };
+      return await this.#turns.take(async () => {
+        if (this.tree === undefined) return this.#plainPage(after);
+        const last = await this.tree.visit(after, add);
+        return last === undefined ? undefined : { rows, last };
+      });
     });
   }
 
@@ -143,17 +150,19 @@ export class ShardRows {
   /**
    * Stores writes with distinct keys, and runs other statements in the same transaction.
    * @param replace deletes all other rows. Nothing may read them meanwhile.
+   * @param blocks as in `TreeWrite`, if `takesBlocks` is true.
    */
   write(
     writes: readonly StoredWrite[],
     also: readonly SqlBatch[] = [],
     replace = false,
+    blocks: readonly Uint8Array[] = [],
   ): Promise<void> {
     return this.#turns.take(async () => {
       const tree = this.#anyTree;
       const plain = replace ? [this.table.deleteAll()] : [];
       if (tree !== undefined && (tree.isComplete || replace)) {
-        await tree.write(writes, { also: [...plain, ...also], replace, isComplete: true });
+        await tree.write(writes, { also: [...plain, ...also], blocks, replace, isComplete: true });
       } else if (tree !== undefined && this.#convertedTo !== undefined) {
         const end = sortable(this.#convertedTo);
         const converted = writes.filter((it) => sortable(it.key) <= end);
@@ -161,6 +170,11 @@ export class ShardRows {
       } else await this.#database.write([...plain, ...this.table.write(writes), ...also]);
       this.#mergeSoon();
     });
+  }
+
+  /** True if a write would go to the tree alone. */
+  takesBlocks(replace: boolean): boolean {
+    return (replace ? this.#anyTree : this.tree) !== undefined;
   }
 
   /** Runs the merges that are due. */

@@ -304,3 +304,31 @@ for (const [name, [damage, isLoss]] of Object.entries(damages)) {
     if (isLoss) assert.ok(notes.includes('loss:"100001"'), `${notes}`);
   });
 }
+
+Deno.test("a page does not wait for a write, and survives the merge of its partition", async () => {
+  using world = new World();
+  const { file } = world.database;
+  const keys = numbered(100);
+  await world.write(keys.map((it) => row(it)), true);
+  const { write, read } = file;
+  const disk = Promise.withResolvers();
+  file.write = (batches) => disk.promise.then(() => write(batches));
+  const writing = world.write([row(keys[0], 1)]);
+  assert.equal((await world.rows.page("")).rows.length, 100);
+  disk.resolve();
+  await writing;
+
+  const hasStarted = Promise.withResolvers();
+  const hasMerged = Promise.withResolvers();
+  file.read = (...query) => {
+    file.read = read;
+    hasStarted.resolve();
+    return hasMerged.promise.then(() => read(...query));
+  };
+  const page = world.rows.page("");
+  await hasStarted.promise;
+  await world.rows.purge();
+  hasMerged.resolve();
+  assert.deepEqual((await page).rows.map(plain), [...world.model.values()]);
+  assert.ok(!world.database.damage.aborted);
+});

@@ -98,13 +98,27 @@ export class StoredShard {
     return this.#rows.earliest(limit);
   }
 
-  /** Stores rows and a checkpoint atomically. With `replace`, it first deletes all other rows. */
-  write(rows: Iterable<Row>, { sequence, receipts }: Checkpoint, replace: boolean): Promise<void> {
+  /** True if `write` can store blocks as they are. */
+  takesBlocks(replace: boolean): boolean {
+    return this.#database.sealer === undefined && this.#rows.takesBlocks(replace);
+  }
+
+  /**
+   * Stores rows and a checkpoint atomically. With `replace`, it first deletes all other rows.
+   * @param blocks as in {@linkcode ShardRows.write}.
+   */
+  write(
+    rows: readonly Row[],
+    { sequence, receipts }: Checkpoint,
+    replace: boolean,
+    blocks?: readonly Uint8Array[],
+  ): Promise<void> {
     const checkpoint = this.#seal("", sequence, encode(receipts));
     return this.#rows.write(
-      Array.from(rows, (it) => this.#writeOf(it)),
+      rows.map((it) => this.#writeOf(it)),
       this.#table.putCheckpoint(checkpoint, this.#database.sealer?.keyId ?? ""),
       replace,
+      blocks,
     );
   }
 

@@ -21,6 +21,7 @@ import { notOwner } from "../../../../core/kit/session_call.ts";
 import { copyOf } from "../../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
+import { bulkFormat, encodeBulk } from "./bulk_entry.ts";
 import { ChangeBatch, entryBytesOf, type PendingChange } from "./change_batch.ts";
 import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
@@ -165,6 +166,14 @@ export class Term {
     const others = this.#receipts.get(receipt.sequence);
     if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
     else others.push(receipt);
+  }
+
+  /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
+  load(rows: readonly Row[], time: number): void {
+    const isBulk = this.#format() >= bulkFormat && this.beforeWrite === undefined;
+    if (!isBulk) return this.append({ time, rows });
+    this.#checkRoom({ time, rows }, 0);
+    this.#toLog(() => this.primary.append(encodeBulk(rows)));
   }
 
   /** Deletes the first committed rows of a range. Returns false if it has none. */

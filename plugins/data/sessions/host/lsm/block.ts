@@ -9,7 +9,8 @@
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8, encodeUtf8, utf8Length, writeUtf8 } from "@mycnet/protocols/utf8";
-import type { StoredRow, StoredWrite } from "../checksums.ts";
+import type { Row } from "@mycnet/protocols/sessions";
+import type { StoredRow } from "../checksums.ts";
 
 const headerBytes = 15;
 const dueBytes = 8;
@@ -31,7 +32,7 @@ export function searchKey(key: string): SearchKey {
 }
 
 /** Encodes rows as one block of any size, in the given order. */
-export function encodeRows(rows: readonly StoredWrite[]): Uint8Array {
+export function encodeRows(rows: readonly (Row & { readonly sealed?: number })[]): Uint8Array {
   let size = 0;
   for (const { key, due, value } of rows) {
     size += headerBytes + (due > 0 ? dueBytes : 0) + utf8Length(key) + (value?.length ?? 0);

@@ -1,7 +1,10 @@
-/** Reads several SSTables as one. */
+/** Reads several sorted runs as one. */
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { RowCursor } from "./block.ts";
 import type { Sstable } from "./sstable.ts";
+
+/** Sorted rows, such as an SSTable. A newer run has a higher id. */
+export type SortedRun = Pick<Sstable, "id" | "seek">;
 
 interface Source {
   readonly cursor: RowCursor;
@@ -15,11 +18,11 @@ export class MergeCursor {
   #hasStarted = false;
 
   /** Starts after a key. */
-  constructor(sstables: readonly Sstable[], after: string) {
+  constructor(runs: readonly SortedRun[], after: string) {
     const key = encodeUtf8(after);
-    for (const sstable of sstables) {
-      const cursor = sstable.seek(key);
-      if (cursor !== undefined) this.#sources.push({ cursor, id: sstable.id });
+    for (const run of runs) {
+      const cursor = run.seek(key);
+      if (cursor !== undefined) this.#sources.push({ cursor, id: run.id });
     }
     this.#sources.sort(compare);
   }

@@ -1,37 +1,74 @@
 /** Builds the SSTables of a flush and of a merge. */
 import { hashText } from "@mycnet/protocols/balancing";
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredWrite } from "../checksums.ts";
 import { inKeyOrder, sortable } from "../row_order.ts";
 import { encodeRows, RowCursor } from "./block.ts";
-import { MergeCursor } from "./merge_cursor.ts";
+import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
 import { inputOf, type Merge, type Partition, partitionBytes } from "./partition.ts";
 import { type NewSstable, SstableBuilder } from "./sstable_builder.ts";
 import type { LsmTree } from "./tree.ts";
 
-/** Returns the SSTables that add writes with distinct keys to a tree. */
-export function flushed(tree: LsmTree, writes: readonly StoredWrite[]): NewSstable[] {
-  const groups = Map.groupBy(inKeyOrder(writes), (it) => tree.partitions[tree.partitionAt(it.key)]);
-  return Array.from(groups, ([partition, group]) => flushedTo(partition, group)).flat();
+/**
+ * Returns the SSTables that add writes with distinct keys to a tree.
+ * @param blocks sorted rows that are newer than the writes, the oldest first.
+ */
+export function flushed(
+  tree: LsmTree,
+  writes: readonly StoredWrite[],
+  blocks: readonly Uint8Array[] = [],
+): NewSstable[] {
+  // A row that was created and deleted between two flushes needs no tombstone.
+  const needed = writes.filter((it) => it.value !== undefined || mayHave(tree, it.key));
+  const written = encodeRows(inKeyOrder(needed));
+  const all = blocks.length === 0 ? written : mergeBlocks([written, ...blocks]);
+  return Array.from(byPartition(tree, all), (it) => flushedTo(...it)).flat();
 }
 
-function flushedTo(partition: Partition, writes: readonly StoredWrite[]): NewSstable[] {
-  // A row that was created and deleted between two flushes needs no tombstone.
-  const needed = writes.filter((it) => it.value !== undefined || mayHave(partition, it.key));
-  if (needed.length === 0) return [];
-  const block = encodeRows(needed);
+function mayHave(tree: LsmTree, key: string): boolean {
+  const hash = hashText(key);
+  return tree.partitions[tree.partitionAt(key)].sstables.some((it) => it.mayHave(hash));
+}
+
+/** Returns one block with the newest version of each row. @param blocks the oldest first. */
+function mergeBlocks(blocks: readonly Uint8Array[]): Uint8Array {
+  const runs = blocks.map((block, id): SortedRun => {
+    const cursor = RowCursor.over(block);
+    return { id, seek: () => cursor.next() ? cursor : undefined };
+  });
+  const merged = new Uint8Array(blocks.reduce((sum, it) => sum + it.length, 0));
+  const rows = new MergeCursor(runs, "");
+  let length = 0;
+  for (let row = rows.next(); row !== undefined; row = rows.next()) {
+    merged.set(row.block.subarray(row.start, row.end), length);
+    length += row.end - row.start;
+  }
+  return merged.subarray(0, length);
+}
+
+/** Cuts a block at the bounds of the tree's partitions. */
+function* byPartition(tree: LsmTree, block: Uint8Array): Generator<[Partition, Uint8Array]> {
+  const cursor = RowCursor.over(block);
+  for (let hasRow = cursor.next(); hasRow;) {
+    const { start, key } = cursor;
+    const at = tree.partitionAt(key);
+    const following = tree.partitions.at(at + 1);
+    if (following === undefined) return yield [tree.partitions[at], block.subarray(start)];
+    const end = encodeUtf8(following.low);
+    while (hasRow && cursor.compareKey(end) < 0) hasRow = cursor.next();
+    yield [tree.partitions[at], block.subarray(start, hasRow ? cursor.start : block.length)];
+  }
+}
+
+function flushedTo(partition: Partition, block: Uint8Array): NewSstable[] {
   const cursor = RowCursor.over(block);
   const next = () => cursor.next() ? cursor : undefined;
-  if (sortable(needed[0].key) <= partition.lastOrder) {
-    return build(partition.low, next, Infinity);
-  }
+  const first = RowCursor.over(block);
+  first.next();
+  if (sortable(first.key) <= partition.lastOrder) return build(partition.low, next, Infinity);
   // Rows that are loaded in order become new partitions, and are never merged.
-  const low = partition.bytes >= partitionBytes / 2 ? needed[0].key : partition.low;
+  const low = partition.bytes >= partitionBytes / 2 ? first.key : partition.low;
   return build(low, next, evenShare(block.length));
-}
-
-function mayHave({ sstables }: Partition, key: string): boolean {
-  const hash = hashText(key);
-  return sstables.some((it) => it.mayHave(hash));
 }
 
 /** Returns the output of a merge. Its input should be pinned. */

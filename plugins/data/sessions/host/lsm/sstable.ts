@@ -132,8 +132,9 @@ export class Sstable {
     for (let at = 0; at < this.summary.blocks; at++) {
       this.#checked(blocks.get(this.firstId + at), checksumAt(index, at));
     }
+    const earlier = this.#pinned;
     this.#pinned = blocks;
-    return { [Symbol.dispose]: () => void (this.#pinned = undefined) };
+    return { [Symbol.dispose]: () => void (this.#pinned = earlier) };
   }
 
   /** Returns its index. */

@@ -1,4 +1,4 @@
-/** A shard's tree in the database. Its user runs one asynchronous method at a time. */
+/** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryVisit`. */
 import type { SqlBatch, SqlValue } from "../../../../../core/contracts/store.ts";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow, StoredWrite } from "../checksums.ts";
@@ -9,15 +9,19 @@ import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
 import { digestOf, Manifest } from "./manifest.ts";
 import { MergeCursor } from "./merge_cursor.ts";
 import { flushed, merged } from "./new_sstables.ts";
-import { inputOf, type Merge, urgentMerges } from "./partition.ts";
+import { inputOf, type Merge, type Partition, urgentMerges } from "./partition.ts";
 import { Sstable } from "./sstable.ts";
 import type { NewSstable } from "./sstable_builder.ts";
 import { LsmTree } from "./tree.ts";
+
+type Blocks = ReadonlyMap<number, Uint8Array>;
 
 /** How a write treats the tree. */
 export interface TreeWrite {
   /** Statements for the same transaction. */
   readonly also?: readonly SqlBatch[];
+  /** Sorted rows that are newer than the writes, the oldest first. */
+  readonly blocks?: readonly Uint8Array[];
   /** Deletes all other rows. Nothing may read them meanwhile. */
   readonly replace?: boolean;
   /** Whether the tree has all of the shard's rows afterwards. By default, as before. */
@@ -74,17 +78,18 @@ export class StoredTree {
    * @returns its last key, or undefined if there are no such rows.
    */
   async visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
-    const { version } = this;
-    for (const { sstables, lastOrder } of version.partitions.slice(version.partitionAt(after))) {
-      if (lastOrder <= sortable(after)) continue;
-      using _pins = await this.#pin(sstables);
-      if (visitor !== undefined) {
-        const rows = new MergeCursor(sstables, after);
-        for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
-      }
-      return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
-    }
-    return undefined;
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    return visitRows(partition, await this.#fetch(partition.sstables), after, visitor);
+  }
+
+  /** Like `visit`, but may run beside writes. It also returns undefined if a merge has interfered. */
+  async tryVisit(after: string, visitor: (row: RowCursor) => void): Promise<string | undefined> {
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    const blocks = await this.#fetch(partition.sstables);
+    const isWhole = partition.sstables.every((it) => it.blockIds.every((id) => blocks.has(id)));
+    return isWhole ? visitRows(partition, blocks, after, visitor) : undefined;
   }
 
   /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
@@ -120,7 +125,7 @@ export class StoredTree {
   async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
     while (!replace && this.version.partitions.some((it) => it.isOverfull)) await this.mergeSome();
-    const added = flushed(replace ? new LsmTree() : this.version, writes);
+    const added = flushed(replace ? new LsmTree() : this.version, writes, options.blocks);
     await this.#commit(replace ? this.version.sstables : [], added, options);
   }
 
@@ -134,7 +139,7 @@ export class StoredTree {
   async merge(merges: readonly Merge[]): Promise<void> {
     const sstables = merges.flatMap(inputOf);
     // The writer thread deletes their blocks before this one learns of it.
-    using _pins = await this.#pin(sstables);
+    using _pins = pin(sstables, await this.#fetch(sstables));
     await this.#commit(sstables, merges.flatMap(merged), {});
   }
 
@@ -144,12 +149,15 @@ export class StoredTree {
     return this.write([], { replace: true, isComplete: false, also: statements });
   }
 
+  #partitionAfter(key: string): Partition | undefined {
+    const { version } = this;
+    return version.partitions.slice(version.partitionAt(key))
+      .find((it) => it.lastOrder > sortable(key));
+  }
+
   /** Reads whole SSTables at once, in the background. */
-  async #pin(sstables: readonly Sstable[]): Promise<Disposable> {
-    const blocks = await this.#store.fetchAll(sstables.flatMap((it) => it.blockIds));
-    using pins = new DisposableStack();
-    for (const sstable of sstables) pins.use(sstable.pin(blocks));
-    return pins.move();
+  #fetch(sstables: readonly Sstable[]): Promise<Blocks> {
+    return this.#store.fetchAll(sstables.flatMap((it) => it.blockIds));
   }
 
   async #commit(
@@ -183,6 +191,27 @@ export class StoredTree {
     this.isComplete = isComplete;
     this.#digest = digest;
   }
+}
+
+function pin(sstables: readonly Sstable[], blocks: Blocks): Disposable {
+  using pins = new DisposableStack();
+  for (const sstable of sstables) pins.use(sstable.pin(blocks));
+  return pins.move();
+}
+
+/** Checks a partition's blocks, visits its live rows after a key, and returns its last key. */
+function visitRows(
+  { sstables, lastOrder }: Partition,
+  blocks: Blocks,
+  after: string,
+  visitor: ((row: RowCursor) => void) | undefined,
+): string | undefined {
+  using _pins = pin(sstables, blocks);
+  if (visitor !== undefined) {
+    const rows = new MergeCursor(sstables, after);
+    for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
+  }
+  return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
 }
 
 /** Yields the live rows between two keys. */
