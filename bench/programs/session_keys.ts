@@ -75,7 +75,7 @@ function clientCommands(node: Node): Commands {
 }
 
 if (import.meta.main) {
-  await using node = await startNode();
+  await using node = await startNode({ admin: { bindAddress: "127.0.0.1:0" } });
   const isHost = node.self.type === "sclerotia";
   await serveCommands("", isHost ? hostCommands(node) : clientCommands(node));
 }

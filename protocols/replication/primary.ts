@@ -4,6 +4,9 @@
  * An entry is committed when this node and every counted copy have it. The counted copies are the
  * members of the shard's record, and the learners that are about to become members: the primary
  * waits for a learner from before it proposes it, so a member never lacks a committed entry.
+ *
+ * A learner that is slower than the shard's writers would never catch up. So commits are paced to
+ * half the rate at which it acknowledges entries.
  */
 import type { ShardCopy } from "./copy.ts";
 import type { ShardAck, ShardAppend, ShardReject } from "./messages.ts";
@@ -13,6 +16,12 @@ import type { ShardMember } from "./placement.ts";
 const windowBytes = 2 * 1024 * 1024;
 /** A learner is counted once it lacks at most this many committed bytes. */
 const caughtUpBytes = 256 * 1024;
+/** The bytes by which commits may run ahead of that pace. */
+const burstBytes = 4 * 1024 * 1024;
+/** What each tick adds to that pace, so that a very slow learner cannot stop the shard. */
+const leastBytesPerTick = 64 * 1024;
+/** Ticks without progress after which a learner has stalled, and no longer paces commits. */
+const stalledTicks = 16;
 /** Ticks without progress after which unacknowledged entries are sent again. */
 const resendTicks = 4;
 /** Ticks without a commit after which the commit position is sent in a message of its own. */
@@ -43,6 +52,9 @@ class Follower implements FollowerProgress {
   /** Refusals of earlier rounds concern a position that has been given up. */
   validRound = 0;
   idleTicks = 0;
+  /** The committed bytes that it may lack while it is a learner. */
+  maxLagBytes = Infinity;
+  ticksSinceEntry = 0;
 
   constructor(readonly node: string) {}
 }
@@ -105,6 +117,11 @@ export class ShardLeader {
       if (it.sent < last || it.sentRound < this.#round) return true;
     }
     return false;
+  }
+
+  /** True while a learner may hold commits back. */
+  get isPaced(): boolean {
+    return this.#followers.values().some((it) => it.maxLagBytes < Infinity);
   }
 
   /** Returns the progress of a follower. */
@@ -212,7 +229,13 @@ export class ShardLeader {
     if (this.#joining.some(({ copy }) => copy === ack.copy)) {
       return before < needed && it.matched >= needed;
     }
-    if (it.matched < log.base || log.bytesBetween(it.matched, commit) > caughtUpBytes) return false;
+    if (it.matched < log.base) return false;
+    const lagBytes = log.bytesBetween(it.matched, commit);
+    if (lagBytes > caughtUpBytes) {
+      if (it.matched > before) this.#setPace(it, before, lagBytes);
+      return false;
+    }
+    it.maxLagBytes = Infinity;
     this.#joining.push({ node, copy: ack.copy, proposed: false });
     return it.matched >= needed;
   }
@@ -266,6 +289,8 @@ export class ShardLeader {
     this.#tickCommit = commit;
     const isIdle = this.#ticksWithoutCommit >= spreadTicks;
     for (const it of this.#followers.values()) {
+      it.ticksSinceEntry++;
+      it.maxLagBytes += it.ticksSinceEntry < stalledTicks ? leastBytesPerTick : Infinity;
       if (it.needsSnapshot) continue;
       if (it.matched >= it.sent && it.ackedRound >= it.sentRound) {
         it.idleTicks = 0;
@@ -289,8 +314,29 @@ export class ShardLeader {
       }
     }
     if (matched < this.start) return;
+    for (const it of this.#followers.values()) {
+      if (it.maxLagBytes < Infinity) matched = this.#withinPace(it, matched);
+    }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
+  }
+
+  /** A learner has acknowledged the entries after `before`, so its lag must shrink by half of that. */
+  #setPace(it: Follower, before: number, lagBytes: number): void {
+    const { log } = this.#copy;
+    const ackedBytes = log.bytesBetween(Math.max(before, log.base), it.matched);
+    const creditBytes = it.maxLagBytes - ackedBytes / 2 - lagBytes;
+    it.maxLagBytes = lagBytes + Math.max(0, Math.min(creditBytes, burstBytes));
+    it.ticksSinceEntry = 0;
+  }
+
+  /** Returns the last entry up to `wanted` that a learner's pace allows to commit. */
+  #withinPace(it: Follower, wanted: number): number {
+    const { log, commit } = this.#copy;
+    if (it.needsSnapshot || it.matched < log.base || this.#isCounted(it)) return wanted;
+    let last = commit;
+    while (last < wanted && log.bytesBetween(it.matched, last + 1) <= it.maxLagBytes) last++;
+    return last;
   }
 
   #isCounted({ copy }: Follower): boolean {

@@ -329,7 +329,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       const shard = this.shards[number];
       const { leader, copy } = shard;
       (leader ?? copy).handleTick();
-      if (copy.hasWrite || leader?.hasAppends) this.flushLater(shard);
+      if (copy.hasWrite || leader?.hasAppends || leader?.isPaced) this.flushLater(shard);
     }
     // Even if the disk has stalled.
     if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);

@@ -1,0 +1,57 @@
+import assert from "node:assert/strict";
+import { ShardCopy, ShardLeader } from "./mod.ts";
+
+const entry = new Uint8Array(64 * 1024);
+
+/** A primary whose learner lacks 200 entries, and whose writers always have 100 more waiting. */
+function lagging() {
+  const copy = new ShardCopy(0);
+  copy.replace(1, 1, 0, 0);
+  Object.defineProperty(copy, "durable", { get: () => copy.log.last });
+  const leader = new ShardLeader(copy, 1, 1);
+  leader.setMinCopies(1);
+  leader.setLearners(["b"]);
+  const write = () => {
+    const before = copy.commit;
+    while (copy.log.last < copy.commit + 100) leader.append(entry);
+    leader.advance();
+    return copy.commit - before;
+  };
+  let matched = 0;
+  const acknowledge = (entries) => {
+    matched = Math.min(matched + entries, copy.log.last);
+    leader.handleAck("b", {
+      kind: "ack",
+      shard: 0,
+      epoch: 1,
+      copy: 2,
+      matched,
+      round: leader.nextRound(),
+    });
+  };
+  write();
+  write();
+  acknowledge(1);
+  write(); // Uses the burst up.
+  return { leader, write, acknowledge };
+}
+
+Deno.test("a learner that is slower than the writers catches up, and they keep half its rate", () => {
+  const { leader, write, acknowledge } = lagging();
+  for (let step = 0; step < 20; step++) {
+    acknowledge(10);
+    assert.ok([4, 5, 6].includes(write()));
+  }
+  for (let step = 0; step < 100 && leader.caughtUp.length === 0; step++) {
+    acknowledge(10);
+    write();
+  }
+  assert.deepEqual(leader.caughtUp, [{ node: "b", copy: 2 }]);
+});
+
+Deno.test("a stalled learner never stops commits, and soon no longer slows them", () => {
+  const { leader, write } = lagging();
+  const committed = Array.from({ length: 16 }, () => (leader.handleTick(), write()));
+  assert.ok(committed.slice(0, 15).reduce((a, b) => a + b) >= 14);
+  assert.equal(committed.at(-1), 100);
+});
