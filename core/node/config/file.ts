@@ -9,11 +9,12 @@
  * `MYCNET_CONFIG_OVERLAY` names a second file, which a deployment applies over the project's.
  */
 import { textOf } from "@mycnet/protocols/text";
-import { basename, dirname, join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { isRecord } from "../../kernel/plugins_config.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Host, Timer } from "../../kernel/host.ts";
+import { FileWatch } from "../../kit/file_watch.ts";
 import { jsonOr } from "../../kit/parsing.ts";
 import { checkNesting } from "../../kit/json_input.ts";
 import { readEnvIfAllowed, readEnvIfGranted, readText } from "../../kit/text_input.ts";
@@ -145,22 +146,20 @@ async function findBase(given: string | undefined, cwd: string): Promise<ConfigF
 // Watching: detects a changed file, or a `mycnet` key that was added to a nearer or first file.
 //
 // File events are debounced, because editors cause bursts. Polling catches changes that cause no
-// event, such as a swapped symlink or a network file system. A missing or half-written file changes
-// nothing, and is reported only if it is seen twice, because writing in place truncates the file
-// first.
+// event, such as a new file, a swapped symlink or a network file system. A missing or half-written
+// file changes nothing, and is reported only if it is seen twice, because writing in place truncates
+// the file first.
 
 /** How long events must have been quiet, in ms. */
 const settleMs = 100;
-/** How often the file is read, in ms; five times less often while its watched folder is quiet. */
+/** How often the file is read, in ms; five times less often while it is watched and quiet. */
 const rereadMs = 3000;
 
-/** Watches the folder, because an editor may replace the file. */
-function openWatcher(path: string, exists: boolean): Deno.FsWatcher | undefined {
-  const folder = dirname(path);
-  // Query first, so that a user who allowed only the file is not prompted for the folder.
-  const { state } = Deno.permissions.querySync({ name: "read", path: folder });
-  if (state === "granted") return Deno.watchFs(folder, { recursive: false });
-  return exists ? Deno.watchFs(path) : undefined;
+/** The files to watch. One that may not be read is left out, so that the user is not prompted. */
+function watchedPaths(file: ConfigFile | undefined, expected: string): string[] {
+  if (file !== undefined) return [...new Set([file.path, file.overlay?.path ?? file.path])];
+  const { state } = Deno.permissions.querySync({ name: "read", path: expected });
+  return state === "granted" ? [expected] : [];
 }
 
 interface WatchedConfig {
@@ -182,7 +181,6 @@ export function watchConfig(
   changed: (file: ConfigFile) => void,
   failed: (error: Error) => void,
 ): AsyncDisposable {
-  const watched = file?.path ?? expected;
   let last = file;
   let lastFailure = "";
   let suspected = "";
@@ -191,6 +189,7 @@ export function watchConfig(
   let reading: Promise<void> = Promise.resolve();
 
   const read = async () => {
+    await watch.renew(watchedPaths(last, expected));
     try {
       const now = await find();
       // If the file is gone, report that instead of switching to one in a parent folder.
@@ -220,22 +219,13 @@ export function watchConfig(
     settle = host.after(settleMs, reread);
   };
 
-  let watcher: Deno.FsWatcher | undefined;
   let quietBeats = 0;
-  const watching = (async () => {
-    try {
-      watcher = openWatcher(watched, file !== undefined);
-      for await (const { kind, paths } of watcher ?? []) {
-        if (ended) break;
-        if (kind !== "access") quietBeats = 0;
-        if (paths.some((it) => basename(it) === basename(watched))) soon();
-      }
-    } catch {
-      // No permission, or too many watches: rely on polling.
-    }
-  })();
+  const watch = new FileWatch(watchedPaths(file, expected), () => {
+    quietBeats = 0;
+    soon();
+  });
   const timer = host.every(rereadMs, () => {
-    if (watcher === undefined || ++quietBeats < 5 || quietBeats % 5 === 0) reread();
+    if (!watch.isActive || ++quietBeats < 5 || quietBeats % 5 === 0) reread();
   });
 
   return {
@@ -243,12 +233,7 @@ export function watchConfig(
       ended = true;
       timer[Symbol.dispose]();
       settle?.[Symbol.dispose]();
-      try {
-        watcher?.close();
-      } catch {
-        // It was already closed.
-      }
-      await watching;
+      await watch[Symbol.asyncDispose]();
       await reading;
     },
   };

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import type { Host } from "../../kernel/host.ts";
 import { createHost } from "../../kernel/real_host.ts";
 import { findConfig, parseConfigText, readConfig, watchConfig } from "./file.ts";
@@ -192,6 +193,22 @@ Deno.test("a file that was put in place of the old one is told at once, and so i
       await Deno.writeTextFile(path, declaring(`${id}, edited`));
       assert.equal(await told.next(), `${id}, edited`);
     }
+  });
+});
+
+Deno.test("a database beside the file keeps its lock", async () => {
+  await watched(true, async ({ folder, path, told }) => {
+    const databasePath = join(folder, "current", "own.db");
+    using database = new DatabaseSync(databasePath);
+    database.exec("PRAGMA locking_mode=EXCLUSIVE; CREATE TABLE t (a)");
+    // Events arrive in order, so those of the database have been handled before this one.
+    await Deno.writeTextFile(path, declaring("written"));
+    assert.equal(await told.next(), "written");
+    const reader =
+      `new (await import("node:sqlite")).DatabaseSync(Deno.args[0]).exec("SELECT * FROM t")`;
+    const args = ["eval", reader, databasePath];
+    const other = await new Deno.Command(Deno.execPath(), { args }).output();
+    assert.match(new TextDecoder().decode(other.stderr), /database is locked/);
   });
 });
 

@@ -4,9 +4,6 @@
  * A check is triggered by an event of one of the files, and by a poll every few seconds. The poll is
  * needed because a symlink swap, which is how orchestrators replace secrets, may fire no event.
  *
- * Their folder must not be watched, because it holds the node's databases. Deno opens and closes the
- * file of each event, and on POSIX systems that drops SQLite's locks on it.
- *
  * A check reads all three files, and publishes them only if they have changed and match each other.
  * They do not match while they are being written one by one. Mismatched files are therefore
  * ignored, and logged once, at the next poll at the earliest.
@@ -17,6 +14,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { FileWatch } from "../../../core/kit/file_watch.ts";
 import {
   checkCredentials,
   type CredentialPaths,
@@ -73,8 +71,8 @@ class Watcher implements CredentialWatcher {
   readonly #options: WatcherOptions;
   readonly #subscribers = new Set<(loaded: LoadedCredentials) => void>();
   readonly #pollTimer: Timer;
-  #events: Deno.FsWatcher | undefined;
-  #following: Promise<void>;
+  readonly #files: string[];
+  readonly #watch: FileWatch;
   #settling: Timer | undefined;
   #checking: Promise<void> | undefined;
   #problem = "";
@@ -86,7 +84,13 @@ class Watcher implements CredentialWatcher {
     this.#options = options;
     this.current = loaded;
     this.#pollTimer = options.host.every(rereadPeriodMs, () => void this.#check(true));
-    this.#following = this.#follow();
+    const { certPath, keyPath, caCertPath } = options.paths;
+    this.#files = [certPath, keyPath, caCertPath];
+    this.#watch = new FileWatch(this.#files, () => this.#checkSoon(), (error) => {
+      options.host.log.debug("Cannot watch the credential files; polling instead", {
+        error: textOf(error),
+      });
+    });
   }
 
   get problem(): string | undefined {
@@ -106,45 +110,15 @@ class Watcher implements CredentialWatcher {
     this.#settling?.[Symbol.dispose]();
     this.#subscribers.clear();
     await this.#checking;
-    await this.#unfollow();
+    await this.#watch[Symbol.asyncDispose]();
   }
 
-  async #unfollow(): Promise<void> {
-    this.#events?.close();
-    await this.#following;
-  }
-
-  #watchFiles(): Deno.FsWatcher | undefined {
-    const { certPath, keyPath, caCertPath } = this.#options.paths;
-    try {
-      return Deno.watchFs([certPath, keyPath, caCertPath], { recursive: false });
-    } catch (error) {
-      // Without permission or free inotify handles, polling is enough.
-      this.#options.host.log.debug("Cannot watch the credential files; polling instead", {
-        error: textOf(error),
-      });
-      return undefined;
-    }
-  }
-
-  async #follow(): Promise<void> {
-    this.#events = this.#watchFiles();
-    try {
-      for await (const { kind } of this.#events ?? []) {
-        // Our own reading is an "access".
-        if (kind === "access" || this.#settling !== undefined || this.#disposed) continue;
-        this.#settling = this.#options.host.after(settleMs, () => {
-          this.#settling = undefined;
-          void this.#check(false);
-        });
-      }
-    } catch (error) {
-      this.#options.host.log.debug("Stopped watching the credential files", {
-        error: textOf(error),
-      });
-    } finally {
-      this.#events = undefined;
-    }
+  #checkSoon(): void {
+    if (this.#disposed) return;
+    this.#settling ??= this.#options.host.after(settleMs, () => {
+      this.#settling = undefined;
+      void this.#check(false);
+    });
   }
 
   /**
@@ -159,9 +133,7 @@ class Watcher implements CredentialWatcher {
   async #read(patient: boolean): Promise<void> {
     const { paths, host, refuse } = this.#options;
     if (patient && await this.#isUnchanged()) return;
-    // A watch stays with the old file when that is replaced.
-    await this.#unfollow();
-    this.#following = this.#follow();
+    await this.#watch.renew(this.#files);
     try {
       const credentials: Credentials = await readCredentials(paths);
       if (this.#disposed || sameCredentials(credentials, this.current.credentials)) {
@@ -183,8 +155,7 @@ class Watcher implements CredentialWatcher {
   }
 
   async #isUnchanged(): Promise<boolean> {
-    const { certPath, keyPath, caCertPath } = this.#options.paths;
-    const stamp = (await Promise.all([certPath, keyPath, caCertPath].map(stampOf))).join();
+    const stamp = (await Promise.all(this.#files.map(stampOf))).join();
     const [last, before] = this.#stamps;
     this.#stamps = [stamp, last];
     // Rejected files are read again: a certificate that is not valid yet becomes valid with time.
