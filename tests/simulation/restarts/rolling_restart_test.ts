@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import type { Node } from "../../../mod.ts";
-import { adminRoutes, capability, definePlugin, live } from "../../../plugin.ts";
+import { adminRoutes, capability, definePlugin, live, restartBlockers } from "../../../plugin.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
@@ -24,10 +24,23 @@ const operator = definePlugin({
   },
 });
 
+const catchUpMs = 20_000;
+const slowStarter = definePlugin({
+  name: "slow",
+  summary: "Has a restart blocker for a while after each start.",
+  provides: capability<object>("slow"),
+  needs: {},
+  config: z.strictObject({}),
+  setup({ host, contribute }) {
+    const untilMs = host.now() + catchUpMs;
+    return contribute(restartBlockers, () => host.now() < untilMs ? "to catch up" : undefined);
+  },
+});
+
 /** Nodes a, b and c under a supervisor that starts all but `broken` again. */
-async function supervised(sim: Simulation, broken?: string) {
+async function supervised(sim: Simulation, broken?: string, more = {}) {
   const names = ["a", "b", "c"];
-  const plugins = { static: { seeds: names.map((it) => `${it}:7000`) }, operator };
+  const plugins = { static: { seeds: names.map((it) => `${it}:7000`) }, operator, ...more };
   const stopped: string[] = [];
   const supervise = async (node: SimNode<Node>) => {
     const { value } = node;
@@ -55,6 +68,16 @@ scenario("a program restarts the others in turn, and its own node last", once, a
   assert.deepEqual(result, { restarted: ["b", "c"], restartsSelf: true });
   await sim.run(10_000);
   assert.deepEqual([back, stopped], [["b", "c"], ["b", "c", "a"]]);
+});
+
+scenario("the next node stops only when the restarted one has caught up", once, async (sim) => {
+  const { a, stopped } = await supervised(sim, undefined, { slow: slowStarter });
+  await sim.run(catchUpMs);
+  const restarting = a.cluster.rollingRestart({ only: ["b", "c"] });
+  await sim.until(() => stopped.length > 0);
+  await sim.run(catchUpMs - 1000);
+  assert.deepEqual(stopped, ["b"]);
+  assert.deepEqual((await restarting).restarted, ["b", "c"]);
 });
 
 scenario("over REST it stops at a node that does not come back, and says so", once, async (sim) => {

@@ -52,7 +52,7 @@ function missing(
   if (now.state !== "ready") return "to be ready";
   const lacking = before.services.filter((it) => !now.services.includes(it) && !moved.has(it));
   if (lacking.length > 0) return `to serve ${lacking.slice(0, 5).join(", ")}`;
-  if (severity.indexOf(now.status) <= severity.indexOf(before.status)) return undefined;
+  if (severity.indexOf(now.status) <= severity.indexOf(before.status)) return now.owes;
   return `to be ${before.status}: ${now.reasons.slice(0, 3).join("; ")}`;
 }
 
