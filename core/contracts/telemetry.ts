@@ -29,6 +29,11 @@ export interface NodeHealth {
   readonly reasons: readonly string[];
   /** All reports, by plugin id. */
   readonly reports: Readonly<Record<string, HealthReport>>;
+  /**
+   * What the node has yet to do before it or another node can stop without an outage, such as
+   * `'to bring the copies of "cart" in sync'`. It serves meanwhile, so `status` may be healthy.
+   */
+  readonly waitingFor?: string;
 }
 
 // Metrics: counters and gauges by category, and labelled metric families.

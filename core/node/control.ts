@@ -5,7 +5,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { type NodeControl, nodeControl, privatePaths } from "../contracts/node.ts";
+import { type NodeControl, nodeControl, privatePaths, restartBlockers } from "../contracts/node.ts";
 import {
   type HealthReport,
   type HealthSource,
@@ -55,6 +55,19 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
   return { status, reasons, reports: Object.fromEntries(reports) };
 }
 
+/** Returns the first restart blocker. One that throws counts, because it cannot rule out a loss. */
+function firstBlocker(blockers: Iterable<() => string | undefined>): { waitingFor?: string } {
+  for (const blocker of blockers) {
+    try {
+      const waitingFor = blocker();
+      if (waitingFor !== undefined) return { waitingFor };
+    } catch (error) {
+      return { waitingFor: `to pass a check that fails: ${textOf(error)}` };
+    }
+  }
+  return {};
+}
+
 /** Sums metrics by category and name. A source that throws is skipped and passed to `failed`. */
 function aggregateMetrics(
   sources: Iterable<MetricsSource>,
@@ -100,7 +113,11 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
     name: "node",
     summary: "The node's health, metrics and shutdown.",
     provides: nodeControl,
-    needs: { health: live(healthSources), metrics: live(metricsSources) },
+    needs: {
+      health: live(healthSources),
+      blockers: live(restartBlockers),
+      metrics: live(metricsSources),
+    },
     config: z.strictObject({}),
     setup: ({ needs, host, contribute }): NodeControl => {
       if (facts.configPath !== undefined) {
@@ -132,7 +149,7 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
         get leaving() {
           return facts.node().leaving;
         },
-        health: () => aggregateHealth(needs.health),
+        health: () => ({ ...aggregateHealth(needs.health), ...firstBlocker(needs.blockers) }),
         metrics: () =>
           aggregateMetrics(needs.metrics, (error, category) => {
             host.log.warn("A metrics source failed", { category, ...errorFields(error) });

@@ -192,6 +192,15 @@ export class RaftMachine {
     return this.#leadership?.isIdle ?? this.#isLeaderIdle;
   }
 
+  /**
+   * True for a restarted voter until it has the leader's log, or has waited for `restartWaitMs`.
+   * Meanwhile a quorum that needs it may have to wait that long.
+   */
+  get isCatchingUp(): boolean {
+    if (this.#role === "leader" || this.#guard.hasEnded(this.#nowMs)) return false;
+    return voterIds(this.#log.membership).includes(this.id);
+  }
+
   /** The effective membership: the latest in the log, committed or not. */
   get membership(): RaftMembership {
     return this.#log.membership;

@@ -61,7 +61,7 @@ export class RestartGuard {
 
   /** Notes what a message from another member says about its term and log. */
   observe(message: RaftMessage, nowMs: number): void {
-    if (this.#hasEnded(nowMs)) return;
+    if (this.hasEnded(nowMs)) return;
     const { type, from, term } = message;
     if (type === "vote_request" && message.pre && message.transfer) return; // A term probe.
     if (!this.#heard.has(from)) {
@@ -79,7 +79,7 @@ export class RestartGuard {
 
   /** Whether to process this message from the leader of the current term. If not, it counts as lost. */
   admits(message: AppendRequest | SnapshotRequest, nowMs: number): boolean {
-    if (this.#hasEnded(nowMs)) return true;
+    if (this.hasEnded(nowMs)) return true;
     this.#endMs = nowMs + this.#waitMs;
     if (nowMs < this.#followFromMs && !this.#allOthers((id) => this.#heard.has(id))) return false;
     if (message.type === "snapshot_request") this.#trustsLeader = true;
@@ -101,7 +101,7 @@ export class RestartGuard {
   /** Whether this member may vote in `term` for a candidate whose log ends at `last`. */
   mayVote(term: number, last: LogPosition, nowMs: number): boolean {
     if (term <= this.#closedTerm) return false;
-    if (this.#hasEnded(nowMs)) return true;
+    if (this.hasEnded(nowMs)) return true;
     if (this.#leaderEnd !== undefined && compareLogs(last, this.#leaderEnd) >= 0) return true;
     return this.#allOthers((id) => {
       const end = this.#heard.get(id);
@@ -120,6 +120,12 @@ export class RestartGuard {
     return this.#trustsLeader = nowMs - this.#refused.sinceMs >= this.#waitMs;
   }
 
+  /** True once the restrictions have ended. */
+  hasEnded(nowMs: number): boolean {
+    return this.#isOver ||= nowMs >= this.#endMs ||
+      this.#leaderEnd !== undefined && compareLogs(this.#log.last, this.#leaderEnd) >= 0;
+  }
+
   get #others(): readonly number[] {
     return voterIds(this.#log.membership).filter((id) => id !== this.#self);
   }
@@ -127,10 +133,5 @@ export class RestartGuard {
   /** False while the membership is unknown. */
   #allOthers(holds: (id: number) => boolean): boolean {
     return this.#log.membership.members.length > 0 && this.#others.every(holds);
-  }
-
-  #hasEnded(nowMs: number): boolean {
-    return this.#isOver ||= nowMs >= this.#endMs ||
-      this.#leaderEnd !== undefined && compareLogs(this.#log.last, this.#leaderEnd) >= 0;
   }
 }

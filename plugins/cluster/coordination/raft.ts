@@ -16,7 +16,7 @@ import {
 } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
-import { handoverHooks, settings } from "../../../core/contracts/node.ts";
+import { handoverHooks, restartBlockers, settings } from "../../../core/contracts/node.ts";
 import { peerDown, peerHealth, type Peers, peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { store } from "../../../core/contracts/store.ts";
@@ -45,6 +45,7 @@ import { checkRaftFormats } from "./raft/disk_formats.ts";
 import { electionWon } from "./raft/election_observer.ts";
 import { raftParticipants } from "./raft/formation.ts";
 import { followOffers } from "./raft/offers.ts";
+import { wasMember } from "./raft/repair.ts";
 import { RaftSupervisor } from "./raft/supervisor.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
@@ -114,6 +115,7 @@ const plugin: Plugin<Coordination> = definePlugin({
         client,
         hears,
         bootstraps: (config.bootstrap ?? config.found) || isMarked,
+        isRestart: await wasMember(store).catch(() => false), // The member reports disk errors.
         onJoined: async () => {
           if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
         },
@@ -124,6 +126,7 @@ const plugin: Plugin<Coordination> = definePlugin({
     contribute(adminRoutes, stateRoutes(supervisor, cipher));
     contribute(raftParticipants, supervisor);
     contribute(handoverHooks, (node, timeoutMs) => supervisor.handOver(node, timeoutMs));
+    contribute(restartBlockers, () => supervisor.restartBlocker());
     const missing = () => supervisor.voters.filter((it) => !hears(it));
     const quorum = own(new QuorumMonitor(host, missing));
     own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));

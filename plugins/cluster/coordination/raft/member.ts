@@ -231,6 +231,11 @@ export class Member implements AsyncDisposable {
     return leader === undefined ? undefined : this.#nodeOf(leader);
   }
 
+  /** True after a restart, until a quorum can count on this member or it finds no leader. */
+  get isCatchingUp(): boolean {
+    return this.#machine.isCatchingUp && !this.isCutOff;
+  }
+
   /** A read-only view of the Raft machine. */
   get raft(): Pick<
     RaftMachine,

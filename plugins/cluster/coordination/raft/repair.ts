@@ -35,6 +35,11 @@ export function isDamage(error: unknown): boolean {
   return ["corrupted", "not_found", "state_key_missing"].includes(codeOf(error) ?? "");
 }
 
+/** Whether the node with this store has ever been a member of a group. */
+export async function wasMember(store: Store): Promise<boolean> {
+  return await store.read(joinedMark) !== undefined;
+}
+
 /** The repair of one node's Raft files. */
 export class Repair {
   /** What was damaged, from the moment the files are moved until the node is back in its group. */
@@ -49,7 +54,7 @@ export class Repair {
 
   /** Reads {@linkcode Repair.hasJoined} from the disk. */
   async load(): Promise<void> {
-    this.hasJoined ||= await this.#setup.store.read(joinedMark) !== undefined;
+    this.hasJoined ||= await wasMember(this.#setup.store);
   }
 
   /** Records that this node is a member. */

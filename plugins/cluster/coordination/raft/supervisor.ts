@@ -74,6 +74,8 @@ export interface RaftSupervisorDependencies extends PlacementSetup {
   hears(node: string): boolean;
   /** This node is configured to bootstrap the group. */
   readonly bootstraps: boolean;
+  /** This node was a member of a group before it started. */
+  readonly isRestart: boolean;
   /** Called once this node is a member, so that it never bootstraps again. */
   onJoined(): Promise<void>;
 }
@@ -185,6 +187,16 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       "no Raft group was found, so locks, jobs and stores are unavailable: start its " +
       "voters or, if this cluster never had one, run `mycnet coordination bootstrap --yes` once";
     return { status: "degraded", reason };
+  }
+
+  /**
+   * The restart blocker. A node is ready before its member has read its log. If another voter stops
+   * then, the group has no leader until this member has given up waiting for that voter's term.
+   */
+  restartBlocker(): string | undefined {
+    const isLoading = this.#setup.isRestart && this.#problem === undefined;
+    const isCatchingUp = this.#member?.isCatchingUp ?? isLoading;
+    return isCatchingUp ? "to catch up with the Raft log" : undefined;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
