@@ -5,9 +5,11 @@
  *
  * The nodes are those of hundred_nodes.ts, with the same needs. `--busy` defaults to two loops for
  * each core. They end when all nodes see all, or three minutes after the last start. The CPU time of
- * each node is measured for half of `--seconds`, starting `--seconds` after that.
+ * each node is measured for half of `--seconds`, starting `--seconds` after that. A full garbage
+ * collection can double a mean over so short a time, so the median of its six parts is shown too.
  */
 import { setTimeout as delay } from "node:timers/promises";
+import type { Child } from "../tests/harness/processes.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
 import {
   busyLoops,
@@ -20,6 +22,32 @@ import {
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
+
+const windowParts = 6;
+
+/** Returns each node's percentage of a core in each part of a window. */
+async function measureCpu(nodes: readonly Child[], windowMs: number): Promise<number[][]> {
+  const percents = nodes.map((): number[] => []);
+  let before = nodes.map(cpuMsOf);
+  let sinceMs = performance.now();
+  for (let part = 0; part < windowParts; part++) {
+    await delay(windowMs / windowParts);
+    const now = nodes.map(cpuMsOf);
+    const nowMs = performance.now();
+    percents.forEach((it, at) => it.push(100 * (now[at] - before[at]) / (nowMs - sinceMs)));
+    before = now;
+    sinceMs = nowMs;
+  }
+  return percents;
+}
+
+/** Notes one percentage for each node by role. The first three nodes are the sclerotia. */
+function noteCpu(note: Note, what: string, percents: number[]): void {
+  note(`${what}, median node`, median(percents));
+  note(`${what}, first seed`, percents[0]);
+  note(`${what}, busiest other sclerotia`, Math.max(...percents.slice(1, 3)));
+  note(`${what}, busiest worker`, Math.max(0, ...percents.slice(3)));
+}
 
 /** Runs the cluster. */
 export async function benchStarvedCluster(options: BenchOptions): Promise<Report> {
@@ -41,16 +69,13 @@ export async function benchStarvedCluster(options: BenchOptions): Promise<Report
   await loops[Symbol.asyncDispose]();
   const endedMs = Date.now();
   await delay(seconds * 1000);
-  const windowMs = seconds * 500;
-  const before = nodes.map(cpuMsOf);
-  await delay(windowMs);
-  const percents = nodes.map((it, at) => 100 * (cpuMsOf(it) - before[at]) / windowMs);
+  const percents = await measureCpu(nodes, seconds * 500);
   note("s from the end of the loops until all see all", await untilAllAgree(nodes, endedMs));
   noteTrouble(note, "whole run", nodes, beganMs);
   const after = `${seconds} s after the loops`;
-  note(`${after}: % of a core, median node`, median(percents));
-  note(`${after}: % of a core, first seed`, percents[0]);
-  note(`${after}: % of a core, busiest other node`, Math.max(...percents.slice(1)));
+  const means = percents.map((parts) => parts.reduce((sum, it) => sum + it) / windowParts);
+  noteCpu(note, `${after}: % of a core`, means);
+  noteCpu(note, `${after}: % of a core in the median part`, percents.map(median));
   return {
     bench: "starved_cluster",
     what: `${count} real nodes beside ${busy} busy loops; seeds: ${options.seeds}; ` +
