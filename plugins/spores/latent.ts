@@ -41,6 +41,7 @@ import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { repeatEvery } from "../../core/kit/time.ts";
 import { orAborted, withTimeout } from "../../core/kit/timeout.ts";
 import { isEnrolled } from "../shared/certificates/enrolled.ts";
+import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
 import { ownNames } from "../shared/node/removed_nodes.ts";
 import { Announcements } from "./announcements.ts";
@@ -186,6 +187,11 @@ export class LinkExchange implements LatentExchange, Disposable {
       random: () => host.random(),
       wake,
       wakeSoon: (link) => announcements.add(link),
+      wakeForBeat: (link: PingedLink) => {
+        // A hub would otherwise be woken by each node's comparison.
+        if (link.withNextPong === undefined || !announcements.isHub(link)) wake(link);
+        else link.withNextPong(config().interval / 2, () => wake(link));
+      },
       isHub: (link) => announcements.isHub(link),
       withholds: (held) => !boot.isOpen && held.spore.origin === self && offersNothing(held),
       answer: (link, bytes) => {

@@ -18,6 +18,8 @@
  *   a new handshake, so that waits for the whole slowdown.
  * - A link without traffic for a while is dormant. Any received frame then replaces a ping, so one
  *   end's pings, or Raft's heartbeats, serve both ends.
+ * - On a dormant link the acceptor pings first. A seed then serves many links in one wake-up, at
+ *   less than half the CPU time of being woken by each.
  */
 import type { HealthStatus } from "../health.ts";
 import type { LinkLimits } from "./types.ts";
@@ -30,7 +32,7 @@ const trackedPings = 8;
 const maxCheckStretch = 2;
 /** A link is dormant after this many ping intervals without traffic. */
 const dormantAfterIntervals = 10;
-/** The end that did not send the last ping waits this much longer, so that their pings do not cross. */
+/** One end of a dormant link waits this many times as long, so that their pings do not cross. */
 const passiveFactor = 1.2;
 /** A dormant link pings at least once in this many intervals, to keep its round trip current. */
 const remeasureIntervals = 6;
@@ -60,6 +62,7 @@ export class Liveness {
   readonly progress: Progress;
   readonly #limits: LinkLimits;
   readonly #hasExchanges: () => boolean;
+  readonly #isAcceptor: boolean;
   // A plain array: for so few entries, a typed array's off-heap buffer would cost more.
   readonly #sentMs: number[] = new Array<number>(trackedPings).fill(NaN);
   #varianceMs = 0;
@@ -85,7 +88,13 @@ export class Liveness {
    * @param hasExchanges tells whether requests are in flight. A dormant link with any keeps the
    * normal interval.
    */
-  constructor(limits: LinkLimits, nowMs: number, hasExchanges: () => boolean = () => false) {
+  constructor(
+    limits: LinkLimits,
+    nowMs: number,
+    hasExchanges: () => boolean = () => false,
+    isAcceptor = false,
+  ) {
+    this.#isAcceptor = isAcceptor;
     this.#hasExchanges = hasExchanges;
     this.#limits = limits;
     this.progress = new Progress(limits, nowMs);
@@ -136,12 +145,21 @@ export class Liveness {
   }
 
   /**
-   * Returns true once after each silence; the caller must then send {@linkcode Liveness.pingId}.
+   * Call it after a read. Returns true once after each silence, and if a dormant link would soon
+   * have to measure its round trip. The caller must then send {@linkcode Liveness.pingId}.
    */
   probe(nowMs: number): boolean {
-    if (this.#probeId === undefined || this.pingId >= this.#probeId) return false;
+    const endsSilence = this.#probeId !== undefined && this.pingId < this.#probeId;
+    if (!endsSilence && !this.#isRemeasureNear(nowMs)) return false;
     this.#startPing(nowMs);
     return true;
+  }
+
+  /** A ping that goes with a pong costs the peer no wake-up. */
+  #isRemeasureNear(nowMs: number): boolean {
+    if (!this.dormant || this.#waiting) return false;
+    const { dormantPingIntervalMs = 0 } = this.#limits;
+    return nowMs >= this.#waitSinceMs + (remeasureIntervals - 1) * dormantPingIntervalMs;
   }
 
   /** Records traffic in either direction, which makes checks more frequent for a while. */
@@ -248,8 +266,9 @@ export class Liveness {
     this.dormant = dormantPingIntervalMs > pingIntervalMs && !this.sent && !this.stale &&
       this.health === "healthy" && quietMs >= dormantAfterIntervals * pingIntervalMs;
     if (!this.dormant) return false;
-    const silenceMs = (this.#hasExchanges() ? pingIntervalMs : dormantPingIntervalMs) *
-      (this.#heardMs > this.#pongMs ? passiveFactor : 1);
+    const silenceMs = this.#hasExchanges()
+      ? pingIntervalMs * (this.#heardMs > this.#pongMs ? passiveFactor : 1)
+      : dormantPingIntervalMs / (this.#isAcceptor ? passiveFactor : 1);
     this.#nextPingMs = Math.min(
       this.#heardMs + silenceMs,
       this.#waitSinceMs + remeasureIntervals * dormantPingIntervalMs,

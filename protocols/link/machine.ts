@@ -442,7 +442,9 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     const { hello, profile, options, slot, signing, renegotiable } = this.#handshake!;
     this.#handshake = undefined;
     this.#agreement = { peer: hello!.node, profile: profile!, slot };
-    this.#liveness = new Liveness(this.#limits, this.#nowMs, () => this.streams.size > 0);
+    const hasExchanges = () => this.streams.size > 0;
+    const isAcceptor = options.role !== "dialer";
+    this.#liveness = new Liveness(this.#limits, this.#nowMs, hasExchanges, isAcceptor);
     this.#reader.maxFrameBytes = this.#limits.maxFrameBytes;
     const make = options.compression?.bind(options);
     const compression = BodyCompression.of(profile!, this.#limits.compressionThresholdBytes, make);

@@ -115,7 +115,8 @@ export interface LinkLimits {
   readonly pingIntervalMs: number;
   /**
    * If above `pingIntervalMs`, a link is dormant after ten such intervals without traffic. It then
-   * pings only after this long without receiving anything, in ms. Default 0: it is never dormant.
+   * pings only after this long without receiving anything, in ms; the acceptor a sixth sooner.
+   * Default 0: it is never dormant.
    */
   readonly dormantPingIntervalMs?: number;
   /** The ping interval of a link that carried messages in the last second, in ms. Default 100. */

@@ -51,6 +51,8 @@ export interface SporeGossipSetup<L> {
   wake(link: L): void;
   /** Like `wake`, for an announcement, which may wait to share a message. Default: `wake`. */
   wakeSoon?(link: L): void;
+  /** Like `wake`, for the periodic comparison, which may wait for other traffic. Default: `wake`. */
+  wakeForBeat?(link: L): void;
   /** True for a peer that is linked to most nodes. It gets other nodes' spores only if it asks. */
   isHub?(link: L): boolean;
   /** True for a spore that must not be sent yet. Call `spread` once it may be. */
@@ -187,7 +189,8 @@ export class SporeGossip<L extends SporeLink> {
     const link = this.faults(b) < this.faults(a) ? b : a;
     this.#state(link).owesSum = true;
     this.#askAges(link);
-    this.#setup.wake(link);
+    if (this.#setup.wakeForBeat === undefined) this.#setup.wake(link);
+    else this.#setup.wakeForBeat(link);
   }
 
   /** Handles a message. A malformed one counts as a fault. Never throws. */

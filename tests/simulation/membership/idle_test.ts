@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { peers } from "../../../core/contracts/peers.ts";
 import { electionWon } from "../../../plugins/cluster/coordination/raft/election_observer.ts";
+import { smallClusterNodes } from "../../../plugins/shared/node/cluster_size.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { cluster, once, write } from "../coordination/fixture.ts";
 import { scenario, work, World } from "../harness.ts";
@@ -102,4 +103,39 @@ scenario("both ends of a dormant link forget lost pings within 150 s", once, asy
   assert.equal(health(), "degraded,degraded");
   await sim.run(90_000);
   assert.equal(health(), "healthy,healthy");
+});
+
+// A seed pings many links in one wake-up, but each unprompted packet wakes it by itself.
+Deno.test("idle workers write to their seed only when it has pinged them", async () => {
+  const seed = "10.0.0.1:7000";
+  const { trace, value: fromMs } = await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const onePath = { paths: { enabled: false } };
+    await sim.node("seed", simulatedNode({ plugins: { peers: onePath } }));
+    const plugins = { static: { seeds: [seed] }, peers: onePath };
+    for (let worker = 0; worker <= smallClusterNodes; worker++) {
+      await sim.node(`w${worker}`, simulatedNode({ node: { type: "rhizomorph" }, plugins }));
+    }
+    await sim.run(1.5 * settleMs);
+    const fromMs = sim.now;
+    await sim.run(60_000);
+    return fromMs;
+  });
+  const minute = trace.filter((it) => parseFloat(it) > fromMs && parseFloat(it) < fromMs + 60_000);
+  const pingedMs = new Map<string, number>();
+  let unprompted = 0;
+  for (const line of minute) {
+    const [, from, to] = / net (\S+)>(\S+) /.exec(line) ?? [];
+    if (from === seed) pingedMs.set(to, parseFloat(line));
+    if (to === seed && parseFloat(line) - (pingedMs.get(from) ?? 0) > 20) unprompted++;
+  }
+  assert.equal(pingedMs.size, smallClusterNodes + 1);
+  assert.equal(unprompted, 0);
+});
+
+scenario("both ends of a dormant link find it silent within 7.2 s", { seeds: 3 }, async (sim) => {
+  const start = simulatedNode({ plugins: { static: { seeds: ["10.0.0.1:7000"] } } });
+  const nodes = [await sim.node("a", start), await sim.node("b", start)];
+  await sim.run(settleMs + sim.random.below(30_000));
+  sim.partition(["a"], ["b"]);
+  await sim.until(() => nodes.every((it) => it.value.members()[0].health === "unhealthy"), 7200);
 });

@@ -141,6 +141,9 @@ export class Link implements ExchangeLink {
   #isGone = false;
   /** Whether the machine was dormant when the timer was last set. */
   #isDormant = false;
+  readonly #dormantIntervalMs: number;
+  /** See {@linkcode Link.withNextPong}. */
+  #deferredSend: (() => void) | undefined;
   #heardReportedMs = -Infinity;
   #upAt = 0;
   #idleCount = 0;
@@ -158,6 +161,7 @@ export class Link implements ExchangeLink {
     this.slot = options.slot ?? 0;
     this.#host = host;
     this.#events = setup.events;
+    this.#dormantIntervalMs = options.limits?.dormantPingIntervalMs ?? 0;
     this.heardAtMs = this.#idleSinceMs = host.now();
     this.#clock = new CachedClock(host, () => {
       // Requests may have brought the next health check forward. Once per turn is often enough to
@@ -315,6 +319,13 @@ export class Link implements ExchangeLink {
     return this.wrote();
   }
 
+  /** See `PingedLink`. A peer that does not ping still answers this end's own ping in time. */
+  withNextPong(maxDelayMs: number, send: () => void): void {
+    const isPinged = this.direction === "dialled" && this.#machine.dormant;
+    if (isPinged && this.#dormantIntervalMs <= maxDelayMs) this.#deferredSend = send;
+    else send();
+  }
+
   open(
     type: number,
     fields: MessageFields,
@@ -442,6 +453,9 @@ export class Link implements ExchangeLink {
       this.#heardReportedMs = nowMs;
       this.#events.heard?.(this);
     }
+    const send = this.#deferredSend;
+    this.#deferredSend = undefined;
+    send?.();
     this.#acted();
     return read;
   }

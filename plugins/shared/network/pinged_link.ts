@@ -1,0 +1,11 @@
+/** Lets a periodic message travel with the answer to a ping. */
+import type { PeerLink } from "../../../core/contracts/peers.ts";
+
+/** A link whose peer may ping it while it is dormant (protocols/link/liveness.ts). */
+export interface PingedLink extends PeerLink {
+  /**
+   * Runs `send` when the next ping arrives, so that the peer is not woken for it. If none is due
+   * within `maxDelayMs`, it runs at once. A later call replaces one that waits.
+   */
+  withNextPong?(maxDelayMs: number, send: () => void): void;
+}
