@@ -76,6 +76,14 @@ async function updates({ client, voters, folder }: Cluster, ms: number) {
   };
 }
 
+/** Returns the CPU time of all processes for a read-only call, in µs. */
+async function readUs({ client, voters }: Cluster, ms: number): Promise<number> {
+  const run = () => client.ask<Round[]>("loads", [{ what: "readAny", inFlight: 256, ms }]);
+  await run();
+  const { result: [{ calls }], us } = await cpuOf([client, ...voters], run);
+  return us.reduce((a, b) => a + b) / calls;
+}
+
 async function peakMiB({ voters }: Cluster): Promise<number> {
   return Math.max(...await Promise.all(voters.map((it) => it.ask<number>("peak")))) / mebibyte;
 }
@@ -112,9 +120,11 @@ async function measureKeys(keys: number, ms: number) {
   await cluster.client.ask("settled");
   await fill(cluster, 0, fewKeys, fewKeys);
   const few = await updates(cluster, ms);
+  const cachedReadUs = await readUs(cluster, ms / 6);
   if (keys > mostKeysByCalls) await restore(cluster, keys);
   else await fill(cluster, fewKeys, keys, 100_000);
   const many = await updates(cluster, ms);
+  const coldReadUs = await readUs(cluster, ms / 6);
   const peak = await peakMiB(cluster);
   const fast = await cachedP99(cluster, 16, ms / 3);
   await restartWithSlowReads(cluster);
@@ -127,6 +137,7 @@ async function measureKeys(keys: number, ms: number) {
     row("CPU µs for each, per host", many.cpuUs, few.cpuUs),
     row("of those, in SQLite's reader and writer threads", many.sqliteUs, few.sqliteUs),
     row("CPU µs for each, of the client", many.clientUs, few.clientUs),
+    row("CPU µs of all processes for a read-only call", coldReadUs, cachedReadUs),
     row("peak MiB of a host", peak),
     row("p99 ms of cached keys beside cold ones with 1 ms a read, to no delay", slow, fast, "2"),
     row("the same, to no cold ones", slow, alone, "2"),

@@ -24,7 +24,10 @@ function typeOf({ shards }: Layout) {
     version: 1,
     shards,
     state: z.object({ balance: z.int(), notes: z.string() }),
-    methods: { add: { input: z.int(), output: z.int() } },
+    methods: {
+      add: { input: z.int(), output: z.int() },
+      read: { input: z.void(), output: z.int(), readOnly: true },
+    },
   });
 }
 
@@ -41,6 +44,7 @@ function hostCommands(node: Node): Commands {
       node.host(typeOf(layout), {
         create: () => newState(layout),
         add: (amount, { state }) => state.balance += amount,
+        read: (_, { state }) => state.balance,
       });
     },
     cpu: cpuUs,
@@ -52,7 +56,9 @@ function clientCommands(node: Node): Commands {
   let type: ReturnType<typeof typeOf>;
   let filled = 0;
   const add = (key: number) => node.session(type, `key-${key}`).add(1, patient);
+  const read = (key: number) => node.session(type, `key-${key}`).read(undefined, patient);
   const starts: Record<string, Start> = {
+    readAny: (done) => void read(Math.floor(Math.random() * filled)).then(done),
     any: (done) => void add(Math.floor(Math.random() * filled)).then(done),
     cached: (done) => void add(Math.floor(Math.random() * cachedKeys)).then(done),
   };
