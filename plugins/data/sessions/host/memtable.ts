@@ -38,6 +38,12 @@ export class Memtable {
     this.bytes += block.length;
   }
 
+  /** Adds the writes of a newer memtable. */
+  addAll(newer: Memtable): void {
+    for (const row of newer.#rows.values()) this.set(row);
+    for (const block of newer.#blocks) this.addBlock(block);
+  }
+
   /** Returns all writes, in no order. */
   values(): IteratorObject<Row> {
     this.decodeBlocks();

@@ -142,12 +142,13 @@ export class ShardCopy implements Disposable {
     return this.#snapshots.values().map((it) => it.untilRoom(key)).find(Boolean);
   }
 
-  /** Counts the sessions that are in memory. */
+  /** Counts the sessions that are in memory, besides those in the blocks of a restore. */
   countSessions(): number {
     this.catchUp();
     const sessions = new Set<string>();
-    for (const rows of [this.#cache, this.#flushing, this.#dirty]) {
-      for (const { key, value } of rows?.values() ?? []) {
+    const flushing = this.#flushing?.parts().rows ?? [];
+    for (const rows of [this.#cache.values(), flushing, this.#dirty.parts().rows]) {
+      for (const { key, value } of rows) {
         if (value === undefined) sessions.delete(key);
         else if (sessionOfRow(key) !== undefined) sessions.add(key);
       }
@@ -238,7 +239,8 @@ export class ShardCopy implements Disposable {
   /** Like `apply`, for the block of a bulk entry. */
   applyBlock(block: Uint8Array, sequence: number): void {
     this.catchUp();
-    if (this.#snapshots.size > 0) {
+    // Rows take several times the memory of their block, which the budget must see in time.
+    if (this.#snapshots.size > 0 || !this.#stored.takesBlocks(this.#storedIsStale)) {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
@@ -451,7 +453,8 @@ export class ShardCopy implements Disposable {
       this.#storedSequence = sequence || (isEmpty ? 0 : -1);
       this.problem = undefined;
     } catch (error) {
-      for (const row of memtable.values()) if (!this.#dirty.has(row.key)) this.#put(row);
+      memtable.addAll(this.#dirty);
+      this.#dirty = memtable;
       this.problem = textOf(error);
       this.#retryAt = this.#host.now() + retryMs;
       throw error;

@@ -15,7 +15,7 @@ import { openInMemory, openOnDisk, SessionDatabase } from "./database.ts";
 import { encodeBulk } from "./bulk_entry.ts";
 import { inKeyOrder } from "./row_order.ts";
 import { encryptAll } from "./encryption.ts";
-import { RowBudget } from "./row_budget.ts";
+import { defaultBudgetBytes, RowBudget } from "./row_budget.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
@@ -136,6 +136,48 @@ for (const layout of ["table", "tree", "encrypted tree"]) {
       }
       await copy.checkpoint(0);
     }
+  });
+}
+
+/** Applies bulk entries of small sessions until they take this many bytes. */
+function restoreInto(copy: ShardCopy, bytes: number): void {
+  for (let size = 0; size < bytes;) {
+    const sequence = copy.applied + 1;
+    const rowAt = (at) => ({ key: `"${sequence}.${at}"`, value: encode(at), due: 0 });
+    const entry = encodeBulk(Array.from({ length: 1000 }, (_, at) => rowAt(at)));
+    copy.defer(entry, sequence);
+    size += entry.length;
+  }
+}
+
+Deno.test("a restore that must be encrypted is flushed once its rows fill the budget", async () => {
+  let sealed = 0;
+  const sealer = { keyId: "1", seal: (_what, it) => (sealed++, it), open: (_what, it) => it };
+  using file = new DatabaseSync(":memory:");
+  const database = new SessionDatabase(sessionsIn(file).file, sealer);
+  database.addTreesNow();
+  const copy = await open(database, 0, 1_000_000);
+  while (sealed === 0) {
+    restoreInto(copy, 1);
+    await copy.flushed;
+  }
+  assert.ok(sealed < 5000, `one flush has decoded ${sealed} rows`);
+});
+
+for (const event of ["a failed flush", "a count of its sessions"]) {
+  Deno.test(`a restore within the budget goes on after ${event}`, async () => {
+    using file = new DatabaseSync(":memory:");
+    const database = new SessionDatabase(sessionsIn(file).file, undefined);
+    database.addTreesNow();
+    const copy = await open(database, 0, defaultBudgetBytes);
+    restoreInto(copy, 0.6 * defaultBudgetBytes);
+    if (event === "a failed flush") {
+      file.exec("PRAGMA query_only=1");
+      await assert.rejects(copy.checkpoint(0), { code: "unavailable" });
+    } else copy.countSessions();
+    restoreInto(copy, 1);
+    assert.equal(copy.isBacklogged, false);
+    await copy.flushed;
   });
 }
 
