@@ -55,3 +55,20 @@ Deno.test("a stalled learner never stops commits, and soon no longer slows them"
   assert.ok(committed.slice(0, 15).reduce((a, b) => a + b) >= 14);
   assert.equal(committed.at(-1), 100);
 });
+
+Deno.test("a learner does not delay the start of a term that inherits uncommitted entries", () => {
+  const copy = new ShardCopy(0);
+  copy.replace(1, 1, 0, 0);
+  Object.defineProperty(copy, "durable", { get: () => copy.log.last });
+  while (copy.log.last < 320) copy.log.push(1, entry);
+  copy.commitTo(200);
+  const leader = new ShardLeader(copy, 2, 1);
+  leader.setMinCopies(2);
+  leader.setBackups([{ node: "backup", copy: 2 }]);
+  leader.setLearners(["learner"]);
+  const ack = { kind: "ack", shard: 0, epoch: 2, round: leader.nextRound() } as const;
+  leader.handleAck("learner", { ...ack, copy: 3, matched: 1 });
+  leader.handleAck("backup", { ...ack, copy: 2, matched: leader.start });
+  leader.advance();
+  assert.equal(copy.commit, leader.start);
+});

@@ -232,7 +232,8 @@ export class ShardLeader {
     if (it.matched < log.base) return false;
     const lagBytes = log.bytesBetween(it.matched, commit);
     if (lagBytes > caughtUpBytes) {
-      if (it.matched > before) this.#setPace(it, before, lagBytes);
+      // The shard answers nothing until the term's first entry is committed.
+      if (it.matched > before && commit >= this.start) this.#setPace(it, before, lagBytes);
       return false;
     }
     it.maxLagBytes = Infinity;
