@@ -18,7 +18,7 @@ export class FileWatch implements AsyncDisposable {
     this.#following = this.#follow(paths);
   }
 
-  /** False if the watch has failed. */
+  /** False if the watch has failed, or has no files. */
   get isActive(): boolean {
     return this.#events !== undefined;
   }
@@ -44,6 +44,7 @@ export class FileWatch implements AsyncDisposable {
   }
 
   async #follow(paths: string[]): Promise<void> {
+    if (paths.length === 0) return;
     try {
       this.#events = Deno.watchFs(paths, { recursive: false });
       for await (const { kind } of this.#events) {
