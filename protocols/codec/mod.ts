@@ -157,7 +157,7 @@ function ownBytes(value: unknown): unknown {
     }
   } else if (isPlain(value) && value !== null) {
     const record = value as Record<string, unknown>;
-    for (const key in record) {
+    for (const key of Object.keys(record)) {
       if (typeof record[key] === "object") record[key] = ownBytes(record[key]);
     }
   }

@@ -43,13 +43,12 @@ export class PlainEncoder {
 
   /**
    * Returns the encoded value, valid until the next call. Returns undefined if the slow path is
-   * needed: in a reentrant call (from a getter inside the value), or if `Object.prototype` has an
-   * enumerable property.
+   * needed, in a reentrant call from a getter inside the value.
    * @param own if true, the caller may keep the bytes.
    * @throws what `rest` throws, or an error when nested too deeply.
    */
   encode(value: unknown, own = false): Uint8Array<ArrayBuffer> | undefined {
-    if (this.#entered || everyObjectHasKeys()) return undefined;
+    if (this.#entered) return undefined;
     this.#entered = true;
     this.#at = 0;
     try {
@@ -109,7 +108,8 @@ export class PlainEncoder {
     this.#reserve(1);
     const start = this.#at++;
     let count = 0;
-    for (const key in value) {
+    // Once a `for...in` here had met an integer key, V8 would compile and discard it for ever.
+    for (const key of Object.keys(value)) {
       count++;
       if (key === "__proto__") throw needsSlowPath;
       this.#text(key);
@@ -263,12 +263,6 @@ export class PlainEncoder {
     this.#bytes = new Uint8Array(this.#buffer);
     this.#view = new DataView(this.#buffer);
   }
-}
-
-/** True if `for...in`, which is faster than `Object.keys`, would also find inherited keys. */
-function everyObjectHasKeys(): boolean {
-  for (const _ in Object.prototype) return true;
-  return false;
 }
 
 const scratch = new DataView(new ArrayBuffer(8));

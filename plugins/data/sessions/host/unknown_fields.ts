@@ -26,7 +26,7 @@ export function hasStrippedFields(value: unknown, parsed: unknown): boolean {
   if (typeof value !== "object" || value === parsed) return false;
   if (isPlain(value)) {
     if (!isPlain(parsed)) return true;
-    for (const name in value) {
+    for (const name of Object.keys(value)) {
       if (value[name] === undefined) continue;
       if (!Object.hasOwn(parsed, name) || hasStrippedFields(value[name], parsed[name])) return true;
     }
@@ -85,7 +85,7 @@ function compare(value: unknown, parsed: unknown, path: unknown[], found: Stripp
   };
   if (isPlain(value)) {
     if (!isPlain(parsed)) return;
-    for (const name in value) {
+    for (const name of Object.keys(value)) {
       if (value[name] !== undefined && !Object.hasOwn(parsed, name)) {
         const at = path.includes(item) ? undefined : encode([...path, name]).toBase64();
         found.push({ target: parsed, name, value: value[name], path: at });
@@ -124,8 +124,7 @@ function agrees(value: unknown, parsed: unknown): boolean {
   }
   if (!isPlain(value)) return true;
   if (!isPlain(parsed)) return false;
-  for (const name in parsed) if (!agrees(value[name], parsed[name])) return false;
-  return true;
+  return Object.keys(parsed).every((name) => agrees(value[name], parsed[name]));
 }
 
 function listOf(value: unknown): readonly unknown[] {
