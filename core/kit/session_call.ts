@@ -66,6 +66,8 @@ export interface SessionCallContext extends CallContext {
   readonly sentInput?: Uint8Array | undefined;
   /** The served call, whose deadline and metadata nested calls inherit. */
   readonly ambient: ParentCall;
+  /** Like `signal.aborted`, but does not create the signal. */
+  readonly isAborted: boolean;
   /** Lets the caller's next call to the key start, because this one's outcome is in the log. */
   endTurn(): void;
 }

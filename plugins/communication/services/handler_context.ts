@@ -16,6 +16,7 @@ interface ContextSource extends ParentCall, Omit<CallContext, "service" | "metho
   readonly upload: ParsedUpload;
   readonly sessionCall: SessionCall | undefined;
   readonly sentInput: Uint8Array | undefined;
+  readonly isAborted: boolean;
   endTurn(): void;
 }
 
@@ -92,6 +93,10 @@ class SessionContext extends Context implements SessionCallContext {
     this.sessionCall = call.sessionCall!;
     this.sentInput = call.sentInput;
     this.ambient = call;
+  }
+
+  get isAborted(): boolean {
+    return this.ambient.isAborted;
   }
 
   endTurn(): void {

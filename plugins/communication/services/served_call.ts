@@ -371,6 +371,10 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     return this.#controller.signal;
   }
 
+  get isAborted(): boolean {
+    return this.#aborted !== undefined;
+  }
+
   get upload(): ParsedUpload {
     const { definition } = this.method;
     return this.#upload ??= new ParsedUpload(this.#uploaded!, definition.upload!);

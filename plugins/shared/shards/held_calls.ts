@@ -1,8 +1,8 @@
 /** The requests that a host holds until it has news. */
-import type { CallContext } from "../../../core/contracts/services.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import type { NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
+import type { SessionCallContext } from "../../../core/kit/session_call.ts";
 import { type Deadline, Deadlines } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
 import { ChurnSet } from "../collections/churn_set.ts";
 
 /** The time that an answer gets to be committed and reach its caller, in ms. */
@@ -10,25 +10,25 @@ const answerMs = 2000;
 /** The longest time for which a draining node holds a request, in ms. */
 const drainingMs = 400;
 
-/** One held request. A class, because each run has one, and a `DisposableStack` is slow to create. */
-class Hold implements Disposable {
-  readonly expire: () => void;
+/** One held request. Its call cancels it like a nested call, since a signal is slow to create. */
+class Hold implements NestedCall, Disposable {
+  readonly cancel: () => void;
   readonly #all: ChurnSet<Hold>;
   readonly #deadline: Deadline;
-  readonly #listener: Disposable;
+  readonly #call: ParentCall;
 
-  constructor(all: ChurnSet<Hold>, expire: () => void, deadline: Deadline, signal: AbortSignal) {
-    this.expire = expire;
+  constructor(all: ChurnSet<Hold>, expire: () => void, deadline: Deadline, call: ParentCall) {
+    this.cancel = expire;
     this.#all = all;
     this.#deadline = deadline;
-    this.#listener = onAbort(signal, expire);
+    this.#call = call;
     all.add(this);
   }
 
   [Symbol.dispose](): void {
     this.#all.delete(this);
     this.#deadline.cancel();
-    this.#listener[Symbol.dispose]();
+    this.#call.release(this);
   }
 }
 
@@ -48,17 +48,20 @@ export class HeldCalls implements Disposable {
   }
 
   /** Calls `expire` after `ms`, before the call's deadline, or when its caller has gone. */
-  hold(context: CallContext, ms: number, expire: () => void): Disposable {
-    const deadlineMs = context.signal.aborted ? 0 : context.deadline();
+  hold(context: SessionCallContext, ms: number, expire: () => void): Disposable {
+    const deadlineMs = context.isAborted ? 0 : context.deadline();
     const leftMs = Math.max(deadlineMs / 2, deadlineMs - answerMs);
     const deadline = this.#deadlines.add(Math.min(ms, leftMs, this.#maxMs), expire);
-    return new Hold(this.#holds, expire, deadline, context.signal);
+    const hold = new Hold(this.#holds, expire, deadline, context.ambient);
+    // An aborted call would cancel it at once, before the caller has it to dispose of.
+    if (!context.isAborted) context.ambient.adopt(hold);
+    return hold;
   }
 
   /** Ends all long waits, because a drain waits for the calls in flight. */
   drain(): void {
     this.#maxMs = drainingMs;
-    for (const { expire } of this.#holds) expire();
+    for (const hold of this.#holds) hold.cancel();
   }
 
   /** Ends all waits, and the timer that outlasts them, which would keep the process alive. */

@@ -1,5 +1,5 @@
 /** The held requests of the engines that watch a queue's jobs. */
-import type { CallContext } from "../../../../core/contracts/services.ts";
+import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
 import { longPollMs } from "../wire.ts";
 
@@ -14,7 +14,7 @@ export class OutcomePolls {
   }
 
   /** Resolves when an outbox gets an outcome, or after a while. */
-  async wait(outbox: string, context: CallContext): Promise<void> {
+  async wait(outbox: string, context: SessionCallContext): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
     using _held = this.#held.hold(context, longPollMs, resolve);
     this.#polls.set(resolve, outbox);

@@ -1,5 +1,5 @@
 /** The requests that wait for jobs of one queue to finish. */
-import type { CallContext } from "../../../../core/contracts/services.ts";
+import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import { isFinished, stateOf } from "../state/jobs.ts";
 import { failureReasonOf } from "../state/outcome.ts";
 import type { Queue } from "../state/queue.ts";
@@ -39,7 +39,7 @@ export class Waiters {
     queue: Queue,
     ids: readonly string[],
     fresh: ReadonlySet<string>,
-    context: CallContext,
+    context: SessionCallContext,
     store: () => void,
   ): Promise<JobEnd[]> {
     const found = this.#endsOf(queue, this.unread(ids));

@@ -3,7 +3,7 @@
  *
  * Running attempts are stored with their worker, so a new primary adopts them by reading its rows.
  */
-import type { CallContext } from "../../../../core/contracts/services.ts";
+import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
 import type { Job, WorkerRef } from "../state/jobs.ts";
@@ -31,7 +31,7 @@ const maxStarts = 1000;
 
 interface Poll extends PromiseWithResolvers<SyncResponse> {
   readonly request: SyncRequest;
-  readonly context: CallContext;
+  readonly context: SessionCallContext;
   readonly sinceMs: number;
   readonly revoked: readonly string[];
   /** The jobs whose attempts are to be aborted. */
@@ -94,7 +94,7 @@ export class Workers {
   }
 
   /** Applies a worker's report. Its answer follows this or a later step. */
-  sync(step: Step, request: SyncRequest, context: CallContext): Promise<SyncResponse> {
+  sync(step: Step, request: SyncRequest, context: SessionCallContext): Promise<SyncResponse> {
     const { queue } = step;
     const node = context.caller.id;
     const worker = this.#workerOf({ ...request.worker, id: `${node}/${request.worker.id}`, node });
