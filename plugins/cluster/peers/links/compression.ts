@@ -18,6 +18,7 @@
  * about 20 µs of this thread to post, and about 0.2 ms in total, during which the rest of the lane
  * would have to wait.
  */
+import { Buffer } from "node:buffer";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { messageTypes } from "@mycnet/protocols/frame";
 import type { LinkCompression } from "@mycnet/protocols/link";
@@ -230,7 +231,7 @@ export class LinkCompressor implements LinkCompression {
       const sample = bytes.subarray(0, sampleBytes);
       if (!isWorthCompressing(this.#deflate(sample, steps[0]), sample)) return this.#failed(known);
     }
-    const smaller = this.#deflate(bytes, level);
+    const smaller = this.#deflate(bytes, level, type === shardBatch ? deflateBatch : deflate);
     if (!isWorthCompressing(smaller, bytes)) return this.#failed(known);
     known.failures = 0;
     known.rest = initialSkip;
@@ -259,10 +260,10 @@ export class LinkCompressor implements LinkCompression {
     return whole;
   }
 
-  #deflate(bytes: Uint8Array, level: number): Uint8Array {
+  #deflate(bytes: Uint8Array, level: number, zstd = deflate): Uint8Array {
     const startMs = this.#clock?.now() ?? 0;
     const smaller = this.#algorithm === "zstd"
-      ? deflate(bytes, level)
+      ? zstd(bytes, level)
       : blockCodec(this.#algorithm)!.compress(bytes) ?? bytes;
     this.cpuMs += (this.#clock?.now() ?? 0) - startMs;
     return smaller;
@@ -338,9 +339,22 @@ function deflate(bytes: Uint8Array, level: number): Uint8Array {
   return plain(zstdCompressSync(bytes, options));
 }
 
+/** The shard batch, or slice of one, that this process has compressed last. */
+let lastBatch: { bytes: Uint8Array; level: number; smaller: Uint8Array } | undefined;
+
+/** Like `deflate`. A primary sends the same bytes to each backup in turn, and compresses them once. */
+function deflateBatch(bytes: Uint8Array, level: number): Uint8Array {
+  if (lastBatch?.level !== level || Buffer.compare(lastBatch.bytes, bytes) !== 0) {
+    lastBatch = { bytes: new Uint8Array(bytes), level, smaller: deflate(bytes, level) };
+  }
+  return lastBatch.smaller;
+}
+
 function inflate(bytes: Uint8Array, size: number): Uint8Array {
   return plain(zstdDecompressSync(bytes, {
     maxOutputLength: Math.max(1, size),
+    // With room to spare, the result is one chunk and needs no copy.
+    chunkSize: Math.min(size, 1 << windowLog) + constants.Z_MIN_CHUNK,
     params: { [constants.ZSTD_d_windowLogMax]: windowLog },
   }));
 }

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import fc from "fast-check";
+import { messageTypes } from "@mycnet/protocols/frame";
 import { defaultProfile } from "@mycnet/protocols/negotiation";
 import type { NegotiatedProfile, Profile } from "@mycnet/protocols/negotiation";
 import {
@@ -232,4 +233,15 @@ Deno.test("by latency the level stays out of milliseconds; by capability it stay
     for (let i = 0; i < 500; i++) zstd.compress(body);
     assert.equal(zstd.level, level, strategy);
   }
+});
+
+Deno.test("links share the compression of a shard batch only while its bytes are the same", () => {
+  const [first, second] = [new LinkCompressor("low"), new LinkCompressor("low")];
+  const type = messageTypes["shards.batch"];
+  const batch = text(50_000);
+  const smaller = first.compress(batch, type);
+  assert.equal(second.compress(batch.slice(), type), smaller);
+  batch[25_000]++; // A lane reuses its buffer.
+  assert.deepEqual(second.decompress(second.compress(batch, type)!, batch.length), batch);
+  assert.notEqual(new LinkCompressor("high").compress(batch, type), second.compress(batch, type));
 });
