@@ -1,6 +1,6 @@
 /**
  * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with counts of what a job
- * and a run take. It needs Linux, takes under four minutes, and prints its progress to stderr.
+ * and a run take. It needs Linux, takes about four minutes, and prints its progress to stderr.
  *
  *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
  */
@@ -46,6 +46,8 @@ const hostCounts: readonly (readonly [keyof WorkCounts, string])[] = [
 ];
 /** A queue deletes a job that exceeds its retention this long after it has finished, in ms. */
 const deletionMs = 5000;
+/** The length of the runs that give the cost of a step. Their steps fill one bundle. */
+const longRunSteps = 10;
 
 /** Measures the rates. */
 export async function benchWorkRates(options: BenchOptions): Promise<Report> {
@@ -95,11 +97,24 @@ async function runs(options: BenchOptions): Promise<Row[]> {
   await takeTurns(1, sides, (side) => side.client.ask("rate", 5000 * options.seconds));
   const rounds = Math.ceil(options.rounds / 2);
   const samples = await takeTurns(rounds, sides, (side) => measure("run", side, options));
-  await client.ask("steps", 0);
-  const empty = await measure("run", { ...ours, name: "ours without steps" }, options);
+  return [...rowsOf("run", samples), ...await partsOfRun(ours, options)];
+}
+
+/** Measures the parts of a run alone. */
+async function partsOfRun(ours: Side, options: BenchOptions): Promise<Row[]> {
+  const machineUsOf = async (unit: string, command: string): Promise<number> => {
+    await ours.client.ask(command, 1000 * options.seconds);
+    return (await measure(unit, ours, options, command)).machineUs;
+  };
+  const callUs = await machineUsOf("call", "readRate");
+  await ours.client.ask("steps", 0);
+  const emptyUs = await machineUsOf("empty run", "rate");
+  await ours.client.ask("steps", longRunSteps);
+  const stepUs = (await machineUsOf("long run", "rate") - emptyUs) / longRunSteps;
   return [
-    ...rowsOf("run", samples),
-    { what: "for a run without steps: CPU µs of the machine", ours: empty.machineUs },
+    { what: "alone, a call that changes nothing: CPU µs of the machine", ours: callUs },
+    { what: "alone, a run without steps: CPU µs of the machine", ours: emptyUs },
+    { what: "alone, a step with its commit: CPU µs of the machine", ours: stepUs },
   ];
 }
 
@@ -111,32 +126,50 @@ function takeTurns<T>(
   return alternate(rounds, Object.fromEntries(sides.map((it) => [it.name, () => turn(it)])));
 }
 
-async function measure(unit: string, side: Side, { seconds }: BenchOptions): Promise<Sample> {
+async function measure(
+  unit: string,
+  side: Side,
+  { seconds }: BenchOptions,
+  command = "rate",
+): Promise<Sample> {
   const countsBefore = await countsOf(side);
   const before = machineTimes();
   const sinceMs = performance.now();
-  const rate = await side.client.ask<number>("rate", 1000 * seconds);
+  const rate = await side.client.ask<number>(command, 1000 * seconds);
   const done = rate * (performance.now() - sinceMs) / 1000;
   const after = machineTimes();
-  const counts = await countsOf(side);
-  for (const title of Object.keys(counts)) {
-    counts[title] = (counts[title] - countsBefore[title]) / done;
-  }
+  const counts = countsBetween(countsBefore, await countsOf(side));
+  for (const title of Object.keys(counts)) counts[title] /= done;
   const busyUs = after.busyUs - before.busyUs;
   const busyPercent = 100 * busyUs / (busyUs + after.idleUs - before.idleUs);
   progress(`${side.name}: ${Math.round(rate)} ${unit}s/s`);
   return { rate, machineUs: busyUs / done, busyPercent, counts };
 }
 
-/** Returns what our processes have done so far, by title. */
-async function countsOf({ counted }: Side): Promise<Record<string, number>> {
-  const counts: Record<string, number> = {};
+/** Returns what each of our processes has done so far, by role. */
+async function countsOf({ counted }: Side): Promise<Record<string, WorkCounts[]>> {
+  const counts: Record<string, WorkCounts[]> = {};
   for (const [role, programs] of Object.entries(counted)) {
-    const all = await Promise.all(programs.map((it) => it.ask<WorkCounts>("counts")));
-    const sum = (name: keyof WorkCounts) => all.reduce((sum, it) => sum + it[name], 0);
+    counts[role] = await Promise.all(programs.map((it) => it.ask<WorkCounts>("counts")));
+  }
+  return counts;
+}
+
+/** Returns what they have done between two times, by title. */
+function countsBetween(
+  before: Record<string, WorkCounts[]>,
+  after: Record<string, WorkCounts[]>,
+): Record<string, number> {
+  const counts: Record<string, number> = {};
+  for (const [role, all] of Object.entries(after)) {
+    const each = (name: keyof WorkCounts) => all.map((it, at) => it[name] - before[role][at][name]);
+    const sum = (name: keyof WorkCounts) => each(name).reduce((sum, it) => sum + it, 0);
     counts[`CPU µs of the ${role}, event loop`] = sum("mainThreadUs");
     counts[`CPU µs of the ${role}, other threads`] = sum("cpuUs") - sum("mainThreadUs");
-    if (role === "hosts") hostCounts.forEach(([name, title]) => counts[title] = sum(name));
+    if (role !== "hosts") continue;
+    // A queue has one primary, whose event loop limits its rate however many cores there are.
+    counts["CPU µs of the busiest host's event loop"] = Math.max(...each("mainThreadUs"));
+    for (const [name, title] of hostCounts) counts[title] = sum(name);
   }
   return counts;
 }

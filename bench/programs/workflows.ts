@@ -43,11 +43,19 @@ const start = (input: number | "sleep" | "job" | "tick", id: string = crypto.ran
   node.workflow(flow, id).start(input);
 
 let steps = 3;
+let readRuns: Promise<Awaited<ReturnType<typeof start>>[]> | undefined;
 
 await serveCommands("", {
   ...runCommands(async (id) => (await start(steps, id)).result()),
   /** Sets the length of the runs that `rate` and `latency` start. */
   steps: (count) => steps = Number(count),
+  /** Like `rate`, for calls that read a finished run and change nothing. */
+  async readRate(ms) {
+    readRuns ??= Promise.all(Array.from({ length: 256 }, () => start(0)));
+    const runs = await readRuns;
+    let reads = 0;
+    return await runCommands(() => runs[reads++ % runs.length].getStatus()).rate(ms);
+  },
   settled: () => settled(node, 1),
   resident: () => Deno.memoryUsage().rss,
   memory,
