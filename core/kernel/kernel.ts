@@ -78,6 +78,7 @@ export interface BootReport {
 export class Kernel implements AsyncDisposable {
   readonly #host: Host;
   readonly #context: InstanceContext;
+  readonly #views = new Map<string, LiveList<unknown>>();
   readonly #lists = new Map<string, ContributionList>();
   /** State that survives plugin restarts, by plugin and instance id. */
   readonly #lasting = new Map<Plugin<unknown>, Map<string, Map<string, unknown>>>();
@@ -150,7 +151,9 @@ export class Kernel implements AsyncDisposable {
 
   /** Returns a live list of providers or slot contributions. Dispose of the result of `each`. */
   live<T>({ id }: Capability<T> | Slot<T>): LiveList<T> {
-    return this.#list(id).view("kernel", () => () => {}) as LiveList<T>;
+    // A view is slow to create, and `node.workflow` asks for one for each run.
+    const view = () => this.#list(id).view("kernel", () => () => {});
+    return this.#views.getOrInsertComputed(id, view) as LiveList<T>;
   }
 
   /** Lists the running plugins, providers before consumers. */

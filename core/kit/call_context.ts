@@ -88,9 +88,14 @@ export function serveOnStack<T extends ParentCall>(call: T, serve: (call: T) => 
 
 /** Runs `work` without a parent call. Use it for work that outlives a call, such as a new link. */
 export function withoutCallContext<T>(work: () => T): T {
-  return storage.getStore() === undefined && onStack === undefined
-    ? work()
-    : runIn(undefined, work);
+  if (storage.getStore() !== undefined) return runIn(undefined, work);
+  const outer = onStack;
+  onStack = undefined;
+  try {
+    return work();
+  } finally {
+    onStack = outer;
+  }
 }
 
 /**

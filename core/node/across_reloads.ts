@@ -76,7 +76,10 @@ export function programRun<P>(
 ): RunClient {
   const client: RunClient = {
     id,
-    start: async (input) => ({ ...await current.use((it) => of(it).start(input)), ...client }),
+    async start(input) {
+      const { duplicate } = await current.use((it) => of(it).start(input));
+      return { ...client, duplicate };
+    },
     result: (options) => current.wait(options, (it, options) => of(it).result(options)),
     signal: (name, value, options) => current.use((it) => of(it).signal(name, value, options)),
     request: (name, value, options) => current.use((it) => of(it).request(name, value, options)),

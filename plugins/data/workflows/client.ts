@@ -49,11 +49,11 @@ export function runClient(
   const client: RunClient = {
     id,
     async start(input) {
-      const answer = await outlastMove(
+      const { duplicate } = await outlastMove(
         connection.host.id(),
         (options) => connection.ask(run, "start", { input, version }, options),
       );
-      return { ...client, ...answer };
+      return { ...client, duplicate };
     },
     async result(options = {}) {
       validateStrictly("result", options, { timeout: option.duration, signal: option.signal });

@@ -10,6 +10,7 @@
  * and survive reloads. The limits are per caller while there is space for all: a caller's keys and
  * responses evict only its own.
  */
+import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
@@ -215,8 +216,10 @@ const maxKeyBytes = 64;
 /** @throws {MycnetError} `invalid_argument` unless the key is a string of 1 to 64 UTF-8 bytes. */
 export function checkIdempotencyKey(key: unknown): void {
   checkWellFormed("idempotencyKey", key);
-  if (typeof key === "string" && key !== "" && utf8Length(key) <= maxKeyBytes) return;
-  const shown = typeof key === "string" ? `has ${utf8Length(key)} bytes` : `is ${typeof key}`;
+  if (typeof key === "string" && key !== "" && Buffer.byteLength(key) <= maxKeyBytes) return;
+  const shown = typeof key === "string"
+    ? `has ${Buffer.byteLength(key)} bytes`
+    : `is ${typeof key}`;
   throw new MycnetError(
     "invalid_argument",
     `idempotencyKey ${shown}; it must be a string of 1 to ${maxKeyBytes} UTF-8 bytes`,
@@ -230,10 +233,6 @@ export function abandonedRefusal(subject: string): Refusal {
     message: `the first request to ${subject} with this idempotency key was abandoned; retry`,
     mayHaveRun: true,
   };
-}
-
-function utf8Length(text: string): number {
-  return new TextEncoder().encode(text).length;
 }
 
 /** Bounds of {@linkcode ResultCache}. */

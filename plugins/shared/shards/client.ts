@@ -22,6 +22,8 @@ export type OpenSession = Sessions["session"];
 export class EngineClient<Requests> {
   readonly type: PlacedType;
   readonly #openSession: OpenSession;
+  /** By request, the type with only that method. A session's client binds all its methods. */
+  readonly #narrowTypes = new Map<string, PlacedType>();
 
   constructor(type: PlacedType, openSession: OpenSession) {
     this.type = type;
@@ -35,7 +37,7 @@ export class EngineClient<Requests> {
     input: RequestInput<Requests[Name]>,
     options?: SessionCallOptions,
   ): Promise<RequestAnswer<Requests[Name]>> {
-    const send = this.#openSession(this.type, key)[request] as (
+    const send = this.#openSession(this.#narrowType(request), key)[request] as (
       input: unknown,
       options: SessionCallOptions,
     ) => Promise<RequestAnswer<Requests[Name]>>;
@@ -64,5 +66,13 @@ export class EngineClient<Requests> {
     const count = this.type.session.shards!;
     const keys = Array.from({ length: count }, (_, shard) => keyInShard("@shard", shard, count));
     return await Promise.all(keys.map((key) => this.ask(key, request, input, options)));
+  }
+
+  #narrowType(request: string): PlacedType {
+    const { type } = this;
+    return this.#narrowTypes.getOrInsertComputed(
+      request,
+      () => ({ ...type, methods: { [request]: type.methods[request] } }),
+    );
   }
 }

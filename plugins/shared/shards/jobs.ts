@@ -195,6 +195,8 @@ export function newJob(
     throw invalidOption("add", `the input schema of "${name}" must be synchronous`);
   }
   if (parsed.issues !== undefined) throw inputError(parsed.issues, `the input of "${name}"`);
+  // Undefined fields would be a quarter of a small job on the wire.
+  if (options === undefined && trace === undefined) return { version, input };
   const { id, key, priority, delay, replace } = options ?? {};
   if (replace && id === undefined) throw invalidOption("add", "replace needs the id of a job");
   const job = { id, key, priority, version, input, trace, replace: replace || undefined };

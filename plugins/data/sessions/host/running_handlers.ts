@@ -24,10 +24,28 @@ const pendingMs = 1000;
 /** A method, or an engine's own work. */
 type Work = Pick<SessionMethod, "readOnly" | "isSynchronous" | "recentMs">;
 
-interface Running {
+/** A class, because each step has one, and an object literal with a computed key is slow to create. */
+class Running implements Disposable {
   readonly method: Work;
   readonly sinceMs: number;
-  giveUp(error: unknown): void;
+  readonly giveUp: (error: unknown) => void;
+  readonly #ended: (running: Running) => void;
+
+  constructor(
+    method: Work,
+    sinceMs: number,
+    giveUp: (error: unknown) => void,
+    ended: (running: Running) => void,
+  ) {
+    this.method = method;
+    this.sinceMs = sinceMs;
+    this.giveUp = giveUp;
+    this.#ended = ended;
+  }
+
+  [Symbol.dispose](): void {
+    this.#ended(this);
+  }
 }
 
 /** The running handlers of one term. */
@@ -68,17 +86,17 @@ export class RunningHandlers {
 
   /** Counts a handler as running until disposed. */
   track(method: Work, giveUp: (error: unknown) => void): Disposable {
-    const running = { method, sinceMs: this.#host.now(), giveUp };
-    const all = method.readOnly ? this.#readers : this.#writers;
-    all.add(running);
-    return {
-      [Symbol.dispose]: () => {
-        all.delete(running);
-        method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - running.sinceMs);
-        if (this.#writers.size === 0) this.#move?.retry();
-      },
-    };
+    const running = new Running(method, this.#host.now(), giveUp, this.#ended);
+    (method.readOnly ? this.#readers : this.#writers).add(running);
+    return running;
   }
+
+  readonly #ended = (running: Running): void => {
+    const { method, sinceMs } = running;
+    (method.readOnly ? this.#readers : this.#writers).delete(running);
+    method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - sinceMs);
+    if (this.#writers.size === 0) this.#move?.retry();
+  };
 
   /** True while a move is pending. */
   get isMoving(): boolean {

@@ -123,6 +123,7 @@ export class Subscriptions {
 
   /** Ends the subscriptions of a deleted session. */
   end(key: string): void {
+    if (this.#subscribers.size === 0) return; // Each run asks, and a new key is slow to hash.
     for (const subscriber of this.#subscribers.get(key) ?? []) subscriber.end();
   }
 
