@@ -13,7 +13,7 @@ export interface RowBuffer {
 }
 
 /** The budget of a host without a memory limit, in bytes. */
-export const defaultBudgetBytes: number = 12 * 1024 * 1024;
+export const defaultBudgetBytes: number = 24 * 1024 * 1024;
 /** The buffers are measured whenever they have grown by this part of the budget. */
 const slack = 1 / 64;
 /** Measuring thousands of buffers is costly, so each allows so many bytes, up to `maxSlack`. */
@@ -63,5 +63,5 @@ export class RowBudget {
 
 /** Returns the budget of a node with this memory limit. */
 export function rowBudgetBytes(memoryLimitBytes: number = Infinity): number {
-  return Math.min(defaultBudgetBytes, Math.floor(memoryLimitBytes / 16));
+  return Math.min(defaultBudgetBytes, Math.floor(memoryLimitBytes / 32));
 }

@@ -10,13 +10,13 @@ import type { Sstable } from "./sstable.ts";
 /** A partition with more live rows than this is split when it is merged, in bytes. */
 export const partitionBytes: number = 2 * 1024 * 1024;
 /** The fewest SSTables of similar size that are merged. More would slow reads, and fewer writes. */
-const tierWidth = 6;
+const tierWidth = 10;
 /** Fewer outdated bytes are not worth a merge. */
 const minGarbageBytes = 64 * 1024;
 /** Bounds the tombstones that a scan has to skip in one partition. */
 const maxDeletions = 2048;
 /** With this many SSTables, all are merged whatever their sizes. */
-const maxSstables = 16;
+const maxSstables = 20;
 
 /** An immutable stack of SSTables. It reaches from `low` to the next partition. */
 export class Partition {
