@@ -24,8 +24,10 @@ const refuseShare = 0.9;
 const maxRefuseShare = 0.98;
 /** The share of the limit by which memory must grow for another collection, or fall for relief. */
 const stepShare = 0.02;
-/** The shortest time between two measurements, which take 40 µs, in ms. */
+/** The shortest time between two measurements, which take 0.1 ms, in ms. */
 const measureGapMs = 10;
+/** With this much memory left, as without a container, `busyGapMs` is soon enough. */
+const ampleBytes = 2048 * mebibyte;
 /** The longest time between measurements while memory is short or may become so, and otherwise. */
 const busyGapMs = 100;
 const idleGapMs = 5000;
@@ -84,7 +86,8 @@ export class MemoryGuard implements Disposable {
 
   /** True if new work must be refused. */
   isShort(nowMs: number): boolean {
-    if (nowMs - this.#measuredAtMs >= measureGapMs) this.#review();
+    const isAmple = this.limitBytes - this.#usage.residentBytes >= ampleBytes;
+    if (nowMs - this.#measuredAtMs >= (isAmple ? busyGapMs : measureGapMs)) this.#review();
     return this.#shortSinceMs !== undefined;
   }
 

@@ -25,11 +25,13 @@ export class Memtable {
     return this.get(key) !== undefined;
   }
 
-  set(row: Row): void {
+  /** Returns the write that it replaces. */
+  set(row: Row): Row | undefined {
     if (this.#blocks.length > 0) this.decodeBlocks();
     const before = this.#rows.get(row.key);
     this.#rows.set(row.key, row);
     this.bytes += sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
+    return before;
   }
 
   /** Adds sorted rows without tombstones. */

@@ -411,9 +411,9 @@ export class ShardCopy implements Disposable {
   #put(row: Row): void {
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
-    this.#dirty.set(row);
+    const replaced = this.#dirty.set(row);
     const grown = this.#dirty.bytes - before;
-    const cached = this.#cache.get(row.key);
+    const cached = replaced === undefined ? this.#cache.get(row.key) : undefined;
     if (cached !== undefined) {
       this.#cache.delete(row.key);
       this.#cacheBytes -= sizeOfRow(cached);

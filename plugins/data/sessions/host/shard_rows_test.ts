@@ -185,15 +185,15 @@ Deno.test("sorted rows are written once, and random updates a few times", async 
 
 Deno.test("the small merges of many partitions share a transaction", async () => {
   using world = new World();
-  const keys = numbered(200);
-  await world.write(keys.map((it) => row(it, 200_000)), true);
+  const keys = numbered(400);
+  await world.write(keys.map((it) => row(it, 100_000)), true);
   assert.ok(world.rows.tree.version.partitions.length > 15);
   world.counts.transactions = 0;
-  for (let flush = 0; flush < 6; flush++) {
-    await world.write(keys.filter((_, at) => at % 10 === 0).map((it) => row(it)));
+  for (let flush = 0; flush < 10; flush++) {
+    await world.write(keys.filter((_, at) => at % 20 === 0).map((it) => row(it)));
     await world.rows.merge();
   }
-  assert.equal(world.counts.transactions, 6 + 1);
+  assert.equal(world.counts.transactions, 10 + 1);
   assert.ok(world.rows.tree.version.partitions.every((it) => it.sstables.length <= 2));
 });
 
