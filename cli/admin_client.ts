@@ -77,6 +77,9 @@ async function localNodes(stateDir: string): Promise<readonly LocalNode[]> {
   return found;
 }
 
+/** How long an endpoint gets to show that it speaks HTTP/2, in ms. */
+const probeMs = 5000;
+
 /** Fetches with a timeout for the response headers. @throws `timeout` or `node_unreachable`. */
 async function fetchWithTimeout(
   host: Host,
@@ -84,6 +87,7 @@ async function fetchWithTimeout(
   signal: AbortSignal,
   url: string,
   init: RequestInit,
+  http1 = true,
 ): Promise<Response> {
   signal.throwIfAborted();
   const own = new AbortController();
@@ -94,7 +98,7 @@ async function fetchWithTimeout(
     own.abort(new MycnetError("timeout", `${url} did not answer within ${limitMs} ms`));
   });
   try {
-    return await fetchWithSystemRoots(url, { ...init, signal: ended, redirect: "error" });
+    return await fetchWithSystemRoots(url, { ...init, signal: ended, redirect: "error" }, http1);
   } catch (error) {
     if (ended.aborted) throw ended.reason;
     const reason = (error as Error).cause ?? error;
@@ -260,6 +264,7 @@ export class AdminClient {
   readonly #target: AdminTarget;
   readonly #host: Host;
   readonly #signal: AbortSignal;
+  #http2Probe: Promise<boolean> | undefined;
 
   /** `signal` cancels every request of the client. */
   constructor(target: AdminTarget, host: Host, signal: AbortSignal) {
@@ -279,6 +284,7 @@ export class AdminClient {
     const { method = "GET", body, headers, limitMs = responseTimeoutMs } = options;
     const { token } = this.#target;
     const url = `${this.address}${path}`;
+    const http1 = !(body instanceof ReadableStream && await this.#speaksPlainHttp2());
     const response = await fetchWithTimeout(this.#host, limitMs, this.#signal, url, {
       method,
       headers: {
@@ -287,9 +293,24 @@ export class AdminClient {
         ...headers,
       },
       ...(body === undefined ? {} : { body }),
-    });
+    }, http1);
     if (response.ok) return response;
     throw await responseError(response, url);
+  }
+
+  /**
+   * Streams go over HTTP/2 unless a proxy is in the way. A server of Deno 2.9 buffers a chunked
+   * HTTP/1.1 body that it cannot keep up with, and moves all of it for each read.
+   */
+  #speaksPlainHttp2(): Promise<boolean> {
+    const probe = async (): Promise<boolean> => {
+      if (!this.address.startsWith("http:")) return false;
+      const url = `${this.address}/livez`;
+      const response = await fetchWithTimeout(this.#host, probeMs, this.#signal, url, {}, false);
+      await response.body?.cancel();
+      return true;
+    };
+    return this.#http2Probe ??= probe().catch(() => false);
   }
 
   /** Gets a JSON response. Its shape is not validated. */

@@ -8,7 +8,6 @@ import { BackupWriter, readParts } from "../../shared/backup/file.ts";
 import { eventHeaders, eventStream } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
-import { uploadOf } from "../../shared/http/upload.ts";
 import { restoreBackup, unpause } from "./restore.ts";
 import { checkSelection } from "./restore_plan.ts";
 import { type BackupDependencies, checkFullNode } from "./run.ts";
@@ -131,7 +130,7 @@ async function restore(
     signal: cancelled.signal,
     onProgress: (done: number, total: number) => void (progress = { done, total }),
   };
-  const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir);
+  const spool = await Spool.of(readParts(request.body ?? [], "the file"), identity.dir);
   const result = restoreBackup(dependencies, () => spool.read(), options)
     .finally(() => spool[Symbol.dispose]());
   result.catch(() => {}); // The client may have gone.

@@ -42,8 +42,13 @@ export function clientWithSystemRoots(identity?: Deno.TlsCertifiedKeyPem): Deno.
 /**
  * Like `fetch`, but also trusts the system's roots, and never sends plain HTTP for this machine to
  * `HTTP_PROXY`. For occasional requests: connections are not reused.
+ * @param http1 false makes plain HTTP use version 2, which HTTPS negotiates anyway.
  */
-export async function fetchWithSystemRoots(url: string, init: RequestInit): Promise<Response> {
+export async function fetchWithSystemRoots(
+  url: string,
+  init: RequestInit,
+  http1 = true,
+): Promise<Response> {
   const target = URL.parse(url);
   const hostname = target?.hostname.replace(/^\[|\]$/g, "") ?? "";
   if (target?.protocol === "http:" && isLoopback(hostname)) {
@@ -52,11 +57,13 @@ export async function fetchWithSystemRoots(url: string, init: RequestInit): Prom
       hostname: target.hostname,
       port: Number(target.port || 80),
     } as const;
-    using client = Deno.createHttpClient({ proxy });
+    using client = Deno.createHttpClient({ proxy, http1 });
     return await fetch(url, { ...init, client });
   }
-  if (target?.protocol !== "https:") return await fetch(url, init);
+  if (target?.protocol !== "https:" && http1) return await fetch(url, init);
   // The response's body remains readable after the client is closed.
-  using client = clientWithSystemRoots();
+  using client = target?.protocol === "https:"
+    ? clientWithSystemRoots()
+    : Deno.createHttpClient({ http1 });
   return await fetch(url, { ...init, client });
 }

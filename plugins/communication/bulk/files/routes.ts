@@ -35,7 +35,6 @@ import {
 } from "./protocol.ts";
 import { linkDown } from "../../../../core/contracts/peers.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
-import { uploadOf } from "../../../shared/http/upload.ts";
 import { onAbort } from "../../../../core/kit/timeout.ts";
 
 const root = "/api/v1/files";
@@ -112,7 +111,7 @@ function upload(
   const transfer = transferOf(query);
   const offset = count(query, "offset");
   const end = query.has("end") ? count(query, "end") : undefined;
-  const body = uploadOf(request);
+  const body = request.body ?? new Blob().stream();
   return client.put(node, { path, transfer }, body, { offset, end }, signal);
 }
 
