@@ -78,7 +78,7 @@ async function localNodes(stateDir: string): Promise<readonly LocalNode[]> {
 }
 
 /** How long an endpoint gets to show that it speaks HTTP/2, in ms. */
-const probeMs = 5000;
+const http2ProbeMs = 5000;
 
 /** Fetches with a timeout for the response headers. @throws `timeout` or `node_unreachable`. */
 async function fetchWithTimeout(
@@ -306,7 +306,14 @@ export class AdminClient {
     const probe = async (): Promise<boolean> => {
       if (!this.address.startsWith("http:")) return false;
       const url = `${this.address}/livez`;
-      const response = await fetchWithTimeout(this.#host, probeMs, this.#signal, url, {}, false);
+      const response = await fetchWithTimeout(
+        this.#host,
+        http2ProbeMs,
+        this.#signal,
+        url,
+        {},
+        false,
+      );
       await response.body?.cancel();
       return true;
     };

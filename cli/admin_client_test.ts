@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import fc from "fast-check";
 import { codeOf } from "../core/kernel/errors.ts";
-import { maxEventLength, readEvents } from "./admin_client.ts";
+import { AdminClient, maxEventLength, readEvents } from "./admin_client.ts";
 
 /** A body that arrives in the given pieces. */
 function body(pieces: readonly Uint8Array[]): ReadableStream<Uint8Array> {
@@ -59,4 +61,28 @@ Deno.test("an event that never ends is given up, whether in one line or in many 
     );
     assert.ok(read() <= maxEventLength + 10 * mebibyte, `read ${read()}`);
   }
+});
+
+async function upload(port: number): Promise<unknown> {
+  const host = { after: () => ({ [Symbol.dispose]() {} }) };
+  const target = { address: `http://127.0.0.1:${port}`, token: undefined };
+  const client = new AdminClient(target, host as never, new AbortController().signal);
+  return await (await client.ask("/", { method: "POST", body: body([new Uint8Array(5)]) })).json();
+}
+
+Deno.test("a stream is not sent in chunks of HTTP/1.1, which a node would buffer", async () => {
+  await using server = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    async (it) => Response.json([it.headers.get("transfer-encoding"), (await it.bytes()).length]),
+  );
+  assert.deepEqual(await upload(server.addr.port), [null, 5]);
+});
+
+Deno.test("a stream also passes a proxy that speaks only HTTP/1.1", async () => {
+  await using server = createServer(async (request, response) => {
+    const [chunk] = await Array.fromAsync(request);
+    response.setHeader("connection", "close").end(`${chunk?.length}`);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  assert.equal(await upload(server.address().port), 5);
 });
