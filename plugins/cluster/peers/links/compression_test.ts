@@ -236,7 +236,8 @@ Deno.test("by latency the level stays out of milliseconds; by capability it stay
 });
 
 Deno.test("links share the compression of a shard batch only while its bytes are the same", () => {
-  const [first, second] = [new LinkCompressor("low"), new LinkCompressor("low")];
+  const first = new LinkCompressor("low");
+  const second = new LinkCompressor("low");
   const type = messageTypes["shards.batch"];
   const batch = text(50_000);
   const smaller = first.compress(batch, type);
