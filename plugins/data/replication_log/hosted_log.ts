@@ -107,6 +107,8 @@ export class LogHost implements HostedLog, PlacementContext {
   readonly #stepped = new Map<number, ShardRecord | undefined>();
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
+  /** The hosts that the placers know. Records arrive at least a turn before their plan. */
+  #plannedHosts: readonly ShardHost[] | undefined;
   /** The state of each host that the steps have used, since all shards last had one. */
   readonly #usedStates = new Map<string, HostState | "several">();
   #ticks = 0;
@@ -183,7 +185,8 @@ export class LogHost implements HostedLog, PlacementContext {
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
     if (this.problem !== undefined) return false;
-    return !this.#isOpen || !this.#isRegistered || this.placers.some((it) => it.isShort);
+    const isPlanned = this.#plannedHosts === this.records.hosts;
+    return !isPlanned || !this.#isRegistered || this.placers.some((it) => it.isShort);
   }
 
   /** The number of shards that would stop answering without this node, even after a drain. */
@@ -511,6 +514,7 @@ export class LogHost implements HostedLog, PlacementContext {
         this.placers[shard].refresh(view satisfies PlacementView);
         if (works || this.#isNeededToRead(shard)) this.placers[shard].step(view, nowMs, isTick);
       });
+      this.#plannedHosts = works ? records.hosts : undefined;
       if (works) this.#register(stateOf, isTick);
     }
     this.#planned.changed();

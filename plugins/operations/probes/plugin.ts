@@ -140,17 +140,13 @@ async function observe(
     ? await lookUp((signal) => Promise.all([...sources].map((it) => it.discover(signal))))
     : undefined;
   const listed = lists?.flat() ?? [];
-  const firstBlocker = () => [...blockers].map((it) => it()).find((it) => it !== undefined);
-  // A log plans its shards at the end of the turn that brings their records, and has no blocker
-  // in between. Admission is final, so it takes a second look.
-  const blocker = firstBlocker() ?? await host.barrier().then(firstBlocker);
   return {
     self: settings.id,
     isFull,
     runsRaft,
     raft,
     linked: peers.links().map(({ peer }) => peer).filter(({ id }) => id !== settings.id),
-    blocker,
+    blocker: [...blockers].map((it) => it()).find((it) => it !== undefined),
     noneIsReady: listed.length > 0 && listed.every((it) => it.metadata?.ready === "false"),
   };
 }

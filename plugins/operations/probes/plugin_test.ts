@@ -51,32 +51,3 @@ clusterTest(
     assert.deepEqual(await both(), [200, 503]);
   },
 );
-
-clusterTest("a blocker that lapses for one turn of the event loop admits no node", async () => {
-  await using folder = await tempFolder();
-  let blocker: string | undefined = "to read its records";
-  const lapsing = definePlugin({
-    name: "lapsing",
-    summary: "Has a restart blocker that is updated at the end of a turn.",
-    provides: capability<object>("lapsing"),
-    needs: {},
-    config: z.strictObject({}),
-    setup: ({ host, contribute }) =>
-      contribute(restartBlockers, () => {
-        if (blocker === undefined) void host.barrier().then(() => blocker = "to copy them");
-        return blocker;
-      }),
-  });
-  const outcome = Promise.withResolvers<string>();
-  await using _node = await createNode({
-    config: false,
-    node: { stateDir: folder.path },
-    plugins: { probes: { bindAddress: "127.0.0.1:0" }, lapsing: { use: lapsing } },
-    log(_level, message, { waitingFor }) {
-      if (waitingFor === "this node to read its records") blocker = undefined;
-      if (waitingFor === "this node to copy them") outcome.resolve("blocked");
-      if (message === "The node reports ready.") outcome.resolve("admitted");
-    },
-  });
-  assert.equal(await outcome.promise, "blocked");
-});

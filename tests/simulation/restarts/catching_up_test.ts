@@ -41,14 +41,25 @@ scenario("health names a restarted host's copies until all are in sync", seeds, 
   for (const other of ["a", "b"]) sim.link(other, "c", { bytesPerSecond: 100_000 });
   await c.start();
   const seen = new Set<string | undefined>();
-  // Polled as a script would. `sim.until` would also see the turn before a log plans its shards.
-  while (!seen.has(undefined)) {
-    seen.add(c.value.health().waitingFor);
-    await sim.run(1);
-  }
+  await sim.until(() => seen.add(c.value.health().waitingFor).has(undefined));
   assert(seen.has('to bring the copies of "list" in sync'));
   const [{ shards }] = await a.value.get(replicationLog).status();
   for (const { copies } of shards) {
     assert.match(copies.find((it) => it.node === "c")!.role, /primary|backup/);
   }
 });
+
+scenario(
+  "a new host waits for its copies from the turn in which it registers",
+  seeds,
+  async (sim) => {
+    const world = await SessionWorld.start(sim, "ab");
+    await world.add("c");
+    const [a, , c] = world.hosts;
+    await sim.until(() => c.value.health().waitingFor === undefined);
+    const [{ shards }] = await a.value.get(replicationLog).status();
+    for (const { copies } of shards) {
+      assert.match(copies.find((it) => it.node === "c")?.role ?? "none", /primary|backup/);
+    }
+  },
+);
