@@ -66,6 +66,8 @@ export interface ShardState {
    * applied by now. The copy then starts after those, and the log need not keep them in memory.
    */
   snapshot(advance?: () => void): Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
+  /** Returns true while writes wait for a snapshot to be sent. Health then names its receiver. */
+  isThrottled?(): boolean;
   /** Deletes the state, before a snapshot is loaded or when the shard has moved away. */
   clear(): void | Promise<void>;
   /** Adds a chunk of another copy's snapshot. A checkpoint follows the last one. */

@@ -52,8 +52,31 @@ Deno.test("a learner that is slower than the writers catches up, and they keep h
 Deno.test("a stalled learner never stops commits, and soon no longer slows them", () => {
   const { leader, write } = lagging();
   const committed = Array.from({ length: 16 }, () => (leader.handleTick(), write()));
-  assert.ok(committed.slice(0, 15).reduce((a, b) => a + b) >= 14);
-  assert.equal(committed.at(-1), 100);
+  assert.equal(committed[0], 0);
+  for (let tick = 0; tick < 12; tick++) {
+    assert.ok(committed.slice(tick, tick + 4).reduce((a, b) => a + b) >= 100);
+  }
+  assert.deepEqual([write(), write()], [100, 100]);
+});
+
+Deno.test("a learner that gains nothing from the pace is left to itself, and tried again", () => {
+  const { leader, write, acknowledge } = lagging();
+  const isPaced = Array.from({ length: 1300 }, (_, tick) => {
+    leader.handleTick();
+    acknowledge(1);
+    if (tick < 300) write();
+    return leader.isPaced;
+  });
+  const gaveUpAt = isPaced.indexOf(false);
+  assert.ok(gaveUpAt >= 99 && gaveUpAt < 200, `at tick ${gaveUpAt}`);
+  assert.equal(isPaced.indexOf(true, gaveUpAt), gaveUpAt + 1000);
+});
+
+Deno.test("a learner is sent small appends, which a slow link delivers before a resend", () => {
+  const { leader } = lagging();
+  const counts: number[] = [];
+  leader.takeAppends(() => true, (_, { entries }) => counts.push(entries.length));
+  assert.deepEqual(counts, [3]);
 });
 
 Deno.test("a learner does not delay the start of a term that inherits uncommitted entries", () => {

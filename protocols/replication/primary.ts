@@ -5,23 +5,19 @@
  * members of the shard's record, and the learners that are about to become members: the primary
  * waits for a learner from before it proposes it, so a member never lacks a committed entry.
  *
- * A learner that is slower than the shard's writers would never catch up. So commits are paced to
- * half the rate at which it acknowledges entries.
+ * A learner that lags may slow the commits: see pace.ts.
  */
 import type { ShardCopy } from "./copy.ts";
 import type { ShardAck, ShardAppend, ShardReject } from "./messages.ts";
+import { CatchUpPace } from "./pace.ts";
 import type { ShardMember } from "./placement.ts";
 
 /** The unacknowledged bytes that may be on their way to one follower. */
 const windowBytes = 2 * 1024 * 1024;
 /** A learner is counted once it lacks at most this many committed bytes. */
 const caughtUpBytes = 256 * 1024;
-/** The bytes by which commits may run ahead of that pace. */
-const burstBytes = 4 * 1024 * 1024;
-/** What each tick adds to that pace, so that a very slow learner cannot stop the shard. */
-const leastBytesPerTick = 64 * 1024;
-/** Ticks without progress after which a learner has stalled, and no longer paces commits. */
-const stalledTicks = 16;
+/** The size of an append to a learner. On a slow link, a whole window would look like a lost message. */
+const catchUpAppendBytes = 256 * 1024;
 /** Ticks without progress after which unacknowledged entries are sent again. */
 const resendTicks = 4;
 /** Ticks without a commit after which the commit position is sent in a message of its own. */
@@ -52,9 +48,7 @@ class Follower implements FollowerProgress {
   /** Refusals of earlier rounds concern a position that has been given up. */
   validRound = 0;
   idleTicks = 0;
-  /** The committed bytes that it may lack while it is a learner. */
-  maxLagBytes = Infinity;
-  ticksSinceEntry = 0;
+  readonly pace = new CatchUpPace();
 
   constructor(readonly node: string) {}
 }
@@ -121,7 +115,12 @@ export class ShardLeader {
 
   /** True while a learner may hold commits back. */
   get isPaced(): boolean {
-    return this.#followers.values().some((it) => it.maxLagBytes < Infinity);
+    return this.#followers.values().some((it) => it.pace.isActive);
+  }
+
+  /** The node of a learner that holds commits back now. */
+  get pacedBy(): string | undefined {
+    return this.#followers.values().find((it) => it.pace.isHolding)?.node;
   }
 
   /** Returns the progress of a follower. */
@@ -189,7 +188,8 @@ export class ShardLeader {
       const room = windowBytes - log.bytesBetween(Math.max(it.matched, it.windowStart), it.sent);
       const isDue = it.sent < log.last || it.sentRound < this.#round;
       if (!isDue || room <= 0 || !canSend(it.node)) continue;
-      const { previous, previousEpoch, epochs, entries } = log.after(it.sent, room);
+      const maxBytes = it.sent < commit ? Math.min(room, catchUpAppendBytes) : room;
+      const { previous, previousEpoch, epochs, entries } = log.after(it.sent, maxBytes);
       it.sent += entries.length;
       it.sentCommit = commit;
       const round = it.sentRound = this.#round;
@@ -233,10 +233,12 @@ export class ShardLeader {
     const lagBytes = log.bytesBetween(it.matched, commit);
     if (lagBytes > caughtUpBytes) {
       // The shard answers nothing until the term's first entry is committed.
-      if (it.matched > before && commit >= this.start) this.#setPace(it, before, lagBytes);
+      if (it.matched > before && commit >= this.start) {
+        it.pace.handleProgress(log.bytesBetween(Math.max(before, log.base), it.matched), lagBytes);
+      }
       return false;
     }
-    it.maxLagBytes = Infinity;
+    it.pace.stop();
     this.#joining.push({ node, copy: ack.copy, proposed: false });
     return it.matched >= needed;
   }
@@ -290,8 +292,7 @@ export class ShardLeader {
     this.#tickCommit = commit;
     const isIdle = this.#ticksWithoutCommit >= spreadTicks;
     for (const it of this.#followers.values()) {
-      it.ticksSinceEntry++;
-      it.maxLagBytes += it.ticksSinceEntry < stalledTicks ? leastBytesPerTick : Infinity;
+      it.pace.handleTick(this.#copy.log.last);
       if (it.needsSnapshot) continue;
       if (it.matched >= it.sent && it.ackedRound >= it.sentRound) {
         it.idleTicks = 0;
@@ -316,28 +317,19 @@ export class ShardLeader {
     }
     if (matched < this.start) return;
     for (const it of this.#followers.values()) {
-      if (it.maxLagBytes < Infinity) matched = this.#withinPace(it, matched);
+      if (it.pace.isActive) matched = this.#withinPace(it, matched);
     }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
   }
 
-  /** A learner has acknowledged the entries after `before`, so its lag must shrink by half of that. */
-  #setPace(it: Follower, before: number, lagBytes: number): void {
-    const { log } = this.#copy;
-    const ackedBytes = log.bytesBetween(Math.max(before, log.base), it.matched);
-    const creditBytes = it.maxLagBytes - ackedBytes / 2 - lagBytes;
-    it.maxLagBytes = lagBytes + Math.max(0, Math.min(creditBytes, burstBytes));
-    it.ticksSinceEntry = 0;
-  }
-
   /** Returns the last entry up to `wanted` that a learner's pace allows to commit. */
   #withinPace(it: Follower, wanted: number): number {
     const { log, commit } = this.#copy;
-    if (it.needsSnapshot || it.matched < log.base || this.#isCounted(it)) return wanted;
-    let last = commit;
-    while (last < wanted && log.bytesBetween(it.matched, last + 1) <= it.maxLagBytes) last++;
-    return last;
+    const isCatchingUp = !it.needsSnapshot && it.matched >= log.base && !this.#isCounted(it);
+    if (isCatchingUp) return it.pace.limit(log, it.matched, commit, wanted);
+    it.pace.stop();
+    return wanted;
   }
 
   #isCounted({ copy }: Follower): boolean {

@@ -18,7 +18,7 @@ const lossSchema = z.strictObject({
 const maxNamed = 32;
 const maxReasons = 8;
 
-/** Degraded while a log cannot be stored here, or has a shard that does not answer or lacks copies. */
+/** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log, copies));
   for (const { name, hosts } of logs.unreachable) {
@@ -45,6 +45,7 @@ function problemsOf(name: string, log: LogHost, copies: number): string[] {
   const stuck = known.filter((it) => it.health.problem !== undefined);
   const working = known.filter((it) => it.health.problem === undefined);
   const short = working.filter((it) => it.health.lastingLack !== undefined);
+  const slowed = working.filter((it) => it.health.lastingSlowdown !== undefined);
   const single = working.filter(({ shard }) => shard.leader && shard.record!.members.length === 1);
   const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
     const numbers = placers.map((it) => it.shard.number);
@@ -56,6 +57,9 @@ function problemsOf(name: string, log: LogHost, copies: number): string[] {
     problems.push(`this node leaves "${name}" to the other hosts for now: ${log.holdDownReason}`);
   }
   if (stuck.length > 0) problems.push(describe(stuck, "out of service", stuck[0].health.problem));
+  if (slowed.length > 0) {
+    problems.push(describe(slowed, "slowed by a lagging copy", slowed[0].health.lastingSlowdown));
+  }
   if (short.length > 0) {
     problems.push(describe(short, "short of copies", short[0].health.lastingLack));
   } else if (single.length > 0 && copies > 1) {

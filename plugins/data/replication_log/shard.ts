@@ -126,6 +126,13 @@ export class Shard {
     return this.#isLeading ? this.#term : undefined;
   }
 
+  /** The learner for which this primary's writes wait now. */
+  get slowedBy(): string | undefined {
+    const [loading] = this.snapshots.keys();
+    if (loading !== undefined && this.state.isThrottled?.()) return loading;
+    return this.leader?.pacedBy;
+  }
+
   /** Keeps a term that has not begun to lead from doing so, because it is about to end. */
   withholdTerm(): void {
     if (this.#term !== undefined && !this.#isLeading) this.#term.isEnding = true;

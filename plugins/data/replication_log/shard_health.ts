@@ -17,6 +17,8 @@ import { nodesOf } from "./status.ts";
 export const stalledAfterMs = 10_000;
 /** How long a shard may be short of copies before health says so. A restart takes less, in ms. */
 const shortAfterMs = 20_000;
+/** A learner that has not delayed a write for this long no longer slows its shard, in ms. */
+const slowdownGapMs = 5000;
 
 /** Tracks a shard's problems, as far as this host can tell. */
 export class ShardHealth {
@@ -26,7 +28,10 @@ export class ShardHealth {
   lacksCopies = false;
   /** Describes that lack once it has lasted too long. */
   lastingLack: string | undefined;
+  /** Names the learner that has slowed this primary's writes for too long. */
+  lastingSlowdown: string | undefined;
   readonly #shard: Shard;
+  #slowdown: { readonly node: string; readonly sinceMs: number; lastMs: number } | undefined;
   #stalledSinceMs: number | undefined;
   #shortSinceMs: number | undefined;
   /** The commit position at the last review, if entries were waiting then. */
@@ -57,6 +62,26 @@ export class ShardHealth {
     this.lastingLack = !this.lacksCopies || nowMs - this.#shortSinceMs! < shortAfterMs
       ? undefined
       : `it has ${running.length} of ${expected} in sync; ` + lackRemedy(view, running);
+    this.lastingSlowdown = this.#reviewSlowdown(record, nowMs);
+  }
+
+  #reviewSlowdown(record: ShardRecord, nowMs: number): string | undefined {
+    const { leader, slowedBy } = this.#shard;
+    if (slowedBy !== undefined) {
+      this.#slowdown ??= { node: slowedBy, sinceMs: nowMs, lastMs: nowMs };
+      this.#slowdown.lastMs = nowMs;
+    }
+    if (this.#slowdown === undefined) return undefined;
+    const { node, sinceMs, lastMs } = this.#slowdown;
+    const isLearner = leader?.progressOf(node) !== undefined &&
+      !record.members.some((it) => it.node === node);
+    if (!isLearner || nowMs - lastMs >= slowdownGapMs) {
+      this.#slowdown = undefined;
+      return undefined;
+    }
+    if (lastMs - sinceMs < stalledAfterMs) return undefined;
+    return `writes wait for the copy on "${node}" to catch up; if this lasts, check the disk ` +
+      "and network of that node";
   }
 
   /** Describes a shard that has enough copies, but cannot commit. */

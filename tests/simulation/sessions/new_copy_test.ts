@@ -26,6 +26,7 @@ scenario("a new copy finishes although callers write faster than its link", once
 
   let copies = 2;
   let calls = 0;
+  const reasons: string[] = [];
   const callers = Array.from({ length: 16 }, async () => {
     // Without a throttle, the rows that change are sent again for ever.
     while (copies < 3 && calls < 5000) {
@@ -39,10 +40,12 @@ scenario("a new copy finishes although callers write faster than its link", once
   while (copies < 3 && calls < 5000) {
     await sim.run(500);
     const [{ shards: [shard] }] = await world.caller.value.get(replicationLog).status();
-    copies = shard.copies.length;
+    copies = shard.copies.filter((it) => it.role !== "catching up").length;
+    reasons.push(...world.ownerOf(keys[0]).value.health().reasons);
   }
   await Promise.all(callers);
   assert.equal(copies, 3);
+  assert.match(reasons.join(), /writes wait for the copy on "c"/);
 
   world.ownerOf(keys[0]).crash();
   for (const key of keys) {

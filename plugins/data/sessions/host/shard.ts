@@ -95,6 +95,10 @@ export class Shard implements ShardState {
     return this.copy.snapshot(advance);
   }
 
+  isThrottled(): boolean {
+    return this.copy.isThrottled;
+  }
+
   clear(): Promise<void> {
     return this.copy.clear();
   }

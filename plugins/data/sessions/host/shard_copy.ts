@@ -128,6 +128,11 @@ export class ShardCopy implements Disposable {
     return this.#dirty.bytes > (this.#isStuck ? backlogBytes : refusingBytes);
   }
 
+  /** True while changes wait for a snapshot. */
+  get isThrottled(): boolean {
+    return this.#snapshots.values().some((it) => it.isThrottling);
+  }
+
   /** Resolves when the flushes that have been started have ended. It never rejects. */
   get flushed(): Promise<unknown> {
     return this.#lastFlush;

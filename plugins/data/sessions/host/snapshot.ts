@@ -48,6 +48,11 @@ export class Snapshot implements Disposable {
     this.#source = source;
   }
 
+  /** True while changes wait for this transfer. */
+  get isThrottling(): boolean {
+    return this.#throttle.hasWaiters;
+  }
+
   /** Notes a row that is unwritten at the start, or changes later. */
   add(row: Row): void {
     if (this.#failure !== undefined) return;

@@ -22,6 +22,10 @@ export class WriteThrottle implements Disposable {
     this.#host = host;
   }
 
+  get hasWaiters(): boolean {
+    return this.#waiting !== undefined;
+  }
+
   /** Notes a change that has to be sent again. */
   changed(bytes: number): void {
     this.#creditBytes = Math.max(-burstBytes, this.#creditBytes - bytes);
