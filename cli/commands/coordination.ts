@@ -10,6 +10,7 @@ import { didYouMean } from "../../core/kernel/nearest.ts";
 import { isKeyMissing } from "../../plugins/shared/storage/record_cipher.ts";
 import { privateMode, writeFileAtomic } from "../../plugins/shared/storage/state_files.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
+import { bodyOf, sizeOfFile } from "../sized_body.ts";
 import { cronOptions, runJob } from "./cron_run.ts";
 import { printLostWrites } from "./spores.ts";
 import { formatTimeSpan } from "./status.ts";
@@ -142,7 +143,9 @@ export const coordination: Command = defineCommand({
       });
     }
     const at = operation === "recover" ? `${path}/state/recover` : `${path}/state`;
-    const body = operation === "recover" ? undefined : (await Deno.open(named!)).readable;
+    const body = operation === "recover"
+      ? undefined
+      : bodyOf((await Deno.open(named!)).readable, await sizeOfFile(named!));
     const answer = await client.ask(`${at}?wait`, { method: "POST", body, limitMs: stateTimeoutMs })
       .catch((error) => {
         if (named === undefined || !isKeyMissing(error)) throw error;

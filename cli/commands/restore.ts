@@ -5,7 +5,7 @@ import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.
 import { type Command, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../output.ts";
 import { progressBar, showSummary } from "./backup/display.ts";
-import { chunksOf } from "./backup/source.ts";
+import { chunksOf, sizeOf } from "./backup/source.ts";
 import { type Restored, stalledMs, upload } from "./backup/transfer.ts";
 
 function namesOf(data: readonly RestoredData[]): string {
@@ -90,7 +90,8 @@ export const restore: Command = defineCommand({
     const bar = progressBar(context, "Checking the file…");
     const types = type.length === 0 ? undefined : type;
     const options = { types, key, overwrite, paused, dryRun, signal, onProgress: bar.onProgress };
-    const restored = await upload(client, chunksOf(context, file), options)
+    const size = await sizeOf(context, file);
+    const restored = await upload(client, chunksOf(context, file), options, size)
       .finally(bar[Symbol.dispose]);
     if (dryRun) return showDryRun(out, restored);
     showSummary(out, "Restored", restored);

@@ -4,7 +4,7 @@ import { currentRelease } from "../../plugins/shared/node/release.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { EtcdServer, etcdTest } from "../harness/etcd.ts";
 import { freePort } from "../harness/ports.ts";
-import { type Child, startMycnet } from "../harness/processes.ts";
+import { Child, rootPath, startMycnet } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { previousRelease, type Release } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -258,6 +258,16 @@ Deno.test("a mixed cluster is backed up and restored, and can still roll back", 
   await nodes.mycnet("b", `backup ${mixed}`);
   assert.match(await nodes.mycnet("b", `restore ${earlier} --overwrite`), /could not be raised/);
   await nodes.start("b", old);
+  // A file is uploaded with its length, and standard input over HTTP/2.
   await nodes.mycnet("b", `restore ${mixed} --overwrite`);
+  await using piped = new Child("sh", [
+    "-c",
+    'cat "$1" | "$0" run -A "$2" restore - --overwrite --node b --state-dir "$3"',
+    Deno.execPath(),
+    mixed,
+    `${rootPath}mod.ts`,
+    cluster.stateDir,
+  ]);
+  assert.equal((await piped.ended()).code, 0, piped.stderr.join("\n"));
   await nodes.call("b");
 });

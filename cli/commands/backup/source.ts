@@ -6,6 +6,7 @@ import { downloadObject } from "../../../plugins/shared/backup/s3/download.ts";
 import { isS3Url, parseS3Url } from "../../../plugins/shared/backup/s3/location.ts";
 import type { adminOptions } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
+import { sizeOfFile } from "../../sized_body.ts";
 import { namesObject, openS3 } from "./bucket.ts";
 import { findBackups } from "./list.ts";
 
@@ -14,6 +15,11 @@ type Context = CommandContext<typeof adminOptions>;
 /** Reads a file, an object in S3, or standard input for `-`. */
 export function chunksOf(context: Context, file: string): AsyncGenerator<Uint8Array> {
   return isS3Url(file) ? objectChunks(context, file) : fileChunks(context, file);
+}
+
+/** Returns the size of a backup that is a local file. */
+export async function sizeOf({ io }: Context, file: string): Promise<number | undefined> {
+  return file === "-" || isS3Url(file) ? undefined : await sizeOfFile(resolve(io.cwd, file));
 }
 
 /** Returns the URL of the newest backup, if `file` is a prefix in S3 that has one. */

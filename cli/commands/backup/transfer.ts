@@ -9,6 +9,7 @@ import type {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { type AdminClient, explainMissingRoute } from "../../admin_client.ts";
+import { bodyOf } from "../../sized_body.ts";
 
 const path = "/api/v1/backup";
 /** How long a node may take to start a backup, or to send its next part, in ms. */
@@ -41,12 +42,13 @@ export async function* download(
 /** The result of a restore. A node of release 4 sends only the summary. */
 export type Restored = BackupSummary & Partial<RestoreReport>;
 
-/** Uploads a file, and waits until it is restored. */
+/** Uploads a file, and waits until it is restored. @param size that of the file, if it is known. */
 export async function upload(
   client: AdminClient,
   file: AsyncIterable<Uint8Array>,
   { types, key, overwrite = false, paused = false, dryRun, onProgress, signal }: RestoreOptions =
     {},
+  size?: number,
 ): Promise<Restored> {
   const query = new URLSearchParams({ overwrite: `${overwrite}`, paused: `${paused}` });
   if (types !== undefined) query.set("types", types.join(","));
@@ -68,7 +70,7 @@ export async function upload(
   type Item = { restored: Restored } | { done: number; total: number };
   const items = await client.follow<Item>(`${path}/restore?${query}`, {
     method: "POST",
-    body: ReadableStream.from(checked()),
+    body: bodyOf(ReadableStream.from(checked()), size),
     headers: { "content-type": "application/octet-stream" },
     limitMs: uploadMs,
   }).catch((error) => Promise.reject(unreadable ?? error));

@@ -47,6 +47,7 @@ import { raftParticipants } from "./raft/formation.ts";
 import { followOffers } from "./raft/offers.ts";
 import { wasMember } from "./raft/repair.ts";
 import { RaftSupervisor } from "./raft/supervisor.ts";
+import { uploadOf } from "../../shared/http/body.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
 /** Provides coordination through the built-in Raft group. */
@@ -215,7 +216,7 @@ function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher): AdminRou
     route("POST", path, {
       summary: "Restores the Raft state from a backup.",
       async handler({ request, query: { wait } }) {
-        const backup = await unpackParts(request.body ?? new ReadableStream(), cipher);
+        const backup = await unpackParts(uploadOf(request), cipher);
         await supervisor.recover(backup);
         const { group: history, revision } = backup;
         return json({ history, revision, ...await settled(wait) }, 202);

@@ -5,6 +5,7 @@ import type { RestoreOptions } from "../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { BackupWriter, readParts } from "../../shared/backup/file.ts";
+import { uploadOf } from "../../shared/http/body.ts";
 import { eventHeaders, eventStream } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
@@ -130,7 +131,7 @@ async function restore(
     signal: cancelled.signal,
     onProgress: (done: number, total: number) => void (progress = { done, total }),
   };
-  const spool = await Spool.of(readParts(request.body ?? [], "the file"), identity.dir);
+  const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir);
   const result = restoreBackup(dependencies, () => spool.read(), options)
     .finally(() => spool[Symbol.dispose]());
   result.catch(() => {}); // The client may have gone.

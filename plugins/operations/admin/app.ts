@@ -11,7 +11,6 @@
  * Hono accepts no routes after its first request, so a change of groups rebuilds the application.
  */
 import { type Context, Hono, type Next } from "hono";
-import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { unescape } from "node:querystring";
 import type { AdminRoutes, AdminScope, AdminVisitor } from "../../../core/contracts/admin.ts";
@@ -22,7 +21,7 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";
-import { chunksOf, limitBody, requestError } from "../../shared/http/body.ts";
+import { bytesOf, limitBody, requestError } from "../../shared/http/body.ts";
 import {
   isInternal,
   noRoute,
@@ -199,8 +198,8 @@ async function bufferBody(
     );
   });
   const { url, method, headers, signal } = request;
-  const chunks = await Array.fromAsync(chunksOf(request.body!, late.signal));
-  return new Request(url, { method, headers, signal, body: Buffer.concat(chunks) });
+  const body = await bytesOf(request.body!, late.signal);
+  return new Request(url, { method, headers, signal, body });
 }
 
 /**

@@ -85,15 +85,66 @@ export function decodePath(text: string): string {
 }
 
 /**
- * Yields a body's chunks as they arrive. A client can be arbitrarily slow, so the signal ends the
- * wait, and reading then fails with the signal's reason.
+ * For each chunk of an HTTP/1.1 body, Deno 2.9 takes as much from the socket as the largest read
+ * so far asked for, and at least this. With smaller chunks than that, its buffer grows with the
+ * upload, and each read moves all of it.
+ */
+const uploadReadBytes = 1024;
+
+type BodyReader = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
+
+function smallReadsOf(body: ReadableStream<Uint8Array>): BodyReader {
+  try {
+    const reader = body.getReader({ mode: "byob" });
+    return {
+      read: () => reader.read(new Uint8Array(uploadReadBytes)),
+      cancel: (reason) => reader.cancel(reason),
+    };
+  } catch {
+    return body.getReader(); // It is no byte stream, so it does not come from a socket directly.
+  }
+}
+
+/**
+ * Yields a body of any length as it arrives. A client can be arbitrarily slow, so the signal ends
+ * the wait, and reading then fails with the signal's reason.
  */
 export async function* chunksOf(
   body: ReadableStream<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   signal.throwIfAborted();
-  const reader = body.getReader();
+  yield* readUntilAborted(smallReadsOf(body), signal);
+}
+
+/** Like {@linkcode chunksOf}, but returns the whole of a body whose size is limited. */
+export async function bytesOf(
+  body: ReadableStream<Uint8Array>,
+  signal: AbortSignal,
+): Promise<Uint8Array<ArrayBuffer>> {
+  signal.throwIfAborted();
+  return Buffer.concat(await Array.fromAsync(readUntilAborted(body.getReader(), signal)));
+}
+
+/** Returns a file in a request. Only a chunked one needs small reads, which are slower. */
+export function uploadOf({ body, headers }: Request): ReadableStream<Uint8Array> {
+  if (body === null) return new Blob().stream();
+  if (!headers.has("transfer-encoding")) return body;
+  const reader = smallReadsOf(body);
+  return new ReadableStream({
+    async pull(controller) {
+      const { done, value } = await reader.read();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
+    cancel: (reason) => reader.cancel(reason),
+  }, { highWaterMark: 0 });
+}
+
+async function* readUntilAborted(
+  reader: BodyReader,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
   // Cancels a pending read, which `return` would wait for.
   const stop = () => void reader.cancel(signal.reason).catch(() => {});
   signal.addEventListener("abort", stop, { once: true });
@@ -146,7 +197,7 @@ export async function readJson(
 ): Promise<unknown> {
   const bytes = signal === undefined || request.body === null
     ? await request.bytes().catch(unreadable)
-    : Buffer.concat(await Array.fromAsync(chunksOf(request.body, signal)));
+    : await bytesOf(request.body, signal);
   return parseBody(bytes, request, parse);
 }
 

@@ -1,5 +1,7 @@
 // Listing, backup and restore through the command line, REST and the dashboard.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { z } from "zod";
 import { createNode, defineSession } from "../../../mod.ts";
 import { identity } from "../../../plugin.ts";
@@ -148,6 +150,23 @@ clusterTest("an encrypted backup is verified, exported and restored by the comma
   assert.match(await it.sh('mycnet restore "$1"', file), /add --overwrite/);
   await it.sh('mycnet restore "$1" --type note --key ada --overwrite', file);
   assert.deepEqual(await it.texts(), ["secret"]);
+});
+
+clusterTest("a file is uploaded with its length, also to a proxy without HTTP/2", async () => {
+  await using it = await start();
+  await it.write("a", "x");
+  const uploads: [string | undefined, number][] = [];
+  await using proxy = createServer(async (request, response) => {
+    const { size } = new Blob(await Array.fromAsync(request));
+    if (request.method === "POST") uploads.push([request.headers["content-length"], size]);
+    response.statusCode = request.method === "POST" ? 502 : 200;
+    response.setHeader("connection", "close").end("{}");
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const admin = `--admin http://127.0.0.1:${proxy.address().port}`;
+  const printed = await it.sh(`mycnet backup file; mycnet restore file ${admin}`);
+  const { size } = await Deno.stat(`${it.folder}/file`);
+  assert.deepEqual(uploads, [[`${size}`, size]], printed);
 });
 
 clusterTest("scheduled backups keep their number, and health reports when they fail", async () => {

@@ -34,6 +34,7 @@ import {
   written,
 } from "./protocol.ts";
 import { linkDown } from "../../../../core/contracts/peers.ts";
+import { uploadOf } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
 import { onAbort } from "../../../../core/kit/timeout.ts";
 
@@ -111,7 +112,7 @@ function upload(
   const transfer = transferOf(query);
   const offset = count(query, "offset");
   const end = query.has("end") ? count(query, "end") : undefined;
-  const body = request.body ?? new Blob().stream();
+  const body = uploadOf(request);
   return client.put(node, { path, transfer }, body, { offset, end }, signal);
 }
 
