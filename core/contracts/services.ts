@@ -598,12 +598,17 @@ export interface Services {
   chains(): ReadonlyMap<string, readonly Uint8Array[]>;
   /**
    * Waits for a service that no node currently serves, e.g. during a restart.
+   * With `method`, it waits for a server whose version has that method.
    * @returns true as soon as {@linkcode list} includes it; false after the timeout (in ms), when
    * the signal aborts, or if too many calls are already waiting.
    */
   appears(
     service: string,
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+    options: {
+      readonly timeoutMs: number;
+      readonly signal?: AbortSignal;
+      readonly method?: string;
+    },
   ): Promise<boolean>;
   /** Calls a unary or upload method by name, without types. Rejects with a `CallError`. */
   call(

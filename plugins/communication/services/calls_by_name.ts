@@ -283,6 +283,8 @@ function failure(
 export interface AppearanceOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
+  /** A method that the server's version must have. */
+  readonly method?: string;
 }
 
 /**

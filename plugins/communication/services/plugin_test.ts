@@ -187,4 +187,7 @@ Deno.test("whoever waits for a service hears of it at once, or at the end of the
   assert.deepEqual(outcomes.slice(3), ["long true"]);
   await wait("late", 1000);
   assert.equal(outcomes.at(-1), "late true");
+  const [{ name }] = caller.layer.list()[0].service.methods;
+  assert.equal(await caller.layer.appears("work", { timeoutMs: 0, method: name }), true);
+  assert.equal(await caller.layer.appears("work", { timeoutMs: 0, method: "absent" }), false);
 });

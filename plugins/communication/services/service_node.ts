@@ -334,9 +334,18 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   appears(service: string, options: AppearanceOptions): Promise<boolean> {
-    const serves = () => this.list().some((it) => it.service.name === service);
+    const serves = () => this.#isServed(service, options.method);
     const deps = { routing: this.#routing, deadlines: this.#deadlines };
     return appears(service, serves, deps, options);
+  }
+
+  #isServed(service: string, method: string | undefined): boolean {
+    const listing = this.list().find((it) => it.service.name === service);
+    if (listing === undefined || method === undefined) return listing !== undefined;
+    return this.records()
+      .filter((record) => listing.nodes.includes(record.node))
+      .flatMap((record) => record.services.filter((it) => it.name === service))
+      .some(({ methods }) => methods.some((it) => it.name === method));
   }
 
   call(

@@ -176,9 +176,10 @@ export function routesPlugin(name: string, group: AdminRoutes): Plugin<AdminRout
 /** A node with an admin endpoint, and whatever plugins a test adds. */
 export class AdminFixture implements AsyncDisposable {
   readonly node = new FakeNode();
-  readonly kernel = new Kernel(createHost({
+  readonly host = createHost({
     log: (level, message, fields) => void this.node.logged.push({ level, message, fields }),
-  }));
+  });
+  readonly kernel = new Kernel(this.host);
   readonly #parts: Entry[] = [];
 
   /** Runs the node with the admin plugin and `more`. */

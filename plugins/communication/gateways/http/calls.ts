@@ -296,7 +296,7 @@ export class HttpCalls implements AsyncDisposable {
     });
   }
 
-  /** Looks a method up, and waits for a service whose server is restarting. */
+  /** Looks a method up, and waits for it if its server is restarting. */
   async #find(
     caller: Caller,
     service: string,
@@ -309,6 +309,11 @@ export class HttpCalls implements AsyncDisposable {
     if (found === undefined && !this.#services.list().some((it) => it.service.name === service)) {
       const longestMs = this.#isExpected(caller, service) ? restartWaitMs : unknownWaitMs;
       await this.#services.appears(service, { timeoutMs: Math.min(longestMs, limitMs), signal });
+      found = find();
+    } else if (found === undefined && this.#isExpected(caller, service, name)) {
+      // During a deploy, the servers that remain may have a version without the method.
+      const timeoutMs = Math.min(restartWaitMs, limitMs);
+      await this.#services.appears(service, { method: name, timeoutMs, signal });
       found = find();
     }
     if (found === undefined) throw this.#unserved(caller, service, name);

@@ -15,7 +15,7 @@ export function method(name: string, other: Partial<MethodDescription> = {}): Me
 /** A gateway over services that a test writes as functions. */
 export class GatewayFixture extends AdminFixture {
   readonly calls: { method: string; input: unknown; options: CallOptions }[] = [];
-  readonly waits: { service: string; timeoutMs: number }[] = [];
+  readonly waits: { service: string; method?: string; timeoutMs: number }[] = [];
   /** How waiting for a service ends. */
   arrival: (signal: AbortSignal) => Promise<boolean> = () => Promise.resolve(false);
   /** Answers calls by method. */
@@ -42,8 +42,8 @@ export class GatewayFixture extends AdminFixture {
         nodes: ["b", "c"],
         older: [],
       }],
-      appears: (service, { timeoutMs, signal }) => {
-        this.waits.push({ service, timeoutMs });
+      appears: (service, { signal, ...wait }) => {
+        this.waits.push({ service, ...wait });
         return this.arrival(signal!);
       },
       call: async (_service, method, input, options = {}) => {

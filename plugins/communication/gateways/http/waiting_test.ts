@@ -66,3 +66,27 @@ Deno.test("a stream answers when a server has taken it, before its first event; 
   taken = false;
   await refused(await ask(app, "/services/greeter/tail", post({})), 404, "not_found");
 });
+
+Deno.test("a method that was served a moment ago is waited for, and a misspelt one is not", async () => {
+  await using fixture = new GatewayFixture();
+  const app = await fixture.open();
+  const current = fixture.node.services.list!();
+  const older = current.map((it) => ({ ...it, service: { ...it.service, methods: [] } }));
+  fixture.answers.hello = () => "Hello";
+  assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
+
+  // The only server of the newer version restarts, and this gateway has not heard of its return.
+  fixture.node.services.list = () => older;
+  fixture.arrival = () => {
+    fixture.node.services.list = () => current;
+    return Promise.resolve(true);
+  };
+  const { host } = fixture;
+  const laterMs = host.now() + 1000; // By then, its cached lookup has expired.
+  host.now = () => laterMs;
+  assert.equal(await (await ask(app, "/services/greeter/hello", post({}))).json(), "Hello");
+  assert.deepEqual(fixture.waits, [{ service: "greeter", method: "hello", timeoutMs: 5000 }]);
+
+  await refused(await ask(app, "/services/greeter/helo", post({})), 404, "not_found");
+  assert.equal(fixture.waits.length, 1);
+});
