@@ -3,7 +3,6 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { type RunState, workflowLimits } from "../../../../core/contracts/workflows.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";
 import {
   type Isolation,
@@ -33,7 +32,7 @@ import { runApi } from "./api.ts";
 import { attempt } from "./attempt.ts";
 import { BodyWatch } from "./body_watch.ts";
 import { hasEffects, unsafeChange } from "./changes.ts";
-import { endingOf, logBug, logFailure, reportUnawaited } from "./ending.ts";
+import { branchFailureLogger, endingOf, logBug, logFailure, reportUnawaited } from "./ending.ts";
 import { type AttemptEnd, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
@@ -205,10 +204,8 @@ export class ActiveRun implements TaskOwner {
     this.#replay = replay;
     this.#renames = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
     probe?.replaying?.(this, replay);
-    return replay.start(() => version.body(decode(record.input), runApi(this, replay)), (error) => {
-      const fields = { workflow: workflow.name, id: record.id, ...errorFields(error) };
-      workflow.parts.log.say("warn", "A branch of a run failed before it was awaited", fields);
-    });
+    const body = () => version.body(decode(record.input), runApi(this, replay));
+    return replay.start(body, branchFailureLogger(workflow, record.id));
   }
 
   /** Decides what follows once the body has got all outcomes. Returns false if nothing does. */

@@ -122,3 +122,14 @@ function hasFailed(step: StepRecord): boolean {
   if (step.error !== undefined) return codeOf(restoredError(step.error)) !== "cancelled";
   return step.endedAt === undefined && step.sent === undefined && step.failures !== undefined;
 }
+
+/** Returns a `BodyRejections.onBranchFailure`. It is created here so that it does not retain the run. */
+export function branchFailureLogger(
+  { name, parts }: WorkflowContext,
+  id: string,
+): (error: unknown) => void {
+  return (error) => {
+    const fields = { workflow: name, id, ...errorFields(error) };
+    parts.log.say("warn", "A branch of a run failed before it was awaited", fields);
+  };
+}

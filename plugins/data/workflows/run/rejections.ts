@@ -7,9 +7,17 @@
  * `globalThis.dispatchEvent`.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { type AsyncContext, currentContext } from "../../../../core/kernel/async_context.ts";
+import {
+  type AsyncContext,
+  currentContext,
+  inCleanContext,
+} from "../../../../core/kernel/async_context.ts";
 
-/** Set in a body's code. Deno reports a rejection in the async context in which it happened. */
+/**
+ * Set in a body's code. Deno reports a rejection in the async context in which it happened.
+ *
+ * Each value lives until a full garbage collection (see `CallBox`), so it must not refer to its run.
+ */
 const bodies = new AsyncLocalStorage<BodyRejections | undefined>();
 /** The promises whose rejection was hidden. Their `rejectionhandled` event is hidden too. */
 const hidden = new WeakMap<Promise<unknown>, BodyRejections>();
@@ -26,8 +34,18 @@ export class BodyRejections {
   #bodyContext: AsyncContext;
   #stepContext: AsyncContext;
 
-  /** Runs code of the body. */
-  inside<T>(body: () => T): T {
+  /** Starts the body, in a context that holds nothing of any request. */
+  start<T>(body: () => T): T {
+    return inCleanContext(() => {
+      this.#stepContext = currentContext();
+      return this.#inside(() => {
+        this.#bodyContext = currentContext();
+        return body();
+      });
+    });
+  }
+
+  #inside<T>(body: () => T): T {
     if (!isIntercepting) interceptEvents();
     return bodies.run(this, body);
   }
@@ -46,7 +64,7 @@ export class BodyRejections {
   /** Rejects a step's promise, which the body may await many turns later. */
   rejectStep({ promise, reject }: PromiseWithResolvers<unknown>, error: unknown): void {
     this.#ofSteps.add(promise);
-    this.inside(() => reject(error));
+    this.#inside(() => reject(error));
   }
 
   /** Notes a rejection that has no handler yet. */

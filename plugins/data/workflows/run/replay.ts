@@ -7,7 +7,6 @@
 import { microtasksEnded } from "../../../../core/kit/microtasks.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type WorkflowDefinition, workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { countOutcomes, needsUndo, type StepRecord } from "../records.ts";
 import { Effects } from "./effects.ts";
@@ -143,7 +142,7 @@ export class Replay {
   start(body: () => unknown, unhandled: (error: unknown) => void): Promise<void> {
     this.rejections.onBranchFailure = unhandled;
     return this.#turn(() =>
-      Promise.try(() => inCleanContext(() => this.rejections.inside(body))).then(
+      Promise.try(() => this.rejections.start(body)).then(
         (value) => this.#complete(value),
         (error) => void (this.end ??= { state: "failed", error, isThrown: true }),
       )
