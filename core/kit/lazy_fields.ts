@@ -4,6 +4,7 @@
  * A getter in an object literal is a new function each time. V8 then stores the object as a hash
  * table, and keeps the function's closure until a full garbage collection. These getters are shared.
  */
+import { shortLived } from "./short_lived.ts";
 
 /** A property, since a private field could not be read through a proxy or a derived object. */
 const sourceKey = Symbol("source");
@@ -23,7 +24,7 @@ export function lazyFields<Source>(
     },
   }));
   return <T extends object>(fields: T, source: Source) => {
-    const object = { ...fields }; // See "Short-lived objects" in CONTRIBUTING.md.
+    const object = shortLived(fields);
     Object.defineProperty(object, sourceKey, { value: source });
     for (const { name, descriptor } of getters) Object.defineProperty(object, name, descriptor);
     return object as T & Source;

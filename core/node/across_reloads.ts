@@ -4,6 +4,7 @@ import type { RunClient, RunCollection } from "../contracts/workflows.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { codeOf } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
+import { shortLived } from "../kit/short_lived.ts";
 import type { Program } from "./program.ts";
 
 type WaitOptions = Parameters<RunClient["result"]>[0];
@@ -74,7 +75,7 @@ export function programRun<P>(
   id: string,
   of: (plugin: P) => RunClient,
 ): RunClient {
-  const client: RunClient = {
+  const client: RunClient = shortLived<RunClient>({
     id,
     async start(input) {
       const { duplicate } = await current.use((it) => of(it).start(input));
@@ -90,7 +91,7 @@ export function programRun<P>(
     retry: () => current.use((it) => of(it).retry()),
     skip: () => current.use((it) => of(it).skip()),
     delete: () => current.use((it) => of(it).delete()),
-  };
+  });
   return client;
 }
 

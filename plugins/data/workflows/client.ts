@@ -10,6 +10,7 @@ import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { currentCall } from "../../../core/kit/call_context.ts";
 import { invalidOption, oneOf, option, validateStrictly } from "../../../core/kit/options.ts";
+import { shortLived } from "../../../core/kit/short_lived.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
 import { changeRuns } from "./bulk.ts";
@@ -46,7 +47,7 @@ export function runClient(
 ): RunClient {
   const { name, workflow: { version } } = definition;
   const run = { name, id };
-  const client: RunClient = {
+  const client: RunClient = shortLived<RunClient>({
     id,
     async start(input) {
       const { duplicate } = await outlastMove(
@@ -104,7 +105,7 @@ export function runClient(
       await connection.requireFormat({ format: bulkFormat, feature: "Deleting a run" });
       return await connection.ask(run, "delete", null);
     },
-  };
+  });
   return client;
 }
 

@@ -8,6 +8,7 @@ import {
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { checkQueue, durationIn } from "../../../../core/kit/define_queue.ts";
 import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
+import { shortLived } from "../../../../core/kit/short_lived.ts";
 import {
   invalidOption,
   oneOf,
@@ -104,7 +105,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return api as WorkflowRun;
+  return shortLived(api) as WorkflowRun;
 }
 
 class BodyCalls {

@@ -11,6 +11,7 @@ import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { countOutcomes, needsUndo, type StepRecord } from "../records.ts";
 import { Effects } from "./effects.ts";
 import { restoredError } from "../values.ts";
+import { shortLived } from "../../../../core/kit/short_lived.ts";
 import { BodyRejections } from "./rejections.ts";
 import type { StepSpec, Task, Version } from "./task.ts";
 
@@ -33,7 +34,7 @@ class Call implements Task {
   declare isReplaced?: true;
 
   constructor(spec: StepSpec, step: StepRecord) {
-    this.spec = { ...spec };
+    this.spec = shortLived(spec);
     this.step = step;
     this.progress = step;
   }
@@ -263,7 +264,7 @@ export class Replay {
     let step = this.#findStored(spec);
     if (step === undefined) {
       const literals = this.version.countLiterals(name) || undefined;
-      step = {
+      step = shortLived<StepRecord>({
         name,
         kind,
         index: -1,
@@ -272,7 +273,7 @@ export class Replay {
         attempts: 0,
         dueAt,
         literals,
-      };
+      });
       if (this.#isRetracing && this.unreached.size > 0) step.change = "added";
     } else {
       this.unreached.delete(step.name);
