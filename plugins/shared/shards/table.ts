@@ -1,5 +1,6 @@
 /** An engine's rows under one prefix, with buffered writes and ordered indexes. */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
+import { shortLived } from "../../../core/kit/short_lived.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { RowLayout } from "./row_layout.ts";
 import { allPrefetched, type CallResult, type RowWrite, type ShardRows } from "./engine.ts";
@@ -218,7 +219,7 @@ export class Table {
   #buffer(key: string, value: unknown, extraBytes: number, isNew: boolean): BufferedRow {
     let row = this.#writes.get(key);
     if (row === undefined) {
-      row = { value, isNew, events: undefined };
+      row = shortLived<BufferedRow>({ value, isNew, events: undefined });
       this.#writes.set(key, row);
       this.bufferedBytes += rowBytes;
     }

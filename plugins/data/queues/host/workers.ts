@@ -4,6 +4,7 @@
  * Running attempts are stored with their worker, so a new primary adopts them by reading its rows.
  */
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import { shortLived } from "../../../../core/kit/short_lived.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
 import type { Job, WorkerRef } from "../state/jobs.ts";
@@ -161,7 +162,7 @@ export class Workers {
       starts++;
       if (starts > maxStarts + this.#workers.size) return true;
       const token = this.#tokenPrefix + (this.#tokens++).toString(36);
-      const attempt = { token, worker: ref, request: number };
+      const attempt = shortLived({ token, worker: ref, request: number });
       const job = startJob(queue, attempt, { reader, version: settings.version, suspects }, time);
       if (job === undefined) continue;
       if (job !== "skipped") addAssignment(poll, job, queue.jobs.inputOf(job));
@@ -335,7 +336,7 @@ function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
   const { id, key, version, trace, attempts } = job;
   const { token, isolation } = job.attempt!;
   const isSuspect = isolation === undefined ? undefined : true;
-  poll.jobs.push({ token, id, key, version, trace, attempts, input, isSuspect });
+  poll.jobs.push(shortLived({ token, id, key, version, trace, attempts, input, isSuspect }));
   poll.bytes += input.length;
 }
 

@@ -1,5 +1,6 @@
 /** Adds jobs to a queue: new ones, duplicates, replacements, and those that an engine watches. */
 import type { AddedJob } from "../../../../core/contracts/queues.ts";
+import { shortLived } from "../../../../core/kit/short_lived.ts";
 import type { NewJob } from "../../../shared/shards/jobs.ts";
 import type { JobStop, Watch } from "../../../shared/shards/watched_jobs.ts";
 import { type FinishedState, isFinished, type Job, positionOf, stateOf } from "./jobs.ts";
@@ -143,7 +144,7 @@ function stopJob(queue: Queue, job: Job, { aborts, needsCertainty }: JobStop, ti
 function newRow(id: string, added: NewJob, time: number): Job {
   const { key, priority, version, trace, input, watch } = added;
   const watcher = watch?.watcher;
-  return {
+  return shortLived<Job>({
     id,
     key,
     priority,
@@ -155,5 +156,5 @@ function newRow(id: string, added: NewJob, time: number): Job {
     at: 0,
     attempts: 0,
     watcher,
-  };
+  });
 }
