@@ -65,9 +65,13 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
   change: 28,
 });
 
-/** Bundles ten steps of a run, and the entries of the runs that began to run in the same 1.3 s. */
+/**
+ * Bundles ten steps of a run, the entries of the runs that began to run in the same 1.3 s, and those
+ * of the runs that completed in the same 36 ms. Each new member rewrites its bundle, and the entries
+ * of completed runs stay.
+ */
 export const runBundling: Bundling = {
-  stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9})/,
+  stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9}|completed\/\w{10})/,
   first: /\/step\/.*0$/,
 };
 

@@ -17,7 +17,7 @@
  * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers   |
  * | `trash/<number>`           | the first step of a run that is still to delete |
  *
- * Small steps and the entries under `running/` are stored in bundles (layouts.ts).
+ * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
  */
 import type { RunState } from "../../../../core/contracts/workflows.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
