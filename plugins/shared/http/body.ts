@@ -114,7 +114,7 @@ export async function* chunksOf(
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   signal.throwIfAborted();
-  yield* readUntilAborted(smallReadsOf(body), signal);
+  yield* readUntilAborted(body.getReader(), signal);
 }
 
 /** Like {@linkcode chunksOf}, but returns the whole of a body whose size is limited. */
@@ -122,11 +122,10 @@ export async function bytesOf(
   body: ReadableStream<Uint8Array>,
   signal: AbortSignal,
 ): Promise<Uint8Array<ArrayBuffer>> {
-  signal.throwIfAborted();
-  return Buffer.concat(await Array.fromAsync(readUntilAborted(body.getReader(), signal)));
+  return Buffer.concat(await Array.fromAsync(chunksOf(body, signal)));
 }
 
-/** Returns a file in a request. Only a chunked one needs small reads, which are slower. */
+/** Returns a body of any length. Only a chunked one needs small reads, which are slower. */
 export function uploadOf({ body, headers }: Request): ReadableStream<Uint8Array> {
   if (body === null) return new Blob().stream();
   if (!headers.has("transfer-encoding")) return body;

@@ -29,6 +29,7 @@ import {
   parseBody,
   readJson,
   unreadable,
+  uploadOf,
 } from "../../../shared/http/body.ts";
 import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
 import {
@@ -546,7 +547,7 @@ async function readInput(
         "no input)",
     );
   }
-  const upload = readNdjson(chunksOf(request.body, signal), maxBytes, encoding);
+  const upload = readNdjson(chunksOf(uploadOf(request), signal), maxBytes, encoding);
   const { value } = await upload.next();
   const isNull = value === null && request.headers.get("mycnet-input") === "null";
   return { input: isNull ? null : value ?? undefined, upload };
