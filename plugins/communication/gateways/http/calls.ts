@@ -305,15 +305,18 @@ export class HttpCalls implements AsyncDisposable {
     limitMs: number,
     signal: AbortSignal,
   ): Promise<PublishedMethod> {
+    const sinceMs = this.#host.now();
     const find = () => this.#catalog.find(service, name, this.#host.now());
+    const isServed = () => this.#services.list().some((it) => it.service.name === service);
     let found = find();
-    if (found === undefined && !this.#services.list().some((it) => it.service.name === service)) {
+    if (found === undefined && !isServed()) {
       const longestMs = this.#isExpected(caller, service) ? restartWaitMs : unknownWaitMs;
       await this.#services.appears(service, { timeoutMs: Math.min(longestMs, limitMs), signal });
       found = find();
-    } else if (found === undefined && this.#isExpected(caller, service, name)) {
+    }
+    if (found === undefined && isServed() && this.#isExpected(caller, service, name)) {
       // During a deploy, the servers that remain may have a version without the method.
-      const timeoutMs = Math.min(restartWaitMs, limitMs);
+      const timeoutMs = Math.ceil(Math.min(restartWaitMs, limitMs) - (this.#host.now() - sinceMs));
       await this.#services.appears(service, { method: name, timeoutMs, signal });
       found = find();
     }

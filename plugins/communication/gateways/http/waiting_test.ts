@@ -90,3 +90,20 @@ Deno.test("a method that was served a moment ago is waited for, and a misspelt o
   await refused(await ask(app, "/services/greeter/helo", post({})), 404, "not_found");
   assert.equal(fixture.waits.length, 1);
 });
+
+Deno.test("a call still waits for its method if a server without it returns first", async () => {
+  await using fixture = new GatewayFixture();
+  const app = await fixture.open();
+  const current = fixture.node.services.list!();
+  const older = current.map((it) => ({ ...it, service: { ...it.service, methods: [] } }));
+  fixture.answers.hello = () => "Hello";
+  assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
+  fixture.node.services.list = () => [];
+  fixture.arrival = () => {
+    fixture.node.services.list = () => fixture.waits.at(-1)!.method ? current : older;
+    return Promise.resolve(true);
+  };
+  const laterMs = fixture.host.now() + 1000;
+  fixture.host.now = () => laterMs;
+  assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
+});
