@@ -29,6 +29,8 @@ export class CatchUpPace {
   #ticksSinceEntry = 0;
   #trial = { ticks: 0, maxLagBytes: Infinity };
   #restTicksLeft = 0;
+  /** A learner that resumes after a stall gets no new burst. */
+  #hasStalled = false;
 
   /** True while commits may be held back. */
   get isActive(): boolean {
@@ -39,7 +41,8 @@ export class CatchUpPace {
   handleProgress(ackedBytes: number, lagBytes: number): void {
     if (this.#restTicksLeft > 0) return;
     const wasActive = this.isActive;
-    const creditBytes = this.#maxLagBytes - ackedBytes / 2 - lagBytes;
+    const creditBytes = this.#hasStalled ? 0 : this.#maxLagBytes - ackedBytes / 2 - lagBytes;
+    this.#hasStalled = false;
     this.#maxLagBytes = lagBytes + Math.max(0, Math.min(creditBytes, burstBytes));
     this.#ticksSinceEntry = 0;
     if (!wasActive) this.#startTrial();
@@ -52,7 +55,8 @@ export class CatchUpPace {
     this.#tickEnds.push(last);
     if (this.#tickEnds.length > maxDelayTicks) this.#tickEnds.shift();
     this.#ticksSinceEntry++;
-    if (this.#ticksSinceEntry >= stalledTicks) return this.stop();
+    this.#hasStalled = this.#ticksSinceEntry >= stalledTicks;
+    if (this.#hasStalled) return this.stop();
     this.#trial.ticks++;
     if (this.#trial.ticks < trialTicks) return;
     if (this.#maxLagBytes < this.#trial.maxLagBytes) return this.#startTrial();

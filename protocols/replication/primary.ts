@@ -20,6 +20,8 @@ const caughtUpBytes = 256 * 1024;
 const catchUpAppendBytes = 256 * 1024;
 /** Ticks without progress after which unacknowledged entries are sent again. */
 const resendTicks = 4;
+/** The same for a learner, whose appends are large and whose link may be slow. */
+const laggingResendTicks = 16;
 /** Ticks without a commit after which the commit position is sent in a message of its own. */
 const spreadTicks = 2;
 
@@ -298,7 +300,11 @@ export class ShardLeader {
         it.idleTicks = 0;
         // A dropped backup becomes a learner with its next acknowledgement, so ask for one.
         if ((isIdle && it.sentCommit < commit) || !this.#isCounted(it)) this.nextRound();
-      } else if (++it.idleTicks >= resendTicks) this.resend(it.node);
+      } else {
+        const isLagging = it.matched > 0 && it.matched < commit;
+        it.idleTicks++;
+        if (it.idleTicks >= (isLagging ? laggingResendTicks : resendTicks)) this.resend(it.node);
+      }
     }
   }
 

@@ -328,8 +328,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       this.#isAsleep = false;
       const shard = this.shards[number];
       const { leader, copy } = shard;
+      const wasPaced = leader?.isPaced; // If the tick ends the pace, held entries must be committed.
       (leader ?? copy).handleTick();
-      if (copy.hasWrite || leader?.hasAppends || leader?.isPaced) this.flushLater(shard);
+      if (copy.hasWrite || leader?.hasAppends || wasPaced) this.flushLater(shard);
     }
     // Even if the disk has stalled.
     if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);

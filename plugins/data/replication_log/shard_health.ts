@@ -31,7 +31,7 @@ export class ShardHealth {
   /** Names the learner that has slowed this primary's writes for too long. */
   lastingSlowdown: string | undefined;
   readonly #shard: Shard;
-  #slowdown: { readonly node: string; readonly sinceMs: number; lastMs: number } | undefined;
+  #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
   #stalledSinceMs: number | undefined;
   #shortSinceMs: number | undefined;
   /** The commit position at the last review, if entries were waiting then. */
@@ -69,6 +69,7 @@ export class ShardHealth {
     const { leader, slowedBy } = this.#shard;
     if (slowedBy !== undefined) {
       this.#slowdown ??= { node: slowedBy, sinceMs: nowMs, lastMs: nowMs };
+      this.#slowdown.node = slowedBy;
       this.#slowdown.lastMs = nowMs;
     }
     if (this.#slowdown === undefined) return undefined;

@@ -9,8 +9,13 @@ import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 
 const stateBytes = 60_000;
 
-/** Starts callers that would write 1.5 MB a second, and a copy that lags by 3 MB. */
-async function startLagging(sim: Simulation, callers: number, bytesPerSecond: number) {
+/** Starts callers that by default would write 1.5 MB a second, and a copy that lags by 3 MB. */
+async function startLagging(
+  sim: Simulation,
+  callers: number,
+  bytesPerSecond: number,
+  pauseMs = callers * stateBytes / 1500,
+) {
   const definition = defineSession("list", { ...listParts, shards: 1 });
   const world = await SessionWorld.start(sim, "abc", definition);
   const noise = Uint8Array.from({ length: 500_000 }, () => sim.random.below(256)).toBase64();
@@ -22,7 +27,7 @@ async function startLagging(sim: Simulation, callers: number, bytesPerSecond: nu
   const primary = world.ownerOf("0");
   const [backup, slow] = world.hosts.filter((it) => it !== primary);
   slow.crash();
-  for (let count = 0; count < 50; count++) await write(count % callers);
+  for (let count = 0; count < 50; count++) await write(count % Math.max(1, callers));
   sim.link(primary.name, slow.name, { bytesPerSecond });
   await slow.start();
 
@@ -33,7 +38,7 @@ async function startLagging(sim: Simulation, callers: number, bytesPerSecond: nu
       const sinceMs = sim.now;
       await write(key);
       latenciesMs.push(sim.now - sinceMs);
-      await sim.run(callers * stateBytes / 1500);
+      await sim.run(pauseMs);
     }
   });
   return {
@@ -75,3 +80,17 @@ scenario("a slow copy holds up neither a backup nor, for long, a commit", once, 
   const worstMs = Math.max(...shard.latenciesMs);
   assert(worstMs < 1000, `a write took ${worstMs} ms`);
 });
+
+for (const [callers, bytesPerSecond, limitSeconds] of [[0, 100_000, 60], [1, 150_000, 150]]) {
+  scenario(
+    `a copy whose appends take seconds catches up beside ${callers} callers`,
+    once,
+    async (sim) => {
+      await using shard = await startLagging(sim, callers, bytesPerSecond, 300);
+      for (let seconds = 0; !await shard.isInSync(); seconds++) {
+        assert(seconds < limitSeconds, "the copy has not caught up");
+        await sim.run(1000);
+      }
+    },
+  );
+}
