@@ -25,6 +25,8 @@ import { StarvationMeter } from "./starvation.ts";
 const maxDelayMs = 2 ** 31 - 1;
 /** The limit of one `crypto.getRandomValues` call, in bytes. */
 const randomChunkBytes = 65_536;
+const idBytes = 16;
+const idsAtOnce = 64;
 
 /** Options of {@linkcode createHost}. */
 export interface HostOptions {
@@ -61,6 +63,8 @@ class RealHost implements Host {
   readonly #events: EventHub;
   readonly #starvation: StarvationMeter;
   readonly #timers: RealTimers;
+  #idBytes = new Uint8Array();
+  #nextIdAt = 0;
 
   constructor(log: Logger, processorTime: () => number) {
     this.log = log;
@@ -97,7 +101,14 @@ class RealHost implements Host {
   }
 
   id(): string {
-    return this.randomBytes(16).toHex();
+    // One call for many ids, since a call costs more than its bytes.
+    if (this.#nextIdAt === this.#idBytes.length) {
+      this.#idBytes = this.randomBytes(idsAtOnce * idBytes);
+      this.#nextIdAt = 0;
+    }
+    const start = this.#nextIdAt;
+    this.#nextIdAt += idBytes;
+    return this.#idBytes.subarray(start, this.#nextIdAt).toHex();
   }
 
   after(delayMs: number, run: () => void, slackMs = 0): Timer {
