@@ -1,6 +1,6 @@
 /**
  * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with counts of what a job
- * and a run take. It needs Linux, takes about four minutes, and prints its progress to stderr.
+ * and a run take. It needs Linux, takes about five minutes by default, and prints its progress to stderr.
  *
  *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
  */
@@ -94,9 +94,12 @@ async function runs(options: BenchOptions): Promise<Row[]> {
   const peer = await startPeer(stack, "restate", options, { servers: 1 });
   if (peer !== undefined) sides.push({ name: "Restate on one node", client: peer, counted: {} });
   progress("warming up");
-  await takeTurns(1, sides, (side) => side.client.ask("rate", 5000 * options.seconds));
-  const rounds = Math.ceil(options.rounds / 2);
-  const samples = await takeTurns(rounds, sides, (side) => measure("run", side, options));
+  await takeTurns(1, sides, (side) => side.client.ask("rate", 2000 * options.seconds));
+  const samples = await takeTurns(Math.ceil(options.rounds / 2), sides, async (side) => {
+    // V8 discards optimized code while a process is idle, as it is during the other side's turn.
+    await side.client.ask("rate", 1000 * options.seconds);
+    return await measure("run", side, options);
+  });
   return [...rowsOf("run", samples), ...await partsOfRun(ours, options)];
 }
 
