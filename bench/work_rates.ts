@@ -1,6 +1,7 @@
 /**
  * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with counts of what a job
- * and a run take. It needs Linux, takes about five minutes by default, and prints its progress to stderr.
+ * and a run take. It needs Linux, takes about five minutes by default, and prints its progress
+ * to stderr.
  *
  *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
  */

@@ -599,8 +599,8 @@ export interface Services {
   /**
    * Waits for a service that no node currently serves, e.g. during a restart.
    * With `method`, it waits for a server whose version has that method.
-   * @returns true as soon as {@linkcode list} includes it; false after the timeout (in ms), when
-   * the signal aborts, or if too many calls are already waiting.
+   * @returns true as soon as a node serves it; false after the timeout (in ms), when the signal
+   * aborts, or if too many calls are already waiting.
    */
   appears(
     service: string,

@@ -67,13 +67,21 @@ Deno.test("a stream answers when a server has taken it, before its first event; 
   await refused(await ask(app, "/services/greeter/tail", post({})), 404, "not_found");
 });
 
-Deno.test("a method that was served a moment ago is waited for, and a misspelt one is not", async () => {
-  await using fixture = new GatewayFixture();
+/** Opens a gateway that has called `hello`, and whose cached lookup of it has expired. */
+async function openAfterCall(fixture: GatewayFixture) {
   const app = await fixture.open();
   const current = fixture.node.services.list!();
   const older = current.map((it) => ({ ...it, service: { ...it.service, methods: [] } }));
   fixture.answers.hello = () => "Hello";
   assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
+  const laterMs = fixture.host.now() + 1000;
+  fixture.host.now = () => laterMs;
+  return { app, current, older };
+}
+
+Deno.test("a method that was served a moment ago is waited for, and a misspelt one is not", async () => {
+  await using fixture = new GatewayFixture();
+  const { app, current, older } = await openAfterCall(fixture);
 
   // The only server of the newer version restarts, and this gateway has not heard of its return.
   fixture.node.services.list = () => older;
@@ -81,9 +89,6 @@ Deno.test("a method that was served a moment ago is waited for, and a misspelt o
     fixture.node.services.list = () => current;
     return Promise.resolve(true);
   };
-  const { host } = fixture;
-  const laterMs = host.now() + 1000; // By then, its cached lookup has expired.
-  host.now = () => laterMs;
   assert.equal(await (await ask(app, "/services/greeter/hello", post({}))).json(), "Hello");
   assert.deepEqual(fixture.waits, [{ service: "greeter", method: "hello", timeoutMs: 5000 }]);
 
@@ -93,17 +98,11 @@ Deno.test("a method that was served a moment ago is waited for, and a misspelt o
 
 Deno.test("a call still waits for its method if a server without it returns first", async () => {
   await using fixture = new GatewayFixture();
-  const app = await fixture.open();
-  const current = fixture.node.services.list!();
-  const older = current.map((it) => ({ ...it, service: { ...it.service, methods: [] } }));
-  fixture.answers.hello = () => "Hello";
-  assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
+  const { app, current, older } = await openAfterCall(fixture);
   fixture.node.services.list = () => [];
   fixture.arrival = () => {
     fixture.node.services.list = () => fixture.waits.at(-1)!.method ? current : older;
     return Promise.resolve(true);
   };
-  const laterMs = fixture.host.now() + 1000;
-  fixture.host.now = () => laterMs;
   assert.equal((await ask(app, "/services/greeter/hello", post({}))).status, 200);
 });
