@@ -1,7 +1,7 @@
 /**
  * Listing, backup and restore on three hosts, beside Redis and PostgreSQL with the same rows.
  *
- *     deno run -A bench/backups.ts [--seconds 3] [--json]
+ *     deno run -A bench/backups.ts [--seconds 3] [--rounds 10] [--json]
  *
  * There are a third of a million sessions of 200 bytes for each of `--seconds`. The commands run as
  * processes, and their times include their start. Memory is read from /proc, so it needs Linux.
@@ -14,7 +14,9 @@ import { threadCpuUs } from "./lib/cpu.ts";
 import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
+import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Updates } from "./programs/backups.ts";
 import { startPeer } from "./sessions.ts";
@@ -132,19 +134,47 @@ async function measureBytesAlone(sessions: number, file: string) {
   return await measureRestore(count, file);
 }
 
-/** Returns the seconds of a peer's commands, or none if it is missing. */
-async function measurePeer(
+/** Starts a peer with the same rows, unless it is missing. */
+async function filledPeer(
+  stack: AsyncDisposableStack,
   name: "redis" | "postgres",
-  commands: string[],
   file: string,
   options: BenchOptions,
-): Promise<number[]> {
-  await using stack = new AsyncDisposableStack();
+): Promise<Program | undefined> {
   const peer = await startPeer(stack, name, options, { hasStandby: false });
   await peer?.ask("fill", `${file}.jsonl`);
-  const times: number[] = [];
-  for (const it of peer ? commands : []) times.push(await secondsOf(() => peer!.ask(it)));
-  return times;
+  return peer;
+}
+
+/** Restores the file and PostgreSQL's dump in turns. */
+async function measureRestores(sessions: number, file: string, options: BenchOptions) {
+  await using stack = new AsyncDisposableStack();
+  const peer = await filledPeer(stack, "postgres", file, options);
+  const dump = peer && await secondsOf(() => peer.ask("backup"));
+  const ours: Awaited<ReturnType<typeof measureRestore>>[] = [];
+  const theirs: number[] = [];
+  for (let round = 0; round < Math.ceil(options.rounds / 2); round++) {
+    ours.push(await measureRestore(sessions, file));
+    if (peer === undefined) continue;
+    await peer.ask("createTarget");
+    theirs.push(await secondsOf(() => peer.ask("restore")));
+    await peer.ask("dropTarget");
+  }
+  const medianOf = (name: keyof typeof ours[number]) => median(ours.map((it) => it[name]));
+  const restore = {
+    seconds: medianOf("seconds"),
+    hostUs: medianOf("hostUs"),
+    sqliteUs: medianOf("sqliteUs"),
+    hostMiB: medianOf("hostMiB"),
+    commandMiB: medianOf("commandMiB"),
+  };
+  return { dump, restore, load: peer && median(theirs) };
+}
+
+async function measureScan(file: string, options: BenchOptions): Promise<number | undefined> {
+  await using stack = new AsyncDisposableStack();
+  const peer = await filledPeer(stack, "redis", file, options);
+  return peer && await secondsOf(() => peer.ask("list"));
 }
 
 /** Measures listing, backup and restore. */
@@ -152,10 +182,9 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   await using folder = await tempFolder();
   const [sessions, file] = [Math.round(options.seconds * 1e6 / 3), `${folder.path}/bench.backup`];
   const { rows, list, backup, statusMiB } = await measureSource(sessions, file, options);
-  const restore = await measureRestore(sessions, file);
+  const { dump, restore, load } = await measureRestores(sessions, file, options);
   const bytesAlone = await measureBytesAlone(sessions, `${file}.large`);
-  const [dump, load] = await measurePeer("postgres", ["backup", "restore"], file, options);
-  const [scan] = await measurePeer("redis", ["list"], file, options);
+  const scan = await measureScan(file, options);
   rows.push(
     row("sessions listed/s, to Redis's SCAN with MGET", sessions / list, scan && sessions / scan),
     row("s for a backup, to pg_dump -Fc", backup.seconds, dump, "2"),
@@ -171,8 +200,8 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   );
   return {
     bench: "backups",
-    what:
-      `three hosts and a client on one machine and disk, with ${sessions} sessions; one run each`,
+    what: `three hosts and a client on one machine and disk, with ${sessions} sessions; ` +
+      "one run each, and the median of several restores",
     columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
     rows,
   };

@@ -100,9 +100,15 @@ await serve(
         path,
         (rows) => pool.query(insert, [0, 1].map((at) => rows.map((it) => it[at]))),
       );
-      for (const it of ["VACUUM sessions", "CREATE DATABASE postgres2", "CHECKPOINT"]) {
-        await pool.query(it);
-      }
+      for (const it of ["VACUUM sessions", "CHECKPOINT"]) await pool.query(it);
+    },
+    /** Makes the empty database that `restore` fills. */
+    async createTarget() {
+      await pool.query("CREATE DATABASE postgres2");
+    },
+    /** Removes it, so that its unwritten pages do not slow the other side down. */
+    async dropTarget() {
+      await pool.query("DROP DATABASE postgres2");
     },
     backup: () => void execFileSync(...command("pg_dump", "-Fc", "-f", "dump", url)),
     restore: () => void execFileSync(...command("pg_restore", "-d", `${url}2`, "dump")),

@@ -24,23 +24,24 @@ let staged = 0;
 
 /** Returns a copy that the caller may keep and modify. */
 export function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-  const { length } = bytes;
+  // Not `slice`, which shares memory for a Buffer.
+  const copy = allocate(bytes.length);
+  copy.set(bytes);
+  return copy;
+}
+
+/** Returns zeroed memory, from a slab if it is small. */
+export function allocate(length: number): Uint8Array<ArrayBuffer> {
   // Negated, so that a value without a length does not reach the slab.
-  if (!(length <= maxSlabMessageBytes && length > 0)) {
-    // Not `slice`, which shares memory for a Buffer.
-    const own = new Uint8Array(length);
-    own.set(bytes);
-    return own;
-  }
+  if (!(length <= maxSlabMessageBytes && length > 0)) return new Uint8Array(length);
   if (used + length > slab.byteLength) {
     slab = new ArrayBuffer(slabBytes);
     markAsUntransferable(slab);
     used = 0;
   }
-  const copy = new Uint8Array(slab, used, length);
-  copy.set(bytes);
+  const bytes = new Uint8Array(slab, used, length);
   used += length;
-  return copy;
+  return bytes;
 }
 
 /** Copies a received chunk of up to 64 KiB to the staging slab. See {@linkcode ownedBytes}. */

@@ -26,9 +26,18 @@ export function copyWriteBytes({ record, entries }: CopyWrite): number {
   return bytes;
 }
 
-/** Encodes writes as one journal record, whose first byte is the format version. */
-export function encodeCopyWrites(version: number, writes: readonly CopyWrite[]): Uint8Array {
-  const writer = new ByteWriter(writes.reduce((sum, it) => sum + copyWriteBytes(it), 1));
+/**
+ * Encodes writes as one journal record, whose first byte is the format version.
+ * @param prefix bytes to put before the record, which spares the caller a copy.
+ */
+export function encodeCopyWrites(
+  version: number,
+  writes: readonly CopyWrite[],
+  prefix?: Uint8Array,
+): Uint8Array {
+  const bytes = writes.reduce((sum, it) => sum + copyWriteBytes(it), 1);
+  const writer = new ByteWriter(bytes + (prefix?.length ?? 0));
+  if (prefix !== undefined) writer.bytes(prefix);
   writer.byte(version);
   for (const it of writes) {
     writer.length(it.shard).number(it.copy).number(it.lineage).number(it.epoch).number(it.commit)

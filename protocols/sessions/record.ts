@@ -133,20 +133,27 @@ function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
 /**
  * Returns the write that stores a record. The row is due at the first timer or at the expiry.
  * @param expires the wall-clock time at which the session expires, or `Infinity`.
+ * @param allocate returns the memory for the value. Default: a buffer of its own.
  */
-export function writeRecord(key: string, record: SessionRecord, expires: number): Row {
+export function writeRecord(
+  key: string,
+  record: SessionRecord,
+  expires: number,
+  allocate?: (bytes: number) => Uint8Array,
+): Row {
   let due = expires;
   for (const timer of record.timers) due = Math.min(due, timer[1]);
-  const value = encodeRecord(record);
+  const value = encodeRecord(record, allocate);
   return { key: recordRow(key), value, due: due === Infinity ? 0 : Math.max(1, due) };
 }
 
-function encodeRecord(record: SessionRecord): Uint8Array {
+function encodeRecord(record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Uint8Array {
   const { stateVersion, state, usedAt, timers, events, changedAt = 0 } = record;
   const isLong = stateVersion >= shortFormVersions || usedAt !== 0 || timers.length > 0 || events;
   const body = isLong ? encodeShared([stateVersion, state, usedAt, timers, events]) : state;
   const start = changedAt > 0 ? timeBytes : 0;
-  const value = new Uint8Array(start + (isLong ? 0 : 1) + body.length);
+  const bytes = start + (isLong ? 0 : 1) + body.length;
+  const value = allocate?.(bytes) ?? new Uint8Array(bytes);
   if (start > 0) value[0] = timeMarker;
   for (let at = start - 1, time = changedAt; at > 0; at--, time /= 256) value[at] = time;
   if (!isLong) value[start] = stateVersion;

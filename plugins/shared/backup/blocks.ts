@@ -80,5 +80,7 @@ export function packBlock(block: Block): PackedBlock {
 
 /** Reverses {@linkcode packBlock}, without validating the result. */
 export function unpackBlock(bytes: Uint8Array): unknown {
-  return decodeViews(zstdDecompressSync(bytes, { maxOutputLength: codecLimits.bytes }));
+  // Most blocks fit one such chunk, which then needs no copy.
+  const options = { maxOutputLength: codecLimits.bytes, chunkSize: 1.25 * blockBytes };
+  return decodeViews(zstdDecompressSync(bytes, options));
 }

@@ -47,6 +47,11 @@ const maxRatio = 7 / 8;
  */
 const smallBatchBytes = 32 * 1024;
 const shardBatch = messageTypes["shards.batch"];
+/**
+ * At level `low`, these types are compressed only between datacenters, as in Cassandra. That level
+ * handles about 300 MB/s on the thread that also commits, and a datacenter's network is faster.
+ */
+const shardDataTypes: readonly number[] = [shardBatch, messageTypes["sessions.data"]];
 /** Consecutive failures to shrink after which a message type is skipped. */
 const maxFailures = 4;
 /** A body above this size, one default slice, is charged to the input budget as expensive. */
@@ -224,8 +229,7 @@ export class LinkCompressor implements LinkCompression {
       return this.#leave();
     }
     const level = this.#adaptiveLevel.levelFor(bytes.length);
-    const isSmallBatch = type === shardBatch && bytes.length < smallBatchBytes;
-    if (isSmallBatch && !this.isWan && level < steps[2]) return this.#leave();
+    if (!this.isWan && isFasterUncompressed(type, bytes.length, level)) return this.#leave();
     // After a failure, try a sample first.
     if (known.failures > 0 && bytes.length > 4 * sampleBytes) {
       const sample = bytes.subarray(0, sampleBytes);
@@ -325,6 +329,12 @@ export function compressionOf(
     default:
       return new LinkCompressor(wanted.compression, shared, load);
   }
+}
+
+/** True if a datacenter's network carries such a body in less time than compressing it takes. */
+function isFasterUncompressed(type: number, size: number, level: number): boolean {
+  if (level === steps[0]) return shardDataTypes.includes(type);
+  return level < steps[2] && type === shardBatch && size < smallBatchBytes;
 }
 
 function deflate(bytes: Uint8Array, level: number): Uint8Array {

@@ -236,8 +236,8 @@ Deno.test("by latency the level stays out of milliseconds; by capability it stay
 });
 
 Deno.test("links share the compression of a shard batch only while its bytes are the same", () => {
-  const first = new LinkCompressor("low");
-  const second = new LinkCompressor("low");
+  const first = new LinkCompressor("medium");
+  const second = new LinkCompressor("medium");
   const type = messageTypes["shards.batch"];
   const batch = text(50_000);
   const smaller = first.compress(batch, type);
@@ -245,4 +245,14 @@ Deno.test("links share the compression of a shard batch only while its bytes are
   batch[25_000]++; // A lane reuses its buffer.
   assert.deepEqual(second.decompress(second.compress(batch, type)!, batch.length), batch);
   assert.notEqual(new LinkCompressor("high").compress(batch, type), second.compress(batch, type));
+});
+
+Deno.test("level low compresses the data of shards only between datacenters", () => {
+  for (const name of ["shards.batch", "sessions.data"] as const) {
+    const compressor = new LinkCompressor("low");
+    assert.equal(compressor.compress(text(50_000), messageTypes[name]), undefined);
+    assert.ok(compressor.compress(text(50_000)));
+    compressor.isWan = true;
+    assert.ok(compressor.compress(text(50_000), messageTypes[name]));
+  }
 });

@@ -6,6 +6,7 @@
  * the log's name (1) and that name for each section. A record of only the version byte is empty.
  */
 import { type CopyWrite, decodeCopyWrites, encodeCopyWrites } from "@mycnet/protocols/replication";
+import { allocate } from "../../../../core/kit/slab.ts";
 
 /**
  * - `writes` follow the log's earlier ones.
@@ -34,21 +35,19 @@ export function encodeSections(version: number, sections: readonly Section[]): U
     indexBytes += fixedBytes + section.name.length;
     for (const write of section.writes) writes.push(write);
   }
-  const body = encodeCopyWrites(version, writes);
-  const record = new Uint8Array(indexStart + indexBytes + body.length);
-  const view = new DataView(record.buffer);
-  record[0] = version;
+  const head = allocate(indexStart + indexBytes);
+  const view = new DataView(head.buffer, head.byteOffset);
+  head[0] = version;
   view.setUint32(1, indexBytes);
   let at = indexStart;
   for (const { kind, name, writes } of sections) {
-    record[at] = kinds.indexOf(kind);
+    head[at] = kinds.indexOf(kind);
     view.setUint32(at + 1, writes.length);
-    record[at + 5] = name.length;
+    head[at + 5] = name.length;
     at += fixedBytes;
-    for (let letter = 0; letter < name.length; letter++) record[at++] = name.charCodeAt(letter);
+    for (let letter = 0; letter < name.length; letter++) head[at++] = name.charCodeAt(letter);
   }
-  record.set(body, at);
-  return record;
+  return encodeCopyWrites(version, writes, head);
 }
 
 /** Decodes a record whose checksum and version the caller has checked. Entries are views of it. */

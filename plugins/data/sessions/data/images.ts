@@ -10,6 +10,7 @@ import {
   sessionOfRow,
   viewRecord,
 } from "@mycnet/protocols/sessions";
+import { allocate } from "../../../../core/kit/slab.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import { isBundle, unbundle } from "../../../shared/shards/bundles.ts";
 import type { Bundling } from "../../../shared/shards/engine.ts";
@@ -87,7 +88,7 @@ export function addSession(
   }
   // The backup may have caught a suspect while it ran, which was no loss.
   const timers = storedTimers.map((it) => isParked(it) ? it : withLosses(it, undefined));
-  rows.push(type.write(key, { stateVersion, state, usedAt, timers, events, changedAt }));
+  rows.push(type.write(key, { stateVersion, state, usedAt, timers, events, changedAt }, allocate));
 }
 
 /** Returns the result in an idempotency key's row. */

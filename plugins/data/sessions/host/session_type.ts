@@ -201,9 +201,9 @@ export class SessionType {
   }
 
   /** Returns the write that stores a record. */
-  write(key: string, record: SessionRecord): Row {
+  write(key: string, record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Row {
     const checkAt = record.timers.some(isParked) ? this.host.wallTime() + parkedCheckMs : Infinity;
-    return writeRecord(key, record, Math.min(this.expiryOf(record), checkAt));
+    return writeRecord(key, record, Math.min(this.expiryOf(record), checkAt), allocate);
   }
 
   /** Returns the wall-clock time at which a session expires, or `Infinity`. */

@@ -31,15 +31,21 @@ export function searchKey(key: string): SearchKey {
   return { bytes: encodeUtf8(key), hash: hashText(key) };
 }
 
-/** Encodes rows as one block of any size, in the given order. */
-export function encodeRows(rows: readonly (Row & { readonly sealed?: number })[]): Uint8Array {
-  let size = 0;
+/**
+ * Encodes rows as one block of any size, in the given order.
+ * @param offset the number of bytes to leave free before the block.
+ */
+export function encodeRows(
+  rows: readonly (Row & { readonly sealed?: number })[],
+  offset = 0,
+): Uint8Array {
+  let size = offset;
   for (const { key, due, value } of rows) {
     size += headerBytes + (due > 0 ? dueBytes : 0) + utf8Length(key) + (value?.length ?? 0);
   }
   const block = new Uint8Array(size);
   const view = new DataView(block.buffer);
-  let start = 0;
+  let start = offset;
   for (const { key, due, sealed, value } of rows) {
     const keyStart = start + headerBytes + (due > 0 ? dueBytes : 0);
     const keyLength = utf8Length(key);

@@ -21,13 +21,32 @@ export function flushed(
   // A row that was created and deleted between two flushes needs no tombstone.
   const needed = writes.filter((it) => it.value !== undefined || mayHave(tree, it.key));
   const written = encodeRows(inKeyOrder(needed));
-  const all = blocks.length === 0 ? written : mergeBlocks([written, ...blocks]);
-  return Array.from(byPartition(tree, all), (it) => flushedTo(...it)).flat();
+  return Array.from(byPartition(tree, oneRun([written, ...blocks])), (it) => flushedTo(...it))
+    .flat();
 }
 
 function mayHave(tree: LsmTree, key: string): boolean {
   const hash = hashText(key);
   return tree.partitions[tree.partitionAt(key)].sstables.some((it) => it.mayHave(hash));
+}
+
+/** Returns the newest version of each row, as blocks that follow each other. @param blocks the oldest first. */
+function oneRun(blocks: readonly Uint8Array[]): Uint8Array[] {
+  const filled = blocks.filter((it) => it.length > 0);
+  if (filled.length < 2) return filled;
+  // The blocks of a restore seldom overlap, and then their rows need not be copied.
+  const bounds = filled.map(boundsOf).sort((a, b) => a.first.compare(b.first));
+  const overlap = bounds.slice(1).some((it, at) => it.first.compare(bounds[at].last) <= 0);
+  return overlap ? [mergeBlocks(filled)] : bounds.map((it) => it.first.block);
+}
+
+/** Returns cursors at the first and the last row of a block. */
+function boundsOf(block: Uint8Array): { first: RowCursor; last: RowCursor } {
+  const first = RowCursor.over(block);
+  first.next();
+  const last = RowCursor.over(block);
+  while (last.next());
+  return { first, last };
 }
 
 /** Returns one block with the newest version of each row. @param blocks the oldest first. */
@@ -36,7 +55,7 @@ function mergeBlocks(blocks: readonly Uint8Array[]): Uint8Array {
     const cursor = RowCursor.over(block);
     return { id, seek: () => cursor.next() ? cursor : undefined };
   });
-  const merged = new Uint8Array(blocks.reduce((sum, it) => sum + it.length, 0));
+  const merged = new Uint8Array(totalLength(blocks));
   const rows = new MergeCursor(runs, "");
   let length = 0;
   for (let row = rows.next(); row !== undefined; row = rows.next()) {
@@ -46,8 +65,18 @@ function mergeBlocks(blocks: readonly Uint8Array[]): Uint8Array {
   return merged.subarray(0, length);
 }
 
-/** Cuts a block at the bounds of the tree's partitions. */
-function* byPartition(tree: LsmTree, block: Uint8Array): Generator<[Partition, Uint8Array]> {
+/** Cuts consecutive blocks at the bounds of the tree's partitions. */
+function byPartition(tree: LsmTree, blocks: readonly Uint8Array[]): Map<Partition, Uint8Array[]> {
+  const parts = new Map<Partition, Uint8Array[]>();
+  for (const block of blocks) {
+    for (const [partition, part] of partsOf(tree, block)) {
+      parts.getOrInsert(partition, []).push(part);
+    }
+  }
+  return parts;
+}
+
+function* partsOf(tree: LsmTree, block: Uint8Array): Generator<[Partition, Uint8Array]> {
   const cursor = RowCursor.over(block);
   for (let hasRow = cursor.next(); hasRow;) {
     const { start, key } = cursor;
@@ -60,15 +89,15 @@ function* byPartition(tree: LsmTree, block: Uint8Array): Generator<[Partition, U
   }
 }
 
-function flushedTo(partition: Partition, block: Uint8Array): NewSstable[] {
-  const cursor = RowCursor.over(block);
+function flushedTo(partition: Partition, blocks: readonly Uint8Array[]): NewSstable[] {
+  const cursor = new RowCursor((at) => blocks[at], 0, blocks.length);
   const next = () => cursor.next() ? cursor : undefined;
-  const first = RowCursor.over(block);
+  const first = RowCursor.over(blocks[0]);
   first.next();
   if (sortable(first.key) <= partition.lastOrder) return build(partition.low, next, Infinity);
   // Rows that are loaded in order become new partitions, and are never merged.
   const low = partition.bytes >= partitionBytes / 2 ? first.key : partition.low;
-  return build(low, next, evenShare(block.length));
+  return build(low, next, evenShare(totalLength(blocks)));
 }
 
 /** Returns the output of a merge. Its input should be pinned. */
@@ -110,4 +139,8 @@ function build(low: string, next: () => RowCursor | undefined, maxBytes: number)
   }
   if (builder.bytes > 0) built.push(builder.finish());
   return built;
+}
+
+function totalLength(blocks: readonly Uint8Array[]): number {
+  return blocks.reduce((sum, it) => sum + it.length, 0);
 }
