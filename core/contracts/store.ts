@@ -131,6 +131,11 @@ export interface SqlBatch {
   readonly width: number;
   /** The parameters of all runs, concatenated. */
   readonly values: readonly SqlValue[];
+  /**
+   * Gives the database the whole buffers of the byte arrays in `values`, so that it need not copy
+   * them. They may be detached afterwards. Default false.
+   */
+  readonly isGiven?: boolean;
 }
 
 /** An open database that is written off the event loop. Disposal waits for pending writes. */

@@ -34,6 +34,7 @@ const firstMessageType = 0x0100;
 const firstCapacity = 64 * 1024;
 // Trades the cost of copying on growth against allocating for bytes that may never arrive.
 const growthFactor = 4;
+const assembledBuffers = new WeakSet<ArrayBufferLike>();
 
 /**
  * Writes a fragment's frame header and prefix. Returns the offset of its data.
@@ -156,6 +157,7 @@ export class FragmentReader {
     }
     if (!last) return undefined;
     this.#lanes[lane] = undefined;
+    assembledBuffers.add(assembly.buffer.buffer);
     return { type: assembly.type, bytes: assembly.buffer, end: assembly.total };
   }
 
@@ -174,6 +176,12 @@ export class FragmentReader {
     }
     return { type, total, held: 0, buffer: new Uint8Array(0) };
   }
+}
+
+/** True if a large body fills most of a buffer that was assembled from fragments, which nothing reuses. */
+export function isAssembled(body: Uint8Array): boolean {
+  if (body.length < firstCapacity / 2) return false;
+  return assembledBuffers.has(body.buffer) && 2 * body.length > body.buffer.byteLength;
 }
 
 function append(assembly: Assembly, piece: Uint8Array): void {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { FrameError, writeU16, writeU32 } from "./format.ts";
-import { fragmentFlag, FragmentReader } from "./fragment.ts";
+import { fragmentFlag, FragmentReader, isAssembled } from "./fragment.ts";
 import { runLength } from "./testing.ts";
 
 const { first, last, compressed } = fragmentFlag;
@@ -100,4 +100,15 @@ Deno.test("memory grows with the fragments that arrive, not with the total they 
   assert(all.capacityBytes <= 4 * 100_001 + 3 * 64 * 1024);
   all.clear();
   assert.equal(all.heldBytes, 0);
+});
+
+Deno.test("only a body that fills most of an assembled message may be kept without a copy", () => {
+  const reader = new FragmentReader(2 ** 24, runLength.decompress);
+  const start = fragment(0, first, some(100_000), { total: 200_000 });
+  const end = fragment(0, last, some(100_000));
+  reader.push(start, 0, start.length);
+  const { bytes } = reader.push(end, 0, end.length)!;
+  assert(isAssembled(bytes.subarray(20)));
+  assert(!isAssembled(bytes.subarray(150_000)));
+  assert(!isAssembled(end));
 });

@@ -34,7 +34,7 @@ function answerQuery(query, values) {
 }
 function run({ sql, width, values, blobs, lengths }) {
   const statement = prepared(sql);
-  for (let at = 0, offset = 0; at < values.length; at++) {
+  for (let at = 0, offset = 0; at < lengths.length; at++) {
     if (lengths[at] >= 0) values[at] = blobs.subarray(offset, offset += lengths[at]);
   }
   for (let at = 0; at < values.length; at += width) statement.run(...values.slice(at, at + width));
@@ -88,7 +88,7 @@ self.onmessage = async ({ data: { path, role, close, query, values, sql, scratch
 };
 `;
 
-/** A batch whose byte arrays are joined, because cloning many small ones is slow. */
+/** A batch whose byte arrays are joined unless they are given, because cloning many is slow. */
 interface PackedBatch extends SqlBatch {
   readonly blobs: Uint8Array<ArrayBuffer>;
   /** The length of each value that is a byte array, otherwise -1. */
@@ -149,7 +149,7 @@ export class SqlWorker implements AsyncDisposable {
         this.#worker = undefined;
         fail({ message: event.message, errcode: undefined });
       };
-      const buffers = "batches" in task ? task.batches.map((it) => it.blobs.buffer) : [];
+      const buffers = "batches" in task ? task.batches.flatMap(buffersOf) : [];
       worker.postMessage({ path: this.#path, role: this.#role, ...task }, buffers);
     });
   }
@@ -168,8 +168,18 @@ function programUrl(): string {
   return `data:text/javascript,${encodeURIComponent(program)}`;
 }
 
+/** Returns the buffers that move to the worker with a batch. */
+function buffersOf({ values, blobs }: PackedBatch): ArrayBuffer[] {
+  const buffers = new Set([blobs.buffer]);
+  for (const value of values) {
+    if (value instanceof Uint8Array) buffers.add(value.buffer as ArrayBuffer);
+  }
+  return [...buffers];
+}
+
 /** Prepares a batch for a task. */
-export function pack({ sql, width, values }: SqlBatch): PackedBatch {
+export function pack({ sql, width, values, isGiven }: SqlBatch): PackedBatch {
+  if (isGiven) return { sql, width, values, blobs: new Uint8Array(), lengths: new Int32Array() };
   let size = 0;
   for (const value of values) {
     if (value instanceof Uint8Array) size += value.length;

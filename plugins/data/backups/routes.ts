@@ -133,8 +133,9 @@ async function restore(
   };
   const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir);
   const result = restoreBackup(dependencies, () => spool.read(), options)
-    .finally(() => spool[Symbol.dispose]());
+    .finally(() => spool[Symbol.asyncDispose]());
   result.catch(() => {}); // The client may have gone.
+  await spool.filled;
   let isReported = false;
   const events = eventStream(host, {
     async next() {

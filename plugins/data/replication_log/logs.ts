@@ -1,4 +1,5 @@
 /** The replication logs of a node: those that it hosts, and those whose primaries it looks up. */
+import { isAssembled } from "@mycnet/protocols/frame";
 import {
   decodeShardMessages,
   type ShardReport,
@@ -342,8 +343,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       policy.refused(peer, "serve", name, reason);
       return false;
     }
-    // The body is valid only during this call, and the entries are views of it.
-    const messages = decodeShardMessages(copyOf(body));
+    // The entries are views of the body, whose buffer the link may reuse.
+    const messages = decodeShardMessages(isAssembled(body) ? body : copyOf(body));
     for (const inquirer of this.#inquirers) {
       for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
     }

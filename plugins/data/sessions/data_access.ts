@@ -1,5 +1,6 @@
 /** The ways to a type's data: from a program, from another node and over the admin endpoint. */
 import { z } from "zod";
+import { isAssembled } from "@mycnet/protocols/frame";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import type {
@@ -40,7 +41,7 @@ const listRules: OptionRules<SessionListOptions> = {
 export function dataHandler(dependencies: ClientDependencies): MessageHandler {
   return {
     request(exchange, _fields, body) {
-      answer(dependencies, exchange.link.peer, new Uint8Array(body))
+      answer(dependencies, exchange.link.peer, isAssembled(body) ? body : new Uint8Array(body))
         .then(async (response) => {
           while (exchange.link.full) await exchange.link.writable(undefined, response.length);
           exchange.respond(response);

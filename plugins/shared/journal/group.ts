@@ -35,8 +35,10 @@ export interface Group {
   readonly records: readonly Uint8Array[] | undefined;
 }
 
-/** The largest buffer that a writer keeps for its next group, in bytes. */
+/** A writer keeps a buffer of this size for its next group, in bytes. */
 const keptBytes = 512 * 1024;
+/** It keeps a larger one, up to this size, as long as its groups fill a sixteenth of it. */
+const maxKeptBytes = 4 * 1024 * 1024;
 
 /** Encodes successive groups into a reused buffer. */
 export class GroupWriter {
@@ -78,7 +80,8 @@ export class GroupWriter {
     view.setUint32(28, crc32(bytes.subarray(headerBytes, this.#at)));
     view.setUint32(0, crc32(bytes.subarray(4, headerBytes)));
     this.#at = headerBytes;
-    if (this.#bytes.length > keptBytes) this.#bytes = new Uint8Array(sectorBytes);
+    const allowedBytes = Math.max(keptBytes, Math.min(maxKeptBytes, 16 * bytes.length));
+    if (this.#bytes.length > allowedBytes) this.#bytes = new Uint8Array(sectorBytes);
     return bytes;
   }
 }

@@ -43,7 +43,7 @@ const defaultSegmentBytes = 4 * 1024 * 1024;
 const summariesPerSegment = 3;
 /** It is longer still, up to a limit, since a summary repeats the large writes that are in flight. */
 const wantedSummariesPerSegment = 12;
-const maxWantedBytes = 32 * 1024 * 1024;
+const maxWantedBytes = 16 * 1024 * 1024;
 /** The maximum number of bytes queued for the disk. */
 export const maxWaitingBytes: number = 64 * 1024 * 1024;
 /** The retry interval while the disk is full, in ms. */

@@ -33,6 +33,8 @@ const resultsWithoutOutbox: readonly RowRange[] = [
   [outboxRowsAfter(undefined)[1], resultRows[1]],
 ];
 const entryBytes = 1024 * 1024;
+/** How much a shard loads while it flushes, so that the disk and the CPU work at the same time. */
+const loadedAheadBytes = 2 * entryBytes;
 /** The most records, and bytes of records, that one request deletes. */
 const [clearedRows, clearedBytes] = [1024, 4 * 1024 * 1024];
 /** Exists while all sessions come from an unfinished restore, so that no subscriber has seen them. */
@@ -127,7 +129,7 @@ export const shardRestore: ShardHandlers<Names> = {
     for (const rows of groupRows(all, entryBytes)) term.load(rows, time);
     await term.answer(null);
     // Rows must not arrive faster than the database takes them.
-    await term.copy.flushed;
+    if (term.copy.dirtyBytes > loadedAheadBytes) await term.copy.flushed;
   },
 
   open(primary, { run, isPaused = primary.term.restore.isPaused, lastEvent = 0 }) {

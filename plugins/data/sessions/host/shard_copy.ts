@@ -389,8 +389,8 @@ export class ShardCopy implements Disposable {
       if (due <= time && keys.length < limit) keys.push(key);
       else next = Math.min(next, due);
     };
-    this.#dirty.values().forEach(consider);
-    this.#flushing?.values().forEach((row) => this.#dirty.has(row.key) || consider(row));
+    this.#dirty.dueValues().forEach(consider);
+    this.#flushing?.dueValues().forEach((row) => this.#dirty.has(row.key) || consider(row));
     for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
       const rows = this.#stored.earliest(count);
       for (const { key, due } of rows.slice(seen)) {

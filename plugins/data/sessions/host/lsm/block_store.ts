@@ -91,9 +91,9 @@ export class BlockStore {
   }
 }
 
-/** Returns the statement that stores blocks, each given as its id, type, shard and bytes. */
+/** Returns the statement that stores blocks, each as its id, type, shard and bytes. It takes their buffers. */
 export function insertBlocks(values: readonly SqlValue[]): SqlBatch {
-  return { sql: "INSERT INTO blocks VALUES (?, ?, ?, ?)", width: 4, values };
+  return { sql: "INSERT INTO blocks VALUES (?, ?, ?, ?)", width: 4, values, isGiven: true };
 }
 
 /** Returns the statement that deletes ranges of blocks, each given as its first and last id. */

@@ -178,6 +178,7 @@ export class StoredTree {
       }
       return sstable;
     });
+    const indexes = built.map(({ blocks }) => blocks.at(-1)!.slice());
     const digest = digestOf(this.#digest, [...removed, ...added]);
     await store.database.write([
       deleteBlocks(removed.flatMap((it) => [it.firstId, it.id])),
@@ -186,7 +187,7 @@ export class StoredTree {
       ...also,
     ]);
     for (const { id } of removed) store.indexes.delete(id);
-    added.forEach(({ id }, at) => store.indexes.set(id, built[at].blocks.at(-1)!));
+    added.forEach(({ id }, at) => store.indexes.set(id, indexes[at]));
     this.version = this.version.with(removed, added);
     this.isComplete = isComplete;
     this.#digest = digest;
