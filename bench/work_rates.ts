@@ -22,6 +22,8 @@ type Row = Report["rows"][number];
 interface Side {
   readonly name: string;
   readonly client: Program;
+  /** The client's command that makes it. Default `rate`. */
+  readonly command?: string;
   /** Our processes, by role. A peer has none. */
   readonly counted: Readonly<Record<string, readonly Program[]>>;
 }
@@ -91,14 +93,19 @@ async function runs(options: BenchOptions): Promise<Row[]> {
   const program = new URL("./programs/workflows.ts", import.meta.url);
   const { client, voters } = await startOurs(stack, program);
   const ours = { name: "ours", client, counted: { client: [client], hosts: voters } };
-  const sides: Side[] = [ours];
+  const twoCalls = { name: "`start` and `result`", client, counted: {}, command: "twoCallRate" };
+  const sides: Side[] = [ours, twoCalls];
   const peer = await startPeer(stack, "restate", options, { servers: 1 });
   if (peer !== undefined) sides.push({ name: "Restate on one node", client: peer, counted: {} });
   progress("warming up");
-  await takeTurns(1, sides, (side) => side.client.ask("rate", 2000 * options.seconds));
+  await takeTurns(
+    1,
+    sides,
+    (side) => side.client.ask(side.command ?? "rate", 2000 * options.seconds),
+  );
   const samples = await takeTurns(Math.ceil(options.rounds / 2), sides, async (side) => {
     // V8 discards optimized code while a process is idle, as it is during the other side's turn.
-    await side.client.ask("rate", 1000 * options.seconds);
+    await side.client.ask(side.command ?? "rate", 1000 * options.seconds);
     return await measure("run", side, options);
   });
   return [...rowsOf("run", samples), ...await partsOfRun(ours, options)];
@@ -134,7 +141,7 @@ async function measure(
   unit: string,
   side: Side,
   { seconds }: BenchOptions,
-  command = "rate",
+  command = side.command ?? "rate",
 ): Promise<Sample> {
   const countsBefore = await countsOf(side);
   const before = machineTimes();

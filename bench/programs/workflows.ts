@@ -46,7 +46,9 @@ let steps = 3;
 let readRuns: Promise<Awaited<ReturnType<typeof start>>[]> | undefined;
 
 await serveCommands("", {
-  ...runCommands(async (id) => (await start(steps, id)).result()),
+  ...runCommands((id) => node.workflow(flow, id).execute(steps)),
+  /** Like `rate`, with one call for the start and one for the result. */
+  twoCallRate: runCommands(async (id) => (await start(steps, id)).result()).rate,
   /** Sets the length of the runs that `rate` and `latency` start. */
   steps: (count) => steps = Number(count),
   /** Like `rate`, for calls that read a finished run and change nothing. */

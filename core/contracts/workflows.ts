@@ -286,6 +286,14 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   result(
     options?: { readonly timeout?: number | string; readonly signal?: AbortSignal },
   ): Promise<WorkflowResult<D>>;
+  /**
+   * Like `start` followed by `result`, but a short run takes only one round trip.
+   * @throws as those two; `not_finalized`.
+   */
+  execute(
+    input: WorkflowInput<D>,
+    options?: { readonly timeout?: number | string; readonly signal?: AbortSignal },
+  ): Promise<WorkflowResult<D>>;
   /** Sends a signal durably. @throws `not_found`; `conflict` if the run has ended. */
   signal<K extends keyof WorkflowSignals<D> & string>(
     name: K,

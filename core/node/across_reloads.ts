@@ -82,6 +82,8 @@ export function programRun<P>(
       return { ...client, duplicate };
     },
     result: (options) => current.wait(options, (it, options) => of(it).result(options)),
+    execute: (input, options) =>
+      current.wait(options, (it, options) => of(it).execute(input, options)),
     signal: (name, value, options) => current.use((it) => of(it).signal(name, value, options)),
     request: (name, value, options) => current.use((it) => of(it).request(name, value, options)),
     getStatus: () => current.use((it) => of(it).getStatus()),

@@ -29,8 +29,12 @@ import { infoOf, summaryOf } from "./views.ts";
 import { interactionsFormat, type Requests, type SignalRequest } from "./wire.ts";
 
 type Answer = ReturnType<Requests["wait"]>;
+type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;
 
 const pageRuns = 200;
+/** How long a start waits for its run before it is answered, in ms. A long poll takes over then. */
+const executeHoldMs = 1000;
+const waitRules = { timeout: option.duration, signal: option.signal };
 const signalRules = { idempotencyKey: option.string, start: startRule };
 const requestRules = { ...signalRules, timeout: option.duration, signal: option.signal };
 const subscribeRules = { after: integerIn(0, Number.MAX_SAFE_INTEGER), signal: option.signal };
@@ -57,9 +61,13 @@ export function runClient(
       return { ...client, duplicate };
     },
     async result(options = {}) {
-      validateStrictly("result", options, { timeout: option.duration, signal: option.signal });
-      const timeoutMs = options.timeout === undefined ? Infinity : parseDuration(options.timeout);
-      const answer = waitForEnd(connection, run, timeoutMs, options.signal);
+      validateStrictly("result", options, waitRules);
+      const answer = waitForEnd(connection, run, timeoutMsOf(options), options.signal);
+      return resultOf(run, await awaitOtherWork(answer));
+    },
+    async execute(input, options = {}) {
+      validateStrictly("execute", options, waitRules);
+      const answer = startAndWait(connection, run, { input, version }, options);
       return resultOf(run, await awaitOtherWork(answer));
     },
     async signal(name, value, options = {}) {
@@ -193,17 +201,50 @@ async function sendRequest(
   }
 }
 
-/** Waits through any outage until the run has finished or is stuck. */
+function timeoutMsOf({ timeout }: WaitOptions): number {
+  return timeout === undefined ? Infinity : parseDuration(timeout);
+}
+
+function hasRested(answer: Answer): boolean {
+  return isFinished(answer) || answer.state === "stuck";
+}
+
+/** Starts a run unless it exists, and waits as `waitForEnd`. */
+async function startAndWait(
+  connection: Connection,
+  run: Target,
+  start: { readonly input: unknown; readonly version: number },
+  options: WaitOptions,
+): Promise<Answer> {
+  const { signal } = options;
+  const timeoutMs = timeoutMsOf(options);
+  const sinceMs = connection.host.now();
+  await connection.requireFormat(needs("Starting a run with `execute`"));
+  const request = { ...start, holdMs: Math.min(executeHoldMs, timeoutMs) };
+  const answer = await outlastMove(
+    connection.host.id(),
+    (options) => connection.ask(run, "execute", request, { ...options, signal }),
+  );
+  if (hasRested(answer)) return answer;
+  return await waitForEnd(connection, run, timeoutMs, signal, sinceMs);
+}
+
+/**
+ * Waits through any outage until the run has finished or is stuck.
+ * @param sinceMs when the timeout has begun. Default: now.
+ */
 async function waitForEnd(
   connection: Connection,
   run: Target,
   timeoutMs: number,
   signal: AbortSignal | undefined,
+  sinceMs?: number,
 ): Promise<Answer> {
-  const limitMs = Math.min(timeoutMs, currentCall()?.deadline() ?? Infinity);
-  const answer = await longPoll(connection, limitMs, signal, async (options) => {
+  const spentMs = sinceMs === undefined ? 0 : connection.host.now() - sinceMs;
+  const limitMs = Math.min(timeoutMs, spentMs + (currentCall()?.deadline() ?? Infinity));
+  const answer = await longPoll(connection, limitMs - spentMs, signal, async (options) => {
     const answer = await connection.ask(run, "wait", null, options);
-    return isFinished(answer) || answer.state === "stuck" ? answer : undefined;
+    return hasRested(answer) ? answer : undefined;
   });
   if (answer !== undefined) return answer;
   const message = `${runLabel(run.name, run.id)} has not finished within ${Math.ceil(limitMs)} ms`;

@@ -84,7 +84,7 @@ Deno.test("gateways offer only the methods that a hosted version declares", asyn
   };
   host(1, { signals: { add: z.int() }, replies: {} });
   await offers();
-  for (const method of ["request", "reply", "getStatus", "subscribe", "signalOrStart"]) {
+  for (const method of ["request", "reply", "getStatus", "subscribe", "signalOrStart", "execute"]) {
     const response = await fetch(`${it.url}/${method}?key=r`, { method: "POST" });
     assert.equal(response.status, 404);
     assert.doesNotMatch(await response.text(), /does not exist/);

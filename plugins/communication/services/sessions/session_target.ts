@@ -30,7 +30,7 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
     mayStartEmpty: session?.ifLost === "empty",
     readOnly: methods[name].readOnly === true,
     runsUserCode: "workflowMethods" in definition
-      ? ["start", "signal", "request", "signalOrStart"].includes(name)
+      ? ["start", "execute", "signal", "request", "signalOrStart"].includes(name)
       : name !== controlMethod && !definition.name.startsWith("mycnet."),
     version,
     minVersion: 1,

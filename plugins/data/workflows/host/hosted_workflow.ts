@@ -89,7 +89,7 @@ export class HostedWorkflow implements WorkflowContext {
     const [hostEngine] = this.#dependencies.engineHosts;
     return fromSessions(hostEngine)(this.#type, {
       start: (shard) => this.#engineOf(shard),
-      newWork: ["start", "signalOrStart", "stage"],
+      newWork: ["start", "execute", "signalOrStart", "stage"],
       bundling: runBundling,
       repair: (shard) => repairRuns(this, shard),
       version: () => Math.max(0, ...this.versions.keys()),

@@ -1,0 +1,51 @@
+// `execute`, which starts a run and waits for its result.
+import assert from "node:assert/strict";
+import { flow, sleep, test, throwing } from "./fixture.ts";
+
+async function clientOf(it, body) {
+  it.program = (node) => node.host(flow, body);
+  it.program(it.node);
+  return (await it.cluster.add("u")).value.workflow(flow, "r");
+}
+
+test("a run that is executed twice runs once, and both calls get its result", async (it) => {
+  const run = await clientOf(it, (input, run) => run.step("one", it.effect("one", input)));
+  assert.deepEqual(await Promise.all([run.execute(1), run.execute(2)]), [1, 1]);
+  assert.equal(await run.execute(3), 1);
+  assert.equal((await run.start(4)).duplicate, true);
+  assert.deepEqual(it.ran, ["one"]);
+});
+
+test("executing a failing run throws as `result` does", async (it) => {
+  const failing = throwing(new Error("declined"));
+  const run = await clientOf(it, (_, run) => run.step("one", failing, { attempts: 1 }));
+  await assert.rejects(run.execute(null), { code: "run_failed", message: /declined/ });
+});
+
+for (const crashAtMs of [300, 5000]) {
+  test(`an execution outlasts a crash after ${crashAtMs} ms, and takes signals`, async (it) => {
+    const run = await clientOf(it, async (_, run) => {
+      await run.step("one", it.effect("one"));
+      return await run.signal("go");
+    });
+    const result = run.execute(null);
+    await it.sim.run(crashAtMs);
+    await it.restart();
+    await run.signal("go", "late");
+    assert.equal(await result, "late");
+    assert.deepEqual(it.ran, ["one"]);
+  });
+}
+
+test("a timeout or a signal ends an execution's wait, but not its run", async (it) => {
+  const run = await clientOf(it, (_, run) => run.step("slow", () => sleep(10_000).then(() => 7)));
+  await run.get();
+  for (const timeout of [100, 2500]) {
+    const sinceMs = Date.now();
+    const message = new RegExp(`within ${timeout} ms`);
+    await assert.rejects(run.execute(null, { timeout }), { code: "deadline_exceeded", message });
+    assert.ok(Date.now() - sinceMs < timeout + 100);
+  }
+  await assert.rejects(run.execute(null, { signal: AbortSignal.abort() }), { code: "aborted" });
+  assert.equal(await run.result(), 7);
+});
