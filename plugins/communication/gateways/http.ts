@@ -18,6 +18,7 @@ import {
   live,
   type Plugin,
 } from "../../../core/kernel/plugin.ts";
+import { requestIdHeader } from "../../../core/kit/request_id.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls, limitsConfig } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
@@ -58,7 +59,12 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
     const routes: AdminRoutes = {
       path: "/services",
       unboundedBodies: true,
-      fetch: (request, visitor) => calls.answer(request, operator(visitor)),
+      async fetch(request, visitor) {
+        const requestId = host.id();
+        const response = await calls.answer(request, operator(visitor), requestId);
+        response.headers.set(requestIdHeader, requestId);
+        return response;
+      },
     };
     scope.contribute(adminRoutes, routes);
     return routes;

@@ -24,6 +24,7 @@ import { healthSources, metricFamilies } from "../../../core/contracts/telemetry
 import { errorFields } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { requestIdHeader } from "../../../core/kit/request_id.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { pathOf } from "./http/routes.ts";
@@ -62,6 +63,7 @@ function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Acc
       const serving = isReady(control) && control.health().status !== "unhealthy";
       return new Response(null, { status: serving ? 200 : 503 });
     }
+    const requestId = scope.host.id();
     let origin: string | undefined;
     let response: Response;
     try {
@@ -69,14 +71,18 @@ function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Acc
       if (request.method === "OPTIONS") response = preflight(request);
       else {
         const caller = access().callerOf(request, peer);
-        response = await calls.answer(request, caller instanceof Promise ? await caller : caller);
+        const known = caller instanceof Promise ? await caller : caller;
+        response = await calls.answer(request, known, requestId);
       }
     } catch (thrown) {
       const error = requestError(thrown, request);
       const problem = isInternal(error) ? problemOf(undefined) : problemOf(error);
-      if (problem.status === 500) log.say("error", "Authentication failed", errorFields(error));
+      if (problem.status === 500) {
+        log.say("error", "Authentication failed", { requestId, ...errorFields(error) });
+      }
       response = problemResponse({ ...problem, mayHaveRun: false });
     }
+    response.headers.set(requestIdHeader, requestId);
     const { status } = response;
     counts.set(status, (counts.get(status) ?? 0) + 1);
     if (status === 401) response.headers.set("www-authenticate", 'Bearer realm="mycnet"');

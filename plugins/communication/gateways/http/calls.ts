@@ -49,8 +49,10 @@ import { duration } from "../../../../core/kernel/config.ts";
 import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { CallError, unknownServiceRemedy } from "../../../../core/kit/failure.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { requestIdKey } from "../../../../core/kit/request_id.ts";
 import { carryTrace, parseTraceparent } from "../../../shared/calls/tracing.ts";
 import {
   type Encoding,
@@ -144,6 +146,7 @@ function needsPost(subject: string): MycnetError {
 /** How the answer to one call is written. */
 interface AnswerFormat {
   readonly encoding: Encoding;
+  readonly requestId: string;
   /** The HTTP statuses of the service's declared errors, once its method has been found. */
   statuses?: PublishedMethod["statuses"];
 }
@@ -212,20 +215,22 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   /** Answers a request. Failures become responses. */
-  answer(request: Request, caller: Caller): Response | Promise<Response> {
+  answer(request: Request, caller: Caller, requestId: string): Response | Promise<Response> {
     try {
-      return this.#route(request, caller);
+      // A nested call would pass a server's `authorize` unchecked.
+      return withoutCallContext(() => this.#route(request, caller, requestId));
     } catch (error) {
-      return this.#refusal(error);
+      return this.#refusal(error, requestId);
     }
   }
 
   /** Returns the response for a call that was not sent. */
-  #refusal(error: unknown): Response {
-    return problemResponse({ mayHaveRun: false, ...this.#problem(error) });
+  #refusal(error: unknown, requestId: string): Response {
+    const problem = this.#problem(error, { encoding: 1, requestId });
+    return problemResponse({ mayHaveRun: false, ...problem });
   }
 
-  #route(request: Request, caller: Caller): Response | Promise<Response> {
+  #route(request: Request, caller: Caller, requestId: string): Response | Promise<Response> {
     const route = this.#routes.of(request.url);
     const { service: name, method } = route;
     const wanted = method === undefined ? "GET" : "POST";
@@ -238,6 +243,7 @@ export class HttpCalls implements AsyncDisposable {
     if (method !== undefined) {
       const headers = new CallHeaders(request.headers);
       const options = caller.options(headers.options);
+      options.metadata = { ...options.metadata, [requestIdKey]: requestId };
       const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
       const call = this.#inFlight.begin(caller.name);
       return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
@@ -361,7 +367,7 @@ export class HttpCalls implements AsyncDisposable {
   ): Promise<Response> {
     const { timeout, idempotencyKey: key } = all;
     const { encoding } = headers;
-    const format: AnswerFormat = { encoding };
+    const format: AnswerFormat = { encoding, requestId: all.metadata![requestIdKey] };
     let isSent = false;
     try {
       // With an idempotency key, a disconnect does not cancel: the client may retry for the result.
@@ -415,7 +421,7 @@ export class HttpCalls implements AsyncDisposable {
     } catch (error) {
       const reason = call.reasonOf(error);
       call.finish();
-      if (!isSent) return this.#refusal(reason);
+      if (!isSent) return this.#refusal(reason, format.requestId);
       return problemResponse({ mayHaveRun: true, ...this.#problem(reason, format) });
     }
   }
@@ -477,7 +483,7 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   /** Converts a failure to a problem document with JSON-encodable data. */
-  #problem(failure: unknown, { encoding, statuses }: AnswerFormat = { encoding: 1 }): Problem {
+  #problem(failure: unknown, { encoding, requestId, statuses }: AnswerFormat): Problem {
     const error = lacksMethod(failure)
       ? new CallError("unavailable", "no node currently serves this method")
       : failure;
@@ -485,7 +491,9 @@ export class HttpCalls implements AsyncDisposable {
     if (statuses && found.error !== undefined && Object.hasOwn(statuses, found.error)) {
       found = { ...found, status: statuses[found.error] };
     }
-    if (found.status === 500) this.#log.say("error", "A call failed", errorFields(error));
+    if (found.status === 500) {
+      this.#log.say("error", "A call failed", { requestId, ...errorFields(error) });
+    }
     if (found.data === undefined) return found;
     try {
       return { ...found, data: toJsonValue(found.data, encoding) };

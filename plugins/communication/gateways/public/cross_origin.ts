@@ -1,4 +1,5 @@
 /** CORS for the listed origins, and protection against cross-site request forgery (CSRF). */
+import { requestIdHeader } from "../../../../core/kit/request_id.ts";
 
 /**
  * True if a browser sent a request without `Origin` for a page that is not known to be the
@@ -49,6 +50,9 @@ export function withCorsHeaders(
   headers.set("vary", "origin");
   headers.set("access-control-allow-origin", origin);
   if (credentials) headers.set("access-control-allow-credentials", "true");
-  headers.set("access-control-expose-headers", "allow, retry-after, www-authenticate");
+  headers.set(
+    "access-control-expose-headers",
+    `allow, retry-after, www-authenticate, ${requestIdHeader}`,
+  );
   return response;
 }
