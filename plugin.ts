@@ -99,6 +99,7 @@ export {
 } from "./plugins/shared/http/router.ts";
 export * from "./plugins/transports/secure.ts";
 export * from "./core/contracts/admin.ts";
+export * from "./core/contracts/authorize.ts";
 export * from "./core/contracts/backups.ts";
 export * from "./core/contracts/bulk.ts";
 export * from "./core/contracts/coordination.ts";

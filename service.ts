@@ -26,6 +26,7 @@ export type {
   UnaryMethod,
   UploadContext,
 } from "./core/contracts/services.ts";
+export type { AuthenticatedClient, Authorize, GatewayRequest } from "./core/contracts/authorize.ts";
 export type {
   HostSessionOptions,
   RepeatingSessionTimer,

@@ -13,6 +13,7 @@
 import { Call, checkOptions, iterate, randomKey } from "./call.ts";
 import { CallError } from "./error.ts";
 import { Gateways } from "./gateways.ts";
+import { addJob, jobResult, type QueueCall } from "./jobs.ts";
 import { type RunCall, runReply, runResult } from "./runs.ts";
 import { subscribe } from "./subscribe.ts";
 import type {
@@ -20,6 +21,8 @@ import type {
   Client,
   ClientOptions,
   DeclaredError,
+  Queue,
+  QueueClient,
   RunClient,
   Service,
   SessionClient,
@@ -137,6 +140,35 @@ export function workflows<D extends Workflow>(
       }),
     };
     return run;
+  };
+}
+
+/**
+ * Creates the client of a published queue. A failed `add` is retried under one job id, at any of the
+ * URLs, so the job is added once.
+ *
+ * ```ts ignore
+ * import type { emails } from "./emails.ts";
+ *
+ * const { add, result } = queue<typeof emails>("https://api.example/services/emails");
+ * console.log(await result((await add({ to: "ada@example.com" })).id));
+ * ```
+ */
+export function queue<D extends Queue>(
+  url: string | URL | readonly (string | URL)[],
+  options: ClientOptions = {},
+): QueueClient<D> {
+  checkOptions("queue", options);
+  const gateways = new Gateways([url].flat());
+  const callOf = (own: CallOptions): QueueCall => ({
+    gateways,
+    options: merged(options, own),
+    own,
+  });
+  return {
+    add: (input, { id, key, delay, priority, ...own } = {}) =>
+      addJob(callOf(own), input, { id, key, delay, priority }),
+    result: (id, own = {}) => jobResult(callOf(own), id) as never,
   };
 }
 

@@ -173,6 +173,52 @@ export interface RunClient<D extends Workflow> {
   ): AsyncIterable<SessionEvent<RunUpdate<D>>>;
 }
 
+/** The part of a `defineQueue` result that the client needs. */
+export interface Queue {
+  /** The schemas of its jobs' input and result. */
+  readonly queue: { readonly input: unknown; readonly output?: unknown };
+}
+
+/** The options of a job. */
+export interface JobOptions {
+  /** A job is not added again while one with this id is remembered. Default: a random id. */
+  readonly id?: string | undefined;
+  /** Groups jobs for the queue's limits per key. */
+  readonly key?: string | undefined;
+  /** How long it waits before it may start, such as `"10m"` or in ms, or until when. */
+  readonly delay?: number | string | Date | undefined;
+  /** Default `"normal"`. */
+  readonly priority?: "critical" | "high" | "normal" | "low" | undefined;
+}
+
+/** The answer to `add`. */
+export interface AddedJob {
+  /** The job's id. */
+  readonly id: string;
+  /** True if a job with this id was already added, and nothing has changed. */
+  readonly duplicate: boolean;
+}
+
+/** The typed client of a queue. */
+export interface QueueClient<D extends Queue> {
+  /** Adds a job, and resolves once it is durable. */
+  add(
+    input: Infer<D["queue"]["input"], "input">,
+    options?: JobOptions & Pick<CallOptions, "timeout" | "signal" | "metadata">,
+  ): Promise<AddedJob>;
+  /**
+   * Waits through failovers until a job has finished, by default without a time limit.
+   * @throws `job_failed`; `cancelled`; `not_found`; `deadline_exceeded`; `aborted`.
+   */
+  result(
+    id: string,
+    options?: Pick<CallOptions, "timeout" | "signal" | "metadata">,
+  ): Promise<
+    [NonNullable<D["queue"]["output"]>] extends [never] ? undefined
+      : Infer<NonNullable<D["queue"]["output"]>, "output">
+  >;
+}
+
 /** One of the errors that a service declares. */
 export type DeclaredError<D extends Service> = {
   [K in keyof D["errors"]]: {

@@ -10,7 +10,10 @@ export interface GatewayClient {
   readonly name: string;
   /** The public services that it may call, each `"service"` or `"service/method"`. Default: all. */
   readonly services?: readonly string[] | undefined;
-  /** Further attributes of the client. Handlers see each as `metadata["client.<name>"]`. */
+  /**
+   * Further attributes of the client, such as its tenant. `authorize` gets them as `client.claims`,
+   * and handlers see each as `metadata["client.<name>"]`.
+   */
   readonly claims?: Readonly<Record<string, string>> | undefined;
   /** When the client's streams and uploads are closed, in ms since the epoch. Default: never. */
   readonly expiresAt?: number | undefined;

@@ -2,6 +2,7 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { UntypedAuthorize } from "./authorize.ts";
 import type { AnySchema, ReadinessProbe } from "./services.ts";
 
 /** The limits of queues. */
@@ -275,6 +276,8 @@ export interface WorkOptions {
   readonly concurrency?: number;
   /** How long this node may be silent or blocked before others get its jobs. Default 4.5 s. */
   readonly silenceTimeout?: number | string;
+  /** Lets gateways that list the queue add jobs and await them, if this function returns `true`. */
+  readonly authorize?: UntypedAuthorize | undefined;
 }
 
 /** Adds and runs jobs. */

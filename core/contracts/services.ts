@@ -9,6 +9,7 @@ import type { AllowedCaller } from "@mycnet/protocols/policy";
 import { type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
 import type { JsonSchema, Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { UntypedAuthorize } from "./authorize.ts";
 import type { HealthReport, HealthStatus, HistogramValue } from "./telemetry.ts";
 
 export type { JsonSchema, RoutingRule };
@@ -55,6 +56,8 @@ export interface ServiceDescription {
   readonly session?: boolean;
   /** True for the session type of a workflow, whose keys are the ids of runs. */
   readonly workflow?: boolean;
+  /** True if its server has an `authorize` function. */
+  readonly authorizes?: boolean;
 }
 
 /** A service in the directory, with the nodes that serve it. */
@@ -497,6 +500,8 @@ export interface ServeOptions {
    * client of a public gateway counts as a caller, unless the gateway runs on a hyphae.
    */
   readonly rate?: Rate;
+  /** Runs before each request of a gateway, and before middleware. Only `true` allows it. */
+  readonly authorize?: UntypedAuthorize | undefined;
   /**
    * A health check for the service on this node, e.g. a database ping. Return to pass, or throw the
    * reason to fail. It runs immediately and then once a second, and the service gets no calls until
@@ -565,6 +570,8 @@ export interface Services {
    * first one added is the outermost.
    */
   use(middleware: Middleware): Disposable;
+  /** True while this node has any middleware. */
+  readonly hasMiddleware?: boolean;
   /**
    * Returns the node that a call would be routed to now, or undefined if none serves the service.
    * The balancer counts this as a selection.

@@ -209,7 +209,7 @@ export type SessionHandlers<D, Extra = unknown> = D extends
   : never;
 
 /** Options of {@linkcode Sessions.host}. */
-export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate"> & {
+export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate" | "authorize"> & {
   /** How many of the type's timers run at once on this node. Default: 128 for each shard. */
   readonly maxConcurrentTimers?: number | undefined;
 };

@@ -390,7 +390,7 @@ export interface RunCollection {
 }
 
 /** Options of `node.host` for a workflow. All versions on a node must have the same. */
-export type HostWorkflowOptions = Pick<ServeOptions, "allow">;
+export type HostWorkflowOptions = Pick<ServeOptions, "allow" | "authorize">;
 
 /** Hosts and starts workflows. */
 export interface Workflows {

@@ -7,6 +7,7 @@
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { admin } from "../contracts/admin.ts";
+import type { WithAuthorize } from "../contracts/authorize.ts";
 import { type Bulk, bulk } from "../contracts/bulk.ts";
 import { identity } from "../contracts/identity.ts";
 import { type Membership, membership } from "../contracts/membership.ts";
@@ -305,9 +306,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
-    options: NodeServeOptions = {},
+    options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
-    return serveService(this.#context, definition, handlers, options);
+    return serveService(this.#context, definition, handlers, options as NodeServeOptions);
   }
 
   /** Creates a typed client for a service: a plain object with one function per method. */
@@ -330,10 +331,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
     definition: D,
     // With overloads, the literal types that handlers return would widen.
     handlers: NoInfer<SessionHandlers<D, SessionJobs & SessionRuns> | WorkflowBody<D>>,
-    options: HostSessionOptions = {},
+    options: NoInfer<WithAuthorize<HostSessionOptions, D>> = {},
   ): Serving {
-    if (isWorkflow(definition)) return hostWorkflow(this.#context, definition, handlers, options);
-    return hostSessionType(this.#context, definition, handlers, options);
+    const untyped = options as HostSessionOptions;
+    if (isWorkflow(definition)) return hostWorkflow(this.#context, definition, handlers, untyped);
+    return hostSessionType(this.#context, definition, handlers, untyped);
   }
 
   /**
@@ -377,9 +379,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
   work<D extends QueueDefinition>(
     definition: D,
     handler: NoInfer<JobHandler<D>>,
-    options?: WorkOptions,
+    options?: NoInfer<WithAuthorize<WorkOptions, D>>,
   ): Serving {
-    return startWorker(this.#context, definition, handler, options);
+    return startWorker(this.#context, definition, handler, options as WorkOptions | undefined);
   }
 
   /**

@@ -72,6 +72,7 @@ export const serve: OptionRules<NodeServeOptions> = nullable<NodeServeOptions>({
   },
   rate: { ...object, expected: "an object such as { perSecond: 10 }" },
   check: option.function,
+  authorize: option.function,
   requires: delegated,
 });
 
@@ -79,6 +80,7 @@ export const serve: OptionRules<NodeServeOptions> = nullable<NodeServeOptions>({
 export const host: OptionRules<HostSessionOptions> = {
   allow: serve.allow,
   rate: serve.rate,
+  authorize: option.function,
   maxConcurrentTimers: {
     expected: "an integer of at least 1",
     accepts: (it) => Number.isSafeInteger(it) && Number(it) >= 1,

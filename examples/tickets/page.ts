@@ -1,7 +1,7 @@
 /** The browser code, for both versions. It imports only types, so it bundles no zod and no node. */
-import { client, isServiceError, sessions } from "@mycnet/client";
+import { client, isServiceError, sessions, workflows } from "@mycnet/client";
 import type { z } from "zod";
-import type { showName } from "./v1.ts";
+import type { checkout as checkoutFlow, showName } from "./v1.ts";
 import type { seatView, shop, show } from "./v2.ts";
 
 export { isServiceError };
@@ -10,7 +10,9 @@ type Seat = z.infer<typeof seatView>;
 
 export function visit(gateways: string[], key: z.infer<typeof showName>, customer: string) {
   const urls = (service: string): string[] => gateways.map((it) => `${it}/services/${service}`);
-  const { hold, checkout } = client<typeof shop>(urls("shop"));
+  const token = async (): Promise<string> =>
+    await (await fetch(`/token?user=${encodeURIComponent(customer)}`)).text();
+  const { hold, checkout } = client<typeof shop>(urls("shop"), { token });
   const { map, subscribe } = sessions<typeof show>(urls("show"))(key);
   const cart = new Set<string>();
   /** An order whose outcome is unknown. The next `buy` repeats it, so that it commits once. */
@@ -20,9 +22,11 @@ export function visit(gateways: string[], key: z.infer<typeof showName>, custome
       await hold({ show: key, customer, seat, ...(guest && { guest }) });
       cart.add(seat);
     },
-    /** Buys the held seats, and returns them. */
-    async buy(): Promise<string[]> {
-      if (!pending && cart.size === 0) return [];
+    /** Returns the run of an order. */
+    order: workflows<typeof checkoutFlow>(urls("checkout"), { token }),
+    /** Buys the held seats, and returns them with the id of their order. */
+    async buy(): Promise<{ id: string; seats: string[] } | undefined> {
+      if (!pending && cart.size === 0) return undefined;
       const order = pending ??= { order: crypto.randomUUID(), seats: [...cart] };
       await checkout({ show: key, customer, ...order }).catch((error) => {
         if (isServiceError(error)) pending = undefined;
@@ -30,7 +34,7 @@ export function visit(gateways: string[], key: z.infer<typeof showName>, custome
       });
       pending = undefined;
       for (const seat of order.seats) cart.delete(seat);
-      return order.seats;
+      return { id: `${customer}/${order.order}`, seats: order.seats };
     },
     /** The seats that are taken now, and then every change. It resumes at any gateway. */
     async *seats(): AsyncGenerator<Seat> {

@@ -1,5 +1,6 @@
 /** The ticket shop. Every node runs this program; README.md has the commands. */
 import {
+  type Authorize,
   defineQueue,
   defineService,
   defineSession,
@@ -15,8 +16,8 @@ import { z } from "zod";
 export const seatCents = 2500;
 export const showName = z.enum(["hamlet", "macbeth", "othello", "tempest"]);
 const seat = z.string().regex(/^[A-J](1[0-6]|[1-9])$/);
-/** A random id that stands in for a login. It is a secret, so no seat map includes it. */
-const customer = z.uuid();
+/** The subject of a user's JWT. No seat map includes it. */
+const customer = z.string().regex(/^[\w-]{1,64}$/);
 const purchase = z.object({ customer, seats: z.array(seat).min(1).max(160) });
 const ticket = z.object({ show: showName, seat });
 
@@ -78,10 +79,19 @@ export const checkout = defineWorkflow("checkout", {
   version: 1,
   input: purchase.extend({ show: showName }),
   output: z.array(ticket),
+  status: z.enum(["charging", "booking"]),
   blockOnBugs: true,
 });
 
 export const receipts = defineQueue("receipts", { version: 1, input: checkout.workflow.input });
+
+// Who may do what through the gateway. An order's id starts with its customer.
+export const publicSeatMap = ({ method }: { method: string }): boolean =>
+  method === "map" || method === "subscribe";
+const ownOrders: Authorize<typeof checkout> = ({ client, key }) =>
+  client.name === `jwt:${key.split("/")[0]}`;
+export const ownPurchases: Authorize<typeof shop> = ({ client, method, input }) =>
+  client.name === `jwt:${method === "tickets" ? input : input.customer}`;
 
 type ShowState = z.infer<typeof show.session.state>;
 
@@ -157,9 +167,11 @@ export function hostCheckout(node: Node): ReturnType<Node["host"]> {
   return node.host(checkout, async (order, run) => {
     const { customer, seats } = order;
     const cents = seats.length * seatCents;
+    run.setStatus("charging");
     await run.step("charge", ({ idempotencyKey }) => providers.charge(cents, idempotencyKey), {
       undo: (_, { idempotencyKey }) => providers.charge(-cents, idempotencyKey),
     });
+    run.setStatus("booking");
     return await run.transaction("book", async (tx) => {
       const tickets = seats.map((seat) => ({ show: order.show, seat }));
       await tx.session(show, order.show).sell({ customer, seats });
@@ -167,7 +179,7 @@ export function hostCheckout(node: Node): ReturnType<Node["host"]> {
       await tx.queue(receipts).add(order);
       return tickets;
     });
-  });
+  }, { authorize: ownOrders });
 }
 
 /** The shop declares `soldOut` too, so a show's error reaches the caller. */
@@ -186,10 +198,10 @@ export function shopHandlers(node: Node): Handlers<typeof shop> {
 
 export default async function start(node: Node): Promise<void> {
   const hosted = [
-    node.host(show, showHandlers),
+    node.host(show, showHandlers, { authorize: publicSeatMap }),
     node.host(wallet, walletHandlers),
     hostCheckout(node),
   ];
   await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));
-  node.serve(shop, shopHandlers(node));
+  node.serve(shop, shopHandlers(node), { authorize: ownPurchases });
 }

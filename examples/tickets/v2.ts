@@ -86,7 +86,7 @@ const showHandlers: SessionHandlers<typeof show> = {
 
 export default async function start(node: Node): Promise<void> {
   const hosted = [
-    node.host(show, showHandlers),
+    node.host(show, showHandlers, { authorize: v1.publicSeatMap }),
     node.host(v1.wallet, v1.walletHandlers),
     v1.hostCheckout(node),
   ];
@@ -95,5 +95,5 @@ export default async function start(node: Node): Promise<void> {
     ...v1.shopHandlers(node),
     hold: ({ show: key, ...hold }) => node.session(show, key).hold(hold),
     guests: (key) => node.session(show, key).guests(),
-  });
+  }, { authorize: (request) => request.method === "guests" || v1.ownPurchases(request) });
 }

@@ -16,6 +16,7 @@ import { isTest } from "./tree.ts";
 export const impure: ReadonlyMap<string, string> = new Map([
   ["bin/mycnet.ts", "it runs before any node does, and under Node too"],
   ["client/call.ts", "it runs where there is no node, and so no Host"],
+  ["client/jobs.ts", "it runs where there is no node, and so no Host"],
   ["client/runs.ts", "it runs where there is no node, and so no Host"],
   ["core/kernel/real_host.ts", "it is the real Host"],
   ["plugins/operations/admin/dashboard/state.js", "it runs in a browser"],

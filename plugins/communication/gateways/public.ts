@@ -22,10 +22,11 @@ import { nodeControl, privatePaths, settings } from "../../../core/contracts/nod
 import { services } from "../../../core/contracts/services.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { requestIdHeader } from "../../../core/kit/request_id.ts";
 import { isReady } from "../../shared/node/readiness.ts";
+import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { pathOf } from "./http/routes.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
@@ -33,10 +34,16 @@ import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
 import { preflight, withCorsHeaders } from "./public/cross_origin.ts";
 import { backendAddress } from "./public/front.ts";
+import { ListedNames } from "./public/listed_names.ts";
 import { type Answer, connectionLimit, Listener } from "./public/listener.ts";
 import { requestError } from "../../shared/http/body.ts";
 
-const needs = { services, settings, control: nodeControl };
+const needs = {
+  services,
+  settings,
+  control: nodeControl,
+  unpublishedQueues: live(unpublishedQueues),
+};
 type GatewayScope = Scope<Config, typeof needs>;
 
 function tokenPaths({ tokens }: Config): string[] {
@@ -92,6 +99,26 @@ function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Acc
   };
 }
 
+function isListedIn(lists: Iterable<(name: string) => boolean>, name: string): boolean {
+  return [...lists].some((has) => has(name));
+}
+
+/** Returns a function that checks the names of a configuration, in place of the previous one's. */
+function nameChecker(
+  scope: GatewayScope,
+  hasAuthenticators: () => boolean,
+  isUnpublishedQueue: (name: string) => boolean,
+): (config: Config) => void {
+  const { host, needs: { services, control } } = scope;
+  const dependencies = { host, services, hasAuthenticators, isUnpublishedQueue };
+  let current: ListedNames | undefined;
+  scope.own({ [Symbol.dispose]: () => current?.[Symbol.dispose]() });
+  return (config) => {
+    current?.[Symbol.dispose]();
+    current = new ListedNames(dependencies, config, control.starting);
+  };
+}
+
 /** The plugin. */
 const plugin: Plugin<PublicGateway> = definePlugin({
   name: "public-gateway",
@@ -132,7 +159,15 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     let access = accessBy(config);
     await access.tokens.ready;
     const once = scope.lasting("once", () => gatewayKeys(host));
-    const calls = new HttpCalls({ host, services, limits: config, once, namesNodes: false });
+    const isUnpublishedQueue = (name: string) => isListedIn(scope.needs.unpublishedQueues, name);
+    const calls = new HttpCalls({
+      host,
+      services,
+      limits: config,
+      once,
+      namesNodes: false,
+      isUnpublishedQueue,
+    });
     const answer = requestHandler(scope, calls, () => access);
     const { starting } = scope.needs.control;
     const listener = scope.own(new Listener({ host, config, baseDir, answer, starting }));
@@ -155,11 +190,14 @@ const plugin: Plugin<PublicGateway> = definePlugin({
         await calls.drain(listener.idle());
       },
     });
+    const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);
+    checkNames(config);
     scope.onReconfigure((next) => {
       const socket = (it: Config) => JSON.stringify([it.bindAddress, it.tls, connectionLimit(it)]);
       if (socket(next) !== socket(config)) return false;
       access = access.successor = accessBy(next);
       calls.limits = next;
+      checkNames(next);
       return true;
     });
     host.log.info(

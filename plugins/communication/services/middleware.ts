@@ -21,6 +21,10 @@ import { isRuntimeService } from "./runtime_services.ts";
 export class MiddlewareChain {
   #all: readonly Middleware[] = [];
 
+  get isEmpty(): boolean {
+    return this.#all.length === 0;
+  }
+
   /**
    * Returns true if middleware applies to a service's calls. The runtime's own services are exempt,
    * because their callers cannot supply what a program may require, such as a tenant.

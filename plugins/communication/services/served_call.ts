@@ -1,7 +1,7 @@
 /**
  * One incoming call, from the bytes of its input to the bytes of its response.
  *
- * The steps are: decode, run the middleware, validate the input, run the handler, validate the
+ * The steps are: decode, authorize a gateway's request, run the middleware, validate the input, run the handler, validate the
  * result, encode, respond. A unary method with synchronous schemas and handler needs no promise.
  *
  * A call ends in two steps. It is *over* when its exchange has ended: it has responded, or the
@@ -39,11 +39,13 @@ import type { CachedClock, Deadline, Deadlines } from "../../../core/kit/time.ts
 import {
   type NestedCall,
   type ParentCall,
+  runIn,
   serveOnStack,
   serveWithin,
 } from "../../../core/kit/call_context.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import { isNotOwner, outOfTurn, type SessionCall } from "../../../core/kit/session_call.ts";
+import { type CallCheck, isFromGateway } from "./authorization.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { CallTurn, CallTurns } from "./sessions/call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./sessions/session_wire.ts";
@@ -118,6 +120,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   sessionCall: SessionCall | undefined;
   /** See `SessionCallContext.sentInput`. */
   sentInput: Uint8Array | undefined;
+  isAuthorizing = false;
   /** True once the exchange is over. */
   over = false;
   /** True once the handler has finished. */
@@ -260,8 +263,24 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
 
   #dispatch(input: unknown): void {
     const refusal = this.#owner.memoryRefusal(this);
+    const { check } = this.method;
     if (refusal !== undefined) this.#answerFailure(refusal);
-    else if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
+    else if (check !== undefined && isFromGateway(this)) this.#authorize(check, input);
+    else this.#proceed(input);
+  }
+
+  #authorize(check: CallCheck, input: unknown): void {
+    this.isAuthorizing = true;
+    runIn(this, () =>
+      check(this, input).then(() => {
+        this.isAuthorizing = false;
+        if (this.over) this.#release();
+        else this.#proceed(input);
+      }, (error) => this.#threw(error)));
+  }
+
+  #proceed(input: unknown): void {
+    if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
     else this.#parse(input);
   }
 

@@ -5,6 +5,7 @@ import type {
   ServiceDefinition,
 } from "../../../core/contracts/services.ts";
 import type { SessionAdmission } from "../../../core/kit/session_call.ts";
+import type { CallCheck } from "./authorization.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** A method that is served. */
@@ -19,6 +20,8 @@ export interface ServedMethod {
   readonly isSession?: boolean;
   /** Without it, every session call that is ahead of its turn is refused. */
   readonly admission?: SessionAdmission | undefined;
+  /** Checks a gateway's request, if the server has an `authorize` function. */
+  readonly check?: CallCheck | undefined;
   /**
    * True once it is known that a call may continue after its handler has returned
    * (core/kit/call_context.ts).

@@ -32,10 +32,15 @@ import type { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/calls/tracing.ts";
 import { ownedBytes } from "../../../core/kit/slab.ts";
 import { mayBeLate } from "../../shared/calls/late_request.ts";
+import { callCheck } from "./authorization.ts";
 import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../../core/kit/define_service.ts";
-import { admissionKey, type SessionAdmission } from "../../../core/kit/session_call.ts";
+import {
+  admissionKey,
+  controlMethod,
+  type SessionAdmission,
+} from "../../../core/kit/session_call.ts";
 import { CallTurns } from "./sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
@@ -266,6 +271,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       throw new MycnetError("invalid_argument", message);
     }
     const service = new Service(definition, options);
+    const { authorize } = options;
     const routes = Object.entries(definition.methods).map(([method, declared]): Route => {
       const handler = handlers[method];
       if (typeof handler !== "function") {
@@ -286,6 +292,10 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         kind: kindOf(declared),
         isSession: isSessionType(definition),
         admission: Reflect.get(handlers, admissionKey) as SessionAdmission | undefined,
+        // A gateway's node sends the control method by itself, to have a shard moved.
+        check: method === controlMethod && isSessionType(definition)
+          ? undefined
+          : authorize && callCheck(authorize, name, method, declared),
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
           isAsyncFunction(handler),
         handler: handler.bind(handlers),

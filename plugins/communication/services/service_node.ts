@@ -230,7 +230,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     const { name } = definition;
     this.#server.add(definition, handlers as Readonly<Record<string, unknown>>, options);
-    this.#descriptions.set(name, describeService(definition));
+    this.#descriptions.set(name, describe(definition, options.authorize !== undefined));
     this.#drainMs.set(name, options.drainTimeoutMs);
     const { check } = options;
     try {
@@ -264,9 +264,13 @@ export class ServiceNode implements Services, AsyncDisposable {
     return { notReady: () => this.#notReady(name), [Symbol.asyncDispose]: () => left ??= leave() };
   }
 
+  get hasMiddleware(): boolean {
+    return !this.#server.chain.isEmpty;
+  }
+
   #describeAgain(definition: ServiceDefinition): void {
     const before = this.#descriptions.get(definition.name);
-    const after = describeService(definition);
+    const after = describe(definition, before?.authorizes === true);
     if (before === undefined || isDeepStrictEqual(before, after)) return;
     this.#descriptions.set(definition.name, after);
     this.#publish();
@@ -693,4 +697,8 @@ export class ServiceMemory {
   constructor(now: () => number) {
     this.keys = new KeyedRequests({ now });
   }
+}
+
+function describe(definition: ServiceDefinition, authorizes: boolean): ServiceDescription {
+  return { ...describeService(definition), ...(authorizes && { authorizes }) };
 }

@@ -30,11 +30,13 @@ import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { queueClient } from "./client.ts";
 import { Connection } from "./connection.ts";
 import { HeldCalls } from "../../shared/shards/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { JobStarts } from "./job_starts.ts";
+import { PublishedQueues } from "./published_queues.ts";
 import { jobReceiver } from "./receiver.ts";
 import { queueRoutes } from "./routes.ts";
 import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
@@ -67,12 +69,15 @@ const plugin: Plugin<Queues> = definePlugin({
     const held = own(new HeldCalls(host));
     const hosting = new QueueHost({ ...needs, host, held });
     const clients = new WeakMap<QueueDefinition, QueueClient>();
+    const clientOf = (definition: QueueDefinition): QueueClient =>
+      clients.get(definition) ??
+        clients.getOrInsert(definition, queueClient(connection, definition));
     const starts = new JobStarts(host);
     const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
     const workers = new Set<Worker>();
-    let isDraining = false;
+    const draining = new AbortController();
     const drain = async (limitMs: number): Promise<void> => {
-      isDraining = true;
+      draining.abort();
       held.drain();
       const untilMs = host.now() + limitMs;
       await Promise.all(workers.values().map((it) => it.drain(limitMs)));
@@ -102,25 +107,26 @@ const plugin: Plugin<Queues> = definePlugin({
       const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
       return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
     });
+    const published = new PublishedQueues(needs.services, clientOf, draining.signal);
+    contribute(unpublishedQueues, (name: string) => published.lacks(name));
     return {
-      queue: (definition) =>
-        (clients.get(definition) ??
-          clients.getOrInsert(definition, queueClient(connection, definition))) as never,
+      queue: (definition) => clientOf(definition) as never,
       work(definition, handler, options = {}) {
         const { generation } = needs.identity.self;
         const { suspects } = needs;
         const dependencies = { connection, suspects, starts, generation, isShortOfMemory };
         const worker = new Worker(dependencies, definition, handler, options);
-        if (isDraining) void worker.drain(0);
+        if (draining.signal.aborted) void worker.drain(0);
         else workers.add(worker);
-        return {
+        const stop = async (): Promise<void> => {
+          await worker.drain(needs.services.drainTimeoutMs ?? defaultTimeoutMs);
+          workers.delete(worker);
+        };
+        return published.add(definition, options.authorize, {
           notReady: () =>
             worker.problem ?? (worker.isKnown ? undefined : "its queue has not answered yet"),
-          async [Symbol.asyncDispose]() {
-            await worker.drain(needs.services.drainTimeoutMs ?? defaultTimeoutMs);
-            workers.delete(worker);
-          },
-        };
+          [Symbol.asyncDispose]: stop,
+        });
       },
     };
   },

@@ -19,7 +19,12 @@ import { raceTimeout } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { checkQueue, durationIn, integerIn } from "../../../core/kit/define_queue.ts";
 import { jsonSchema } from "../../../core/kit/define_service.ts";
-import { invalidOption, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+import {
+  invalidOption,
+  option,
+  type OptionRules,
+  validateStrictly,
+} from "../../../core/kit/options.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
@@ -58,6 +63,7 @@ const blocked: Outcome = {
 const rules: OptionRules<WorkOptions> = {
   concurrency: integerIn(1, queueLimits.workerConcurrency),
   silenceTimeout: durationIn("2s", "1d"),
+  authorize: option.function,
 };
 
 /** The parts of a node that its workers share. */

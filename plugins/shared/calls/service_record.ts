@@ -19,6 +19,7 @@ const maxAllMethods = 2400;
 
 const count = z.int().min(0);
 const jsonSchema = z.record(z.string(), z.unknown()).optional();
+const flag = z.boolean().optional().catch(undefined);
 const method = z.object({
   name: z.string().max(63),
   kind: z.enum(["unary", "stream", "upload", "duplex"]),
@@ -39,8 +40,9 @@ const service = z.object({
   methods: z.array(method.nullable().catch(null)).max(maxMethods)
     .transform((all) => all.filter((it) => it !== null)),
   httpStatuses: z.record(z.string().max(63), z.int().min(400).max(499)).optional().catch(undefined),
-  session: z.boolean().optional().catch(undefined),
-  workflow: z.boolean().optional().catch(undefined),
+  session: flag,
+  workflow: flag,
+  authorizes: flag,
 });
 const trouble = z.object({
   status: z.enum(["degraded", "unhealthy"]),

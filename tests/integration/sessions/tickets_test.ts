@@ -18,14 +18,27 @@ import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 const example = `${rootPath}examples/tickets`;
 
+/** Starts the page's server, which also issues the tokens. */
+async function startSite(gateway: string) {
+  const port = freePort();
+  const url = `http://127.0.0.1:${port}`;
+  await using stack = new AsyncDisposableStack();
+  stack.use(startDeno(["run", "-A", `${example}/site.ts`, `${port}`, `http://${gateway}`]));
+  await waitFor("the site", async () => await (await fetch(url)).text());
+  const settings = { origins: [url], jwt: { jwksUrl: `${url}/keys` } };
+  return Object.assign(stack.move(), { url, settings });
+}
+
 Deno.test("the ticket shop is deployed and rolled back with no failed call", async () => {
   await using cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   await using processes = new AsyncDisposableStack();
   const gateways = new Map(ids.map((id) => [id, `127.0.0.1:${freePort()}`]));
+  await using site = await startSite(gateways.get("a")!);
   for (const [id, bindAddress] of gateways) {
+    const gateway = { bindAddress, ...site.settings };
     await cluster.declare(id, ids, {
       node: { stateDir: cluster.stateDir },
-      plugins: { greeter: undefined, swim: undefined, "public-gateway": { bindAddress } },
+      plugins: { greeter: undefined, swim: undefined, "public-gateway": gateway },
     });
   }
 
@@ -42,8 +55,11 @@ Deno.test("the ticket shop is deployed and rolled back with no failed call", asy
   const url = (service: string): string =>
     `http://${gateways.get([...ready.keys()][turn++ % ready.size])}/services/${service}`;
   const shop: Deployment = {
-    call: (version, method, input) =>
-      Reflect.get(client(url("shop"), { attempts: 1, version }), method)(input),
+    async call(version, method, input) {
+      const user = input.customer ?? input;
+      const token = await (await fetch(`${site.url}/token?user=${user}`)).text();
+      return await client(url("shop"), { attempts: 1, version, token })[method](input);
+    },
     map: (key) => sessions<typeof show>(url("show"), { attempts: 1 })(key).map(),
     async replace(id, version) {
       const { child } = ready.get(id)!;
@@ -66,41 +82,44 @@ Deno.test("the ticket shop is deployed and rolled back with no failed call", asy
   console.log(`${customers.calls} calls, of which ${customers.soldOut} were sold out`);
 });
 
-browserTest("one customer's hold and purchase appear on another's seat map", async (browser) => {
-  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
-  const [port, bindAddress] = [freePort(), `127.0.0.1:${freePort()}`];
-  const site = `http://127.0.0.1:${port}`;
-  await cluster.declare("a", [], {
-    node: { stateDir: cluster.stateDir },
-    plugins: { greeter: undefined, "public-gateway": { bindAddress, origins: [site] } },
-  });
-  await using node = startMycnet(
-    [...nodeArguments, "--config", `${example}/mycnet.jsonc`, `${example}/v2.ts`],
-    { env: { MYCNET_CONFIG_OVERLAY: cluster.configPath("a") } },
-  );
-  await using _site = startDeno([
-    "run",
-    "-A",
-    `${example}/site.ts`,
-    `${port}`,
-    `http://${bindAddress}`,
-  ]);
-  await running(node, cluster.stateDir);
-  await waitFor("the site", async () => await (await fetch(site)).text());
-  const [buyer, watcher] = [await browser.newPage(), await browser.newPage()];
-  for (const page of [buyer, watcher]) {
-    page.setDefaultTimeout(patienceMs);
-    await page.goto(site);
-  }
+browserTest(
+  "a purchase appears on another's seat map, but its order is private",
+  async (browser) => {
+    await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
+    const bindAddress = `127.0.0.1:${freePort()}`;
+    await using site = await startSite(bindAddress);
+    await cluster.declare("a", [], {
+      node: { stateDir: cluster.stateDir },
+      plugins: { greeter: undefined, "public-gateway": { bindAddress, ...site.settings } },
+    });
+    await using node = startMycnet(
+      [...nodeArguments, "--config", `${example}/mycnet.jsonc`, `${example}/v2.ts`],
+      { env: { MYCNET_CONFIG_OVERLAY: cluster.configPath("a") } },
+    );
+    await running(node, cluster.stateDir);
+    const [buyer, watcher] = [await browser.newPage(), await browser.newPage()];
+    for (const [user, page] of Object.entries({ ada: buyer, bob: watcher })) {
+      page.setDefaultTimeout(patienceMs);
+      await page.goto(`${site.url}/?user=${user}`);
+    }
 
-  // The first hold may be in the map that the watcher loads. Later changes can only be events.
-  for (const seat of ["#A1", "#A2"]) {
-    await buyer.click(seat);
-    await watcher.waitForSelector(`${seat}.held`);
-  }
-  await watcher.click("#A2");
-  await watcher.getByText("A2 is taken.").waitFor();
-  await buyer.getByText("A2 is yours").waitFor();
-  await buyer.click("#buy");
-  await watcher.waitForSelector("#A2.sold");
-});
+    // The first hold may be in the map that the watcher loads. Later changes can only be events.
+    for (const seat of ["#A1", "#A2"]) {
+      await buyer.click(seat);
+      await watcher.waitForSelector(`${seat}.held`);
+    }
+    await watcher.click("#A2");
+    await watcher.getByText("A2 is taken.").waitFor();
+    await buyer.getByText("A2 is yours").waitFor();
+    await buyer.click("#buy");
+    await watcher.waitForSelector("#A2.sold");
+
+    await buyer.getByText("Show the order").click();
+    await buyer.getByText("Tickets: A1, A2").waitFor();
+    await buyer.getByText("charging… booking…").waitFor();
+    await watcher.goto(buyer.url());
+    await watcher.locator("#tickets").getByText("jwt:bob may not call checkout/result").waitFor();
+    await watcher.locator("#progress").getByText("jwt:bob may not call checkout/subscribe")
+      .waitFor();
+  },
+);

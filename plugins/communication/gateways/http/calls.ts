@@ -62,6 +62,7 @@ import {
   readNdjson,
   toJsonValue,
 } from "../../../shared/http/json_values.ts";
+import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
 import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
 import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
@@ -168,6 +169,8 @@ interface HttpCallsDependencies {
   readonly once: KeyedRequests;
   /** If false, lists and errors do not reveal the nodes behind the gateway. */
   readonly namesNodes: boolean;
+  /** See `unpublishedQueues`. */
+  readonly isUnpublishedQueue?: ((name: string) => boolean) | undefined;
 }
 
 /** Handles the HTTP calls of one gateway. */
@@ -178,11 +181,14 @@ export class HttpCalls implements AsyncDisposable {
   readonly #inFlight: InFlightCalls;
   readonly #idempotencyCache: KeyedRequests;
   readonly #namesNodes: boolean;
+  readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
   readonly #catalog: Catalog;
   readonly #routes = new Routes();
   #maxBodyBytes: number;
 
-  constructor({ host, services, limits, once, namesNodes }: HttpCallsDependencies) {
+  constructor(dependencies: HttpCallsDependencies) {
+    const { host, services, limits, once, namesNodes } = dependencies;
+    this.#isUnpublishedQueue = dependencies.isUnpublishedQueue;
     this.#host = host;
     this.#log = new RateLimitedLogger(host);
     this.#services = services;
@@ -296,6 +302,13 @@ export class HttpCalls implements AsyncDisposable {
 
   /** Returns the error for a service or method that the caller may see but no node serves. */
   #unserved(caller: Caller, service: string, method?: string): Error {
+    // A service may have the name of a queue.
+    if (
+      this.#isUnpublishedQueue?.(service) && !this.#catalog.wasServed(service, this.#host.now())
+    ) {
+      const message = `${service} is a queue that its workers do not publish`;
+      return new MycnetError("not_found", message, { remedy: publishQueueRemedy });
+    }
     if (!this.#isExpected(caller, service, method)) return this.#missing(caller, service, method);
     const subject = method === undefined ? service : `${service}/${method}`;
     return new CallError("unavailable", `no node currently serves ${subject}`, {

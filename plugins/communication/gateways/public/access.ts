@@ -237,7 +237,11 @@ export class Access {
       if (!this.#config.metadata.includes(key)) throw refuse(`metadata.${key}`);
       metadata[key] = options.metadata[key];
     }
-    for (const key in claims) metadata[`client.${key}`] = claims[key];
+    for (const key in claims) {
+      const value: unknown = claims[key];
+      if (value === undefined) continue;
+      metadata[`client.${key}`] = typeof value === "string" ? value : JSON.stringify(value);
+    }
     const { affinity, idempotencyKey, version } = options;
     const timeout = options.timeout && Math.min(options.timeout, this.#config.maxTimeout);
     return { affinity, idempotencyKey, timeout, metadata, version };

@@ -154,6 +154,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
     if (target.streaming || ambient?.sessions?.includes(`${target.service}/${key}`)) return;
+    if (ambient?.isAuthorizing) return;
     // A transaction orders its own calls.
     return target.session!.readOnly || transaction !== undefined ? undefined : key;
   }

@@ -87,7 +87,7 @@ export class HostedType implements AsyncDisposable {
     options: HostSessionOptions,
     engine: EngineDefinition | undefined,
   ) {
-    const { allow, rate, maxConcurrentTimers = Infinity } = options;
+    const { allow, rate, authorize, maxConcurrentTimers = Infinity } = options;
     const { name, host, definition } = type;
     const { shards, durability, ifLost } = definition.session;
     this.#type = type;
@@ -114,7 +114,11 @@ export class HostedType implements AsyncDisposable {
       deadlines: new Deadlines(host),
     };
     const service = withControlMethod(definition);
-    this.#served = node.services.serve(service, this.#handlers() as never, { allow, rate });
+    this.#served = node.services.serve(service, this.#handlers() as never, {
+      allow,
+      rate,
+      authorize,
+    });
     try {
       this.#routes = node.log.routes(name);
       const open = (shard: number, generation = 0) => this.#open(node, shard, generation);

@@ -18,6 +18,7 @@ import { gatewayMethods } from "./gateway_methods.ts";
 import { runBundling } from "./layouts.ts";
 import { repairRuns } from "./repair.ts";
 import type { Call } from "./call.ts";
+import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
@@ -56,12 +57,13 @@ export class HostedWorkflow implements WorkflowContext {
   readonly name: string;
   readonly shardCount: number;
   readonly parts: NodeParts;
-  readonly versions: Map<number, Version> = new Map();
+  readonly versions: Map<number, AuthorizingVersion> = new Map();
   readonly attempts: WorkflowContext["attempts"] = { completed: 0, failed: 0 };
   readonly finished: WorkflowContext["finished"] = { completed: 0, failed: 0, cancelled: 0 };
   readonly hosted: Hosting;
   readonly #dependencies: HostDependencies;
   readonly #allow: string | undefined;
+  readonly #authorizes: boolean;
   readonly #shards = new Set<ShardRuns>();
   /** Opens a shard, by its number. */
   readonly #openers = new Map<number, () => OpenShard>();
@@ -72,7 +74,7 @@ export class HostedWorkflow implements WorkflowContext {
   constructor(
     dependencies: HostDependencies,
     definition: WorkflowDefinition,
-    { allow }: HostWorkflowOptions,
+    { allow, authorize }: HostWorkflowOptions,
   ) {
     const { parts } = dependencies;
     this.#dependencies = dependencies;
@@ -80,6 +82,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.shardCount = shardsOf(definition);
     this.parts = parts;
     this.#allow = JSON.stringify(allow);
+    this.#authorizes = authorize !== undefined;
     this.hosted = this.shardCount === defaultShards
       ? this.#host(allow)
       : new DeferredHosting(parts.connection, chosenShards, () => this.#host(allow));
@@ -97,11 +100,11 @@ export class HostedWorkflow implements WorkflowContext {
         create: () => null,
         call: (input, context) => this.#answerTransaction(input, context),
       },
-    }, { allow });
+    }, { allow, authorize: this.#authorizes ? authorizeRuns(this.versions) : undefined });
   }
 
   /** @throws `duplicate_handler`; `invalid_argument`. */
-  add(version: Version, { allow }: HostWorkflowOptions): void {
+  add(version: AuthorizingVersion, { allow }: HostWorkflowOptions): void {
     const number = version.definition.workflow.version;
     if (this.versions.has(number)) {
       throw new MycnetError(
@@ -111,6 +114,9 @@ export class HostedWorkflow implements WorkflowContext {
     }
     if (JSON.stringify(allow) !== this.#allow) {
       throw invalidOption("node.host", `all versions of "${this.name}" need the same allow`);
+    }
+    if ((version.authorize !== undefined) !== this.#authorizes) {
+      throw invalidOption("node.host", `all versions of "${this.name}" need an authorize, or none`);
     }
     if (shardsOf(version.definition) !== this.shardCount) {
       const message =

@@ -29,7 +29,7 @@ export class WorkflowHost {
     body: Version["body"],
     options: HostWorkflowOptions,
   ): AsyncDisposable & ReadinessProbe {
-    validateStrictly("node.host", options, { allow: option.delegated });
+    validateStrictly("node.host", options, { allow: option.delegated, authorize: option.function });
     if (typeof body !== "function") {
       throw invalidOption("node.host", "a workflow's body must be a function");
     }
@@ -38,7 +38,12 @@ export class WorkflowHost {
       name,
       () => new HostedWorkflow(this.#dependencies, definition, options),
     );
-    const version = { definition, body, countLiterals: literalsOf(body) };
+    const version = {
+      definition,
+      body,
+      countLiterals: literalsOf(body),
+      authorize: options.authorize,
+    };
     workflow.add(version, options);
     const stop = async (): Promise<void> => {
       if (workflow.versions.size > 1) return workflow.remove(version);

@@ -1,0 +1,103 @@
+/** Warns of likely mistakes in a gateway's `services`, which show only once the servers are up. */
+import type { ServiceDescription, Services } from "../../../../core/contracts/services.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
+import { type Config, covers } from "./config.ts";
+
+/** The wait before the first check, in ms. It lets a program add its middleware. */
+const firstCheckMs = 1000;
+const maxCheckMs = 60_000;
+
+/** What a check reads, besides the configuration. */
+export interface ListedNamesDependencies {
+  readonly host: Host;
+  readonly services: Services;
+  /** True if the application has added an authenticator. */
+  hasAuthenticators(): boolean;
+  isUnpublishedQueue(name: string): boolean;
+}
+
+/** Checks each listed name once, as soon as it is served, until disposed. */
+export class ListedNames implements Disposable {
+  readonly #dependencies: ListedNamesDependencies;
+  readonly #config: Config;
+  /** The services that have not been found yet. */
+  readonly #unchecked: Set<string>;
+  #timer: Disposable | undefined;
+  #isDisposed = false;
+
+  /** @param starting settles when the application has started. */
+  constructor(
+    dependencies: ListedNamesDependencies,
+    config: Config,
+    starting: Promise<unknown> | undefined,
+  ) {
+    this.#dependencies = dependencies;
+    this.#config = config;
+    this.#unchecked = new Set(config.services.map((it) => it.split("/")[0]));
+    const begin = (): void => this.#checkAfter(firstCheckMs);
+    Promise.resolve(starting).then(begin, begin);
+  }
+
+  [Symbol.dispose](): void {
+    this.#isDisposed = true;
+    this.#timer?.[Symbol.dispose]();
+  }
+
+  #checkAfter(waitMs: number): void {
+    if (this.#isDisposed || this.#unchecked.size === 0) return;
+    this.#timer = this.#dependencies.host.after(waitMs, () => {
+      for (const name of this.#unchecked) {
+        if (this.#check(name)) this.#unchecked.delete(name);
+      }
+      this.#checkAfter(Math.min(2 * waitMs, maxCheckMs));
+    });
+  }
+
+  /** Returns false if the name has to be checked again later. */
+  #check(name: string): boolean {
+    const { host, services, isUnpublishedQueue } = this.#dependencies;
+    const versions = services.records().flatMap((it) => it.services)
+      .filter((it) => it.name === name);
+    if (versions.length > 0) {
+      this.#checkMethods(name, versions);
+      this.#checkGuard(name, versions);
+      return true;
+    }
+    if (!isUnpublishedQueue(name)) return false;
+    host.log.warn("The gateway lists a queue that its workers do not publish.", {
+      queue: name,
+      remedy: publishQueueRemedy,
+    });
+    return true;
+  }
+
+  #checkMethods(name: string, versions: readonly ServiceDescription[]): void {
+    const { services, anonymous, tokens, jwt } = this.#config;
+    const known = versions.flatMap((it) => it.methods).map((it) => it.name);
+    const granted = [...Object.values(tokens), jwt].flatMap((it) => it?.services ?? []);
+    for (const listed of new Set([...services, ...anonymous, ...granted])) {
+      const [service, method] = listed.split("/");
+      if (service !== name || method === undefined || known.includes(method)) continue;
+      this.#dependencies.host.log.warn("The gateway lists a method that no node serves.", {
+        problem: `${name} has no method "${method}"${didYouMean(method, known)}`,
+        remedy: "Correct the name in plugins.public-gateway, unless a deploy is about to add it.",
+      });
+    }
+  }
+
+  /** Tokens are given to programs, which are often meant to use every key. */
+  #checkGuard(name: string, versions: readonly ServiceDescription[]): void {
+    const { host, services, hasAuthenticators } = this.#dependencies;
+    const { anonymous, jwt } = this.#config;
+    const hasJwtUsers = jwt !== undefined && covers(jwt.services ?? [name], name);
+    const hasUsers = hasJwtUsers || hasAuthenticators() || covers(anonymous, name);
+    const isOpen = versions.some((it) => it.session && !it.authorizes);
+    if (!hasUsers || !isOpen || services.hasMiddleware) return;
+    host.log.warn("Every user of the gateway may use every key of a session type or workflow.", {
+      name,
+      remedy: "Pass an `authorize` function to node.host, or `() => true` if the data is public.",
+    });
+  }
+}

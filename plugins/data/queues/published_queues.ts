@@ -1,0 +1,165 @@
+/** The service through which a gateway's clients add a queue's jobs and await them. */
+import { textOf } from "@mycnet/protocols/text";
+import { z } from "zod";
+import type { UntypedAuthorize } from "../../../core/contracts/authorize.ts";
+import type { QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
+import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
+import { codeOf } from "../../../core/kernel/errors.ts";
+import { defineService, inputError } from "../../../core/kit/define_service.ts";
+import { CallError } from "../../../core/kit/failure.ts";
+import { parseValue } from "../../../core/kit/parsing.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
+import { noSuchJob } from "./wire.ts";
+
+/** The longest time for which a request for a result is held, in ms. */
+const longPollMs = 20_000;
+/** The part of a request's time that is left for its answer, in ms. */
+const answerMs = 1000;
+
+/** A queue with the function that guards it. */
+interface PublishedQueue {
+  readonly definition: QueueDefinition;
+  readonly client: QueueClient;
+  readonly authorize: UntypedAuthorize;
+}
+
+function serviceOf({ name, queue }: QueueDefinition) {
+  return defineService(name, {
+    version: queue.version,
+    methods: {
+      add: {
+        // The queue checks the job's input. Without a JSON Schema, only the newest version gets it.
+        input: z.strictObject({
+          input: z.custom().optional(),
+          id: z.string().optional(),
+          key: z.string().optional(),
+          delay: z.union([z.number(), z.string(), z.date()]).optional(),
+          priority: z.enum(["critical", "high", "normal", "low"]).optional(),
+        }),
+        output: z.object({ id: z.string(), duplicate: z.boolean() }),
+        timeout: "30s",
+      },
+      result: {
+        input: z.strictObject({ id: z.string() }),
+        output: z.object({
+          state: z.enum(["pending", "completed", "failed", "cancelled"]),
+          result: z.unknown().optional(),
+        }),
+        idempotent: true,
+        timeout: longPollMs + 5000,
+      },
+    },
+  });
+}
+
+type Methods = ReturnType<typeof serviceOf>["methods"];
+type Outcome = z.input<Methods["result"]["output"]>;
+
+type Registration = AsyncDisposable & ReadinessProbe;
+
+/** The queues that this node works. Those with an `authorize` function are served by their names. */
+export class PublishedQueues {
+  readonly #services: Services;
+  readonly #clientOf: (definition: QueueDefinition) => QueueClient;
+  readonly #draining: AbortSignal;
+  /** The workers without such a function, with the names of their queues. */
+  readonly #unpublished = new Map<Registration, string>();
+
+  /** @param draining ends the waits for results, which would hold up a drain. */
+  constructor(
+    services: Services,
+    clientOf: (definition: QueueDefinition) => QueueClient,
+    draining: AbortSignal,
+  ) {
+    this.#services = services;
+    this.#clientOf = clientOf;
+    this.#draining = draining;
+  }
+
+  /** See `unpublishedQueues`. */
+  lacks(name: string): boolean {
+    return this.#unpublished.values().some((it) => it === name);
+  }
+
+  /**
+   * Returns a worker whose disposal also ends the service of its queue.
+   * @throws as `Services.serve`, after it has stopped the worker.
+   */
+  add(
+    definition: QueueDefinition,
+    authorize: UntypedAuthorize | undefined,
+    worker: Registration,
+  ): Registration {
+    let served: Registration | undefined;
+    try {
+      served = authorize &&
+        this.#serve({ definition, client: this.#clientOf(definition), authorize });
+    } catch (error) {
+      void worker[Symbol.asyncDispose]();
+      throw error;
+    }
+    if (served === undefined) this.#unpublished.set(worker, definition.name);
+    return {
+      notReady: () => worker.notReady?.() ?? served?.notReady?.(),
+      [Symbol.asyncDispose]: async () => {
+        this.#unpublished.delete(worker);
+        await Promise.all([worker[Symbol.asyncDispose](), served?.[Symbol.asyncDispose]()]);
+      },
+    };
+  }
+
+  #serve(queue: PublishedQueue): Registration {
+    return this.#services.serve(serviceOf(queue.definition), {
+      add: ({ input, ...options }) => queue.client.add(input, options).catch(toCaller),
+      result: ({ id }, context) => outcomeOf(queue.client, id, context, this.#draining),
+    }, { authorize: authorizeJobs(queue) });
+  }
+}
+
+/** Gives the application's function the job's key and input, instead of the request's fields. */
+function authorizeJobs({ definition, client, authorize }: PublishedQueue): UntypedAuthorize {
+  const parse = async (input: unknown): Promise<unknown> => {
+    const parsed = await parseValue(definition.queue.input, input);
+    if (parsed.issues !== undefined) throw inputError(parsed.issues);
+    return parsed.value;
+  };
+  return async (request) => {
+    if (request.method === "add") {
+      const { input, key, ...options } = request.input as z.output<Methods["add"]["input"]>;
+      const job = { key, input: await parse(input), options };
+      return await authorize({ ...request, ...job });
+    }
+    const { id } = request.input as z.output<Methods["result"]["input"]>;
+    const job = await client.get(id).catch(toCaller);
+    if (job === undefined) throw noSuchJob(definition.name, id);
+    return await authorize({ ...request, key: job.key, input: await parse(job.input) });
+  };
+}
+
+/** Waits for a job for a while. The reason of a failure is left out: it may be confidential. */
+async function outcomeOf(
+  client: QueueClient,
+  id: string,
+  context: CallContext,
+  draining: AbortSignal,
+): Promise<Outcome> {
+  const leftMs = context.deadline();
+  const timeout = Math.min(longPollMs, Math.max(leftMs / 2, leftMs - answerMs));
+  const signal = anySignal(context.signal, draining);
+  try {
+    return { state: "completed", result: await client.result(id, { timeout, signal }) };
+  } catch (error) {
+    const code = codeOf(error);
+    if (code === "job_failed") return { state: "failed" };
+    if (code === "cancelled" && !signal.aborted) return { state: "cancelled" };
+    if (code === "deadline_exceeded" || signal.aborted) return { state: "pending" };
+    return toCaller(error);
+  }
+}
+
+/** Passes on the errors that are about the request, which a nested call's would not be. */
+function toCaller(error: unknown): never {
+  const code = codeOf(error);
+  const isCallers = code === "invalid_argument" || code === "too_large" || code === "not_found";
+  throw isCallers ? new CallError(code, textOf(error)) : error;
+}

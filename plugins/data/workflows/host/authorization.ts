@@ -1,0 +1,32 @@
+/** Applies the `authorize` functions of a workflow's versions to the requests of gateways. */
+import type { UntypedAuthorize } from "../../../../core/contracts/authorize.ts";
+import { inputError } from "../../../../core/kit/define_service.ts";
+import { parseValue } from "../../../../core/kit/parsing.ts";
+import type { Version } from "../run/task.ts";
+import type { Requests } from "../wire.ts";
+
+/** A hosted version of a workflow. */
+export interface AuthorizingVersion extends Version {
+  readonly authorize?: UntypedAuthorize | undefined;
+}
+
+/**
+ * Returns the function of the workflow's session type. A start is checked by the version that it
+ * would run, which knows its input. The newest version checks all other requests.
+ */
+export function authorizeRuns(versions: ReadonlyMap<number, AuthorizingVersion>): UntypedAuthorize {
+  return async (request) => {
+    const newest = Math.max(...versions.keys());
+    const isStart = request.method === "start" || request.method === "execute";
+    if (!isStart) return await versions.get(newest)!.authorize!(request);
+    const start = request.input as Parameters<Requests["start"]>[0];
+    const wanted = start.version ?? newest;
+    const number = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
+    const { definition, authorize } = versions.get(number)!;
+    const parsed = await parseValue(definition.workflow.input, start.input);
+    // A start of a newer version cannot run here, but must be let through to have its shard moved.
+    if (parsed.issues !== undefined && wanted <= newest) throw inputError(parsed.issues);
+    const input = parsed.issues === undefined ? parsed.value : start.input;
+    return await authorize!({ ...request, method: "start", input });
+  };
+}
