@@ -46,7 +46,7 @@ Deno.test("a call goes through with its input and options, and its answer comes 
     node: "b",
     affinity: "cart 7",
     attempts: 2,
-    metadata: { tenant: "café" },
+    metadata: { tenant: "café", "request.id": response.headers.get("mycnet-request-id") },
   });
 });
 

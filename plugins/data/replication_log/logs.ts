@@ -199,8 +199,10 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   routes(name: string): LogRecords {
-    const known = this.#records.get(name);
-    if (known !== undefined) return known;
+    return this.#records.get(name) ?? this.#follow(name);
+  }
+
+  #follow(name: string): LogRecords {
     if (this.#records.size >= maxFollowed) {
       throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
     }

@@ -221,9 +221,10 @@ async function startAndWait(
   const sinceMs = connection.host.now();
   await connection.requireFormat(needs("Starting a run with `execute`"));
   const request = { ...start, holdMs: Math.min(executeHoldMs, timeoutMs) };
+  // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
   const answer = await outlastMove(
-    connection.host.id(),
-    (options) => connection.ask(run, "execute", request, { ...options, signal }),
+    run.id,
+    ({ timeout }) => connection.ask(run, "execute", request, { timeout, signal }),
   );
   if (hasRested(answer)) return answer;
   return await waitForEnd(connection, run, timeoutMs, signal, sinceMs);

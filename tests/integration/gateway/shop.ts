@@ -42,7 +42,7 @@ export async function openShop(config: object = {}) {
   let sold = 0;
   back.serve(shop, {
     echo: (it) => it,
-    who: (_, { metadata }) => metadata,
+    who: (_, { metadata: { "request.id": _id, ...metadata } }) => metadata,
     buy(count) {
       if (count > 9) throw serviceError(shop, "soldOut", { left: 9 });
       return sold += count;
