@@ -166,7 +166,8 @@ Deno.test("route tells where calls go and why, and changes how they are shared o
 Deno.test("call takes JSON, pairs, or standard input, and sends options along", async () => {
   const seen: unknown[] = [];
   const call: Services["call"] = (service, method, input, options = {}) => {
-    const { timeout, metadata, node, priority, attempts, idempotencyKey } = options;
+    const { timeout, node, priority, attempts, idempotencyKey } = options;
+    const { "request.id": _id, ...metadata } = options.metadata!;
     if (idempotencyKey !== undefined) {
       seen.push({ priority, attempts, metadata });
       return Promise.resolve(input);
