@@ -26,7 +26,8 @@ export type {
   UnaryMethod,
   UploadContext,
 } from "./core/contracts/services.ts";
-export type { AuthenticatedClient, Authorize, GatewayRequest } from "./core/contracts/authorize.ts";
+export type { Authorize, GatewayRequest } from "./core/contracts/authorize.ts";
+export type { AuthenticatedClient } from "./core/contracts/gateway.ts";
 export type {
   HostSessionOptions,
   RepeatingSessionTimer,

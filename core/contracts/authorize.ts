@@ -1,29 +1,10 @@
 /** The rule that decides which requests of a gateway's clients a server accepts. */
 import type { SchemaOutput } from "../kernel/schema.ts";
+import type { AuthenticatedClient } from "./gateway.ts";
 import type { JobOptions, QueueDefinition } from "./queues.ts";
 import type { Methods, ServiceDefinition } from "./services.ts";
 import type { SessionDefinition, SubscribeInput } from "./sessions.ts";
 import type { WorkflowDefinition } from "./workflow_definitions.ts";
-
-/** A gateway's client, as its authenticator has described it. */
-export interface AuthenticatedClient {
-  /** Such as `jwt:<sub>`, `token:<name>` or `anonymous:<address>`. */
-  readonly name: string;
-  /** The listed claims of its JWT, or those that a custom authenticator has returned. */
-  readonly claims: Readonly<Record<string, string | undefined>>;
-}
-
-/** A request for any method. Its input has passed the method's schema. */
-export interface UntypedGatewayRequest {
-  /** Who has sent it. */
-  readonly client: AuthenticatedClient;
-  /** The session's key, the run's id or the job's key. */
-  readonly key: string | undefined;
-  /** The name of the method. */
-  readonly method: string;
-  /** The input of the method. */
-  readonly input: unknown;
-}
 
 /** Each of some methods, with its input. */
 export type MethodRequest<M extends Methods> = {
@@ -66,9 +47,6 @@ export type GatewayRequest<D> =
  * and this function make are not checked.
  */
 export type Authorize<D> = (request: GatewayRequest<D>) => boolean | Promise<boolean>;
-
-/** An {@linkcode Authorize} function without the types of its definition. */
-export type UntypedAuthorize = (request: UntypedGatewayRequest) => boolean | Promise<boolean>;
 
 /** The option of `serve`, `host` and `work` that guards a definition from a gateway's clients. */
 export interface AuthorizeOption<D> {

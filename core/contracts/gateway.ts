@@ -27,6 +27,29 @@ export type Authenticate = (
   request: Request,
 ) => GatewayClient | undefined | Promise<GatewayClient | undefined>;
 
+/** A gateway's client, as its authenticator has described it. */
+export interface AuthenticatedClient {
+  /** Such as `jwt:<sub>`, `token:<name>` or `anonymous:<address>`. */
+  readonly name: string;
+  /** The listed claims of its JWT, or those that a custom authenticator has returned. */
+  readonly claims: Readonly<Record<string, string | undefined>>;
+}
+
+/** A request for any method. Its input has passed the method's schema. */
+export interface UntypedGatewayRequest {
+  /** Who has sent it. */
+  readonly client: AuthenticatedClient;
+  /** The session's key, the run's id or the job's key. */
+  readonly key: string | undefined;
+  /** The name of the method. */
+  readonly method: string;
+  /** The input of the method. */
+  readonly input: unknown;
+}
+
+/** An `authorize` function without the types of its definition. */
+export type UntypedAuthorize = (request: UntypedGatewayRequest) => boolean | Promise<boolean>;
+
 /** A running public HTTP gateway. */
 export interface PublicGateway {
   /** The gateway's URL: `https://host:port`, or `http://` without TLS. */

@@ -2,7 +2,7 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
-import type { UntypedAuthorize } from "./authorize.ts";
+import type { UntypedAuthorize } from "./gateway.ts";
 import type { AnySchema, ReadinessProbe } from "./services.ts";
 
 /** The limits of queues. */

@@ -9,7 +9,7 @@ import type { AllowedCaller } from "@mycnet/protocols/policy";
 import { type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
 import type { JsonSchema, Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
-import type { UntypedAuthorize } from "./authorize.ts";
+import type { UntypedAuthorize } from "./gateway.ts";
 import type { HealthReport, HealthStatus, HistogramValue } from "./telemetry.ts";
 
 export type { JsonSchema, RoutingRule };

@@ -4,7 +4,7 @@
  * The function is registered together with the handlers, so no request can arrive before it, and it
  * holds for every gateway, whatever program that runs.
  */
-import type { AuthenticatedClient, UntypedAuthorize } from "../../../core/contracts/authorize.ts";
+import type { AuthenticatedClient, UntypedAuthorize } from "../../../core/contracts/gateway.ts";
 import type { MethodDefinition } from "../../../core/contracts/services.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import { CallError } from "../../../core/kit/failure.ts";

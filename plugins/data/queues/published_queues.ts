@@ -1,7 +1,7 @@
 /** The service through which a gateway's clients add a queue's jobs and await them. */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { UntypedAuthorize } from "../../../core/contracts/authorize.ts";
+import type { UntypedAuthorize } from "../../../core/contracts/gateway.ts";
 import type { QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
 import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";

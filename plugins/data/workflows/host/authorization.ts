@@ -1,5 +1,5 @@
 /** Applies the `authorize` functions of a workflow's versions to the requests of gateways. */
-import type { UntypedAuthorize } from "../../../../core/contracts/authorize.ts";
+import type { UntypedAuthorize } from "../../../../core/contracts/gateway.ts";
 import { inputError } from "../../../../core/kit/define_service.ts";
 import { parseValue } from "../../../../core/kit/parsing.ts";
 import type { Version } from "../run/task.ts";
