@@ -23,6 +23,7 @@ import { unsupportedDeno } from "../kit/deno_version.ts";
 import { validateStrictly } from "../kit/options.ts";
 import type { PluginCatalog } from "./catalog.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
+import { DisabledPlugins } from "./config/disabled_plugins.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
 import { withRenamedKeys } from "./config/renamed_keys.ts";
 import { type ControlDependencies, controlPlugin } from "./control.ts";
@@ -135,8 +136,13 @@ export async function createNodeWith(
   const { host } = recorder;
   const startup = new Startup(host, options.readyAfter); // Before any await: it may reject at once.
   const file = given === false ? undefined : await findConfig(given, cwd);
-  const read = (from: ConfigFile | undefined): MycnetConfig =>
-    from === undefined ? over : mergeConfig(checkShape(from.value, `${from.path}: mycnet`), over);
+  const disabled = new DisabledPlugins(catalog, host.log);
+  const read = (from: ConfigFile | undefined): MycnetConfig => {
+    if (from === undefined) return over;
+    disabled.addLayer(from.base);
+    disabled.addLayer(from.value);
+    return mergeConfig(checkShape(from.value, `${from.path}: mycnet`), over);
+  };
   let baseDir = file === undefined ? cwd : dirname(file.path);
   const prepared = { node: await catalog.prepare?.(read(file), baseDir, host, options.signal) };
 
@@ -182,6 +188,7 @@ export async function createNodeWith(
         const entriesOf = (config: MycnetConfig) =>
           resolveEntries(catalog, config, base, (it) => loadWithin(host, it));
         const entries = await entriesOf(wanted);
+        disabled.check(wanted);
         if (set?.value !== undefined) checkBalancers(set.key, entries);
         if (wanted !== next) checkRemoteChange(await entriesOf(next), entries);
         return await kernel.apply(adapt([

@@ -29,6 +29,8 @@ export interface ConfigFile {
   readonly text: string;
   /** The file that was applied over it, which `value` includes. */
   readonly overlay?: ConfigFile;
+  /** With an overlay: the value before it was applied. */
+  readonly base?: unknown;
 }
 
 /** The file names tried in each folder. */
@@ -121,7 +123,8 @@ export async function findConfig(
   if (!isRecord(overlay.value)) {
     throw new MycnetError("config_invalid", `${overlay.path}: mycnet: must be an object`);
   }
-  return { ...file ?? overlay, value: mergePatch(file?.value, overlay.value), overlay };
+  const base = file?.value;
+  return { ...file ?? overlay, value: mergePatch(base, overlay.value), overlay, base };
 }
 
 /** JSON Merge Patch (RFC 7396): objects merge key by key, null deletes, and all else replaces. */

@@ -1,0 +1,60 @@
+/**
+ * Warns of a `false` in `mycnet.plugins` that disables nothing, because no plugin has that name.
+ * Earlier releases accepted it, so it is not refused.
+ */
+import type { Logger } from "../../kernel/host.ts";
+import { nearest } from "../../kernel/nearest.ts";
+import { isRecord } from "../../kernel/plugins_config.ts";
+import type { PluginCatalog } from "../catalog.ts";
+import type { MycnetConfig } from "./options.ts";
+
+/** The most instance ids that are remembered. Beyond it there are no more warnings. */
+const maxIds = 1024;
+
+/** Checks the disabled plugins of one node's configurations. */
+export class DisabledPlugins {
+  readonly #catalog: PluginCatalog;
+  readonly #log: Pick<Logger, "warn">;
+  /** The ids that need no warning: they have named an instance, or have had their warning. */
+  readonly #known = new Set<string>();
+
+  constructor(catalog: PluginCatalog, log: Pick<Logger, "warn">) {
+    this.#catalog = catalog;
+    this.#log = log;
+  }
+
+  /** Notes the instances of an unvalidated `mycnet` key, which a later layer may disable. */
+  addLayer(config: unknown): void {
+    if (!isRecord(config) || !isRecord(config.plugins)) return;
+    for (const [id, value] of Object.entries(config.plugins)) {
+      if (value !== false && this.#known.size < maxIds) this.#known.add(id);
+    }
+  }
+
+  /** Warns once of each disabled id that is neither a built-in plugin nor a known instance. */
+  check(config: MycnetConfig): void {
+    this.addLayer(config);
+    for (const [id, value] of Object.entries(config.plugins ?? {})) {
+      if (value !== false || Object.hasOwn(this.#catalog.builtIns, id)) continue;
+      if (this.#known.has(id) || this.#known.size >= maxIds) continue;
+      this.#known.add(id);
+      this.#log.warn("Ignoring false for an unknown plugin", {
+        key: `mycnet.plugins.${id}`,
+        remedy: this.#remedy(id),
+      });
+    }
+  }
+
+  #remedy(id: string): string {
+    const { builtIns, required } = this.#catalog;
+    const prefixed = `mycnet.${id}`;
+    const meant = Object.hasOwn(builtIns, prefixed)
+      ? prefixed
+      : nearest(id, [...Object.keys(builtIns), ...this.#known].filter((it) => it !== id));
+    if (meant === undefined) {
+      return "Remove the entry, or correct it: `mycnet schema` lists the names.";
+    }
+    if (required.includes(meant)) return `Remove the entry: "${meant}" cannot be disabled.`;
+    return `Did you mean "${meant}"?`;
+  }
+}

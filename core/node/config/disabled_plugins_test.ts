@@ -1,0 +1,42 @@
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { createNode } from "../../../mod.ts";
+import { catalog } from "../../../plugins/mod.ts";
+import { DisabledPlugins } from "./disabled_plugins.ts";
+
+Deno.test("false for an unknown plugin gets one warning with its remedy", () => {
+  const remedies: unknown[] = [];
+  const disabled = new DisabledPlugins(catalog, { warn: (_, it) => remedies.push(it?.remedy) });
+  disabled.check({ plugins: { lan: { use: "tcp" } } });
+  const names = ["cron", "queues", "promethues", "nothing-alike", "quic", "lan"];
+  const plugins = Object.fromEntries(names.map((it) => [it, false]));
+  disabled.check({ plugins });
+  disabled.check({ plugins });
+  assert.deepEqual(remedies, [
+    'Remove the entry: "mycnet.cron" cannot be disabled.',
+    'Did you mean "mycnet.queues"?',
+    'Did you mean "prometheus"?',
+    "Remove the entry, or correct it: `mycnet schema` lists the names.",
+  ]);
+});
+
+Deno.test("a node starts with the warning, and has none for an instance of its file", async () => {
+  const folder = await Deno.makeTempDir();
+  try {
+    const config = join(folder, "deno.json");
+    const mycnet = {
+      node: { bindAddress: false },
+      plugins: { identity: { insecure: true }, tls: false, admin: false, lan: { use: "tcp" } },
+    };
+    await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
+    const keys: unknown[] = [];
+    await using _node = await createNode({
+      config,
+      plugins: { lan: false, cron: false },
+      log: (_, message, fields) => void (/unknown plugin/.test(message) && keys.push(fields.key)),
+    });
+    assert.deepEqual(keys, ["mycnet.plugins.cron"]);
+  } finally {
+    await Deno.remove(folder, { recursive: true });
+  }
+});
