@@ -12,6 +12,7 @@ import type {
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
 import { byOrder, keyOrder } from "../host/row_order.ts";
+import { fillDefaults } from "../host/state_defaults.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { concurrentShards } from "./client.ts";
 
@@ -78,7 +79,7 @@ export function queryOf({ prefix = "", after = "", states }: SessionListOptions)
 
 /** Returns a listed session as a program sees it. */
 export function entryOf(
-  { name, session: { stateVersion: expected = 1 } }: SessionDefinition,
+  { name, session: { state: schema, stateVersion: expected = 1 } }: SessionDefinition,
   [key, bytes, changedAt, timers, stateVersion, state]: ListedSession,
 ): SessionEntry<unknown> {
   if (state !== undefined && stateVersion !== expected) {
@@ -87,9 +88,11 @@ export function entryOf(
     const remedy = "Finish the deploy, or list with states: false.";
     throw new MycnetError("unavailable", message, { remedy });
   }
+  const decoded = state && decodeState(state);
+  if (decoded !== undefined) fillDefaults(schema, decoded);
   return {
     key,
-    state: state && decodeState(state),
+    state: decoded,
     bytes,
     changedAt: changedAt === 0 ? undefined : new Date(changedAt),
     timers: timers.length,

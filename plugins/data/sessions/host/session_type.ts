@@ -26,6 +26,7 @@ import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
+import { fillDefaults } from "./state_defaults.ts";
 import { isParked, parkedCheckMs } from "./timers.ts";
 import { hasStrippedFields, strippedFields, withStoredFields } from "./unknown_fields.ts";
 
@@ -249,9 +250,12 @@ export class SessionType {
   ): Eventual<Outcome> {
     const { key, method, input, effects } = invocation;
     const draft = new Draft(this, call, key, undefined, effects);
+    let hasNewDefaults = false;
     if (before instanceof Uint8Array) {
       try {
         draft.state = decodeState(before);
+        hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
+        if (hasNewDefaults) before = encode(draft.state, "state");
       } catch (error) {
         before = { error };
       }
@@ -261,14 +265,16 @@ export class SessionType {
     const later = asPromise(result);
     if (later === undefined) {
       method.isSynchronous ??= true;
-      return this.#finish(before, draft, result, invocation);
+      return this.#finish(before, hasNewDefaults, draft, result, invocation);
     }
     method.isSynchronous = false;
-    return later.then((result) => this.#finish(before, draft, result, invocation));
+    return later.then((result) => this.#finish(before, hasNewDefaults, draft, result, invocation));
   }
 
+  /** @param hasNewDefaults true if `stored` has defaults that the session's record lacks. */
   #finish(
     stored: Uint8Array | Unreadable,
+    hasNewDefaults: boolean,
     draft: Draft,
     result: unknown,
     { method, record, effects }: Invocation,
@@ -281,7 +287,10 @@ export class SessionType {
       (effects.deleted && record !== undefined) ||
       (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
-    if (isSame && !hasEffects) return { result, state: undefined };
+    // Storing them keeps a computed default, such as a random id, as the handler has seen it.
+    const storesDefaults = hasNewDefaults && record !== undefined && !method.readOnly;
+    if (isSame && !hasEffects && !storesDefaults) return { result, state: undefined };
+    if (isSame && storesDefaults && !effects.deleted) checkStateSize(before);
     if (method.readOnly && !isSame) {
       // Decoding alone changes some states of earlier releases.
       if (!sameBytes(encode(decodeState(before)), encodeShared(state, "state"))) {
@@ -347,8 +356,12 @@ function forbidState(draft: Draft, { error }: Unreadable): void {
 
 function encodeState(state: unknown): Uint8Array {
   const bytes = encode(state, "state");
-  checkLimit("the session's state", bytes.length, sessionLimits.stateBytes, "bytes");
+  checkStateSize(bytes);
   return bytes;
+}
+
+function checkStateSize({ length }: Uint8Array): void {
+  checkLimit("the session's state", length, sessionLimits.stateBytes, "bytes");
 }
 
 /** Parses a value that the host's own code produced. The caller sees a failure as `internal`. */
