@@ -9,6 +9,7 @@ import { parseDuration } from "../../core/kernel/config.ts";
 import {
   type RestartChannel,
   RollingRestart,
+  waitingForServices,
 } from "../../plugins/operations/admin/maintenance/rolling_restart.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
@@ -27,6 +28,11 @@ const options = {
     description: "Only these nodes. Default: all except hyphae.",
   },
   type: { type: "string", value: "TYPE", description: "Only nodes of this type." },
+  retired: {
+    type: "string",
+    value: "SERVICE,...",
+    description: "Services and session types that the deploy removes, so no node must offer them.",
+  },
   delay: {
     type: "string",
     value: "TIME",
@@ -111,7 +117,10 @@ function printProgress(
   const { id, waitingFor, tookMs } = progress;
   if (waitingFor !== undefined) {
     if (out.json) out.value({ event: "waiting", id, waitingFor, tookMs });
-    else out.line(`      ${id} still has ${printable(waitingFor)}`);
+    else {
+      const hint = waitingFor.startsWith(waitingForServices) ? " (unless named by --retired)" : "";
+      out.line(`      ${id} still has ${printable(waitingFor)}${hint}`);
+    }
   } else if (out.json) out.value({ event: "back", id, tookMs, release });
   else {
     const seconds = (tookMs / 1000).toFixed(1);
@@ -119,11 +128,16 @@ function printProgress(
   }
 }
 
+function namesIn(list: string | undefined): string[] | undefined {
+  return list?.split(",").map((it) => it.trim()).filter((it) => it !== "");
+}
+
 async function run(context: Context): Promise<number> {
-  const { out, signal, runtime, options: { only, type, delay, timeout } } = context;
+  const { out, signal, runtime, options: { only, type, retired, delay, timeout } } = context;
   const releases = new Map<string, ReleaseChange>();
   const restart = new RollingRestart(await adminChannel(context, releases), runtime.host, {
-    only: only?.split(",").map((it) => it.trim()).filter((it) => it !== ""),
+    only: namesIn(only),
+    retired: namesIn(retired),
     type: type as NodeType | undefined, // An unknown type matches no node, which is reported.
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
@@ -148,11 +162,15 @@ async function run(context: Context): Promise<number> {
 
 export const rollingRestart: Command = defineCommand({
   summary: "Restart nodes one at a time, without failed calls.",
-  usage: ["rolling-restart [--delay 10s]", "rolling-restart --only web-1,web-2"],
+  usage: [
+    "rolling-restart [--delay 10s]",
+    "rolling-restart --only web-1,web-2",
+    "rolling-restart --retired old-search",
+  ],
   details:
     "Each node drains, exits and is restarted by its supervisor, with any new code and configuration.\n" +
     "The next one follows when it is as healthy as before and serves the same services. Stops at the\n" +
-    "first node that does not come back.",
+    "first node that does not come back. If the deploy removes a service, name it with --retired.",
   options,
   run,
 });

@@ -179,3 +179,21 @@ Deno.test("where a restart would take a node away, none begins", async () => {
   assert.deepEqual(nodes.asked, []);
   assert.equal((await nodes.run("--only", "b")).code, 0);
 });
+
+Deno.test("a retired service is not awaited, and any other that is gone stops it", async () => {
+  const deploy = async (served: readonly string[], ...args: string[]) => {
+    await using nodes = new FakeNodes("a", "b");
+    for (const [id, it] of nodes.nodes) {
+      nodes.nodes.set(id, { ...it, services: ["greeter", "old"] });
+    }
+    nodes.back = (it) => ({ ...it, services: served });
+    return await nodes.run(...args);
+  };
+  const unnamed = await deploy(["greeter"]);
+  assert.match(unnamed.out, /b still has to serve old \(unless named by --retired\)/);
+  assert.match(unnamed.err, /retires old, .*`mycnet rolling-restart --only b,a --retired old`/);
+  assert.match((await deploy(["greeter"], "--retired", "old")).out, /Restarted: b, a$/m);
+  const broken = await deploy([], "--retired", "old");
+  assert.match(broken.err, /timed out waiting for "b" to serve greeter\./);
+  assert.match(broken.err, /Then continue with: mycnet rolling-restart --only b,a --retired old$/m);
+});

@@ -247,6 +247,8 @@ export interface RollingRestartOptions {
   readonly only?: readonly string[] | undefined;
   /** Restart only nodes of this type. */
   readonly type?: NodeType | undefined;
+  /** The services and session types that the deploy removes. A node is back without them. */
+  readonly retired?: readonly string[] | undefined;
   /** How long a node has to stay healthy before the next one restarts. Default `"5s"`. */
   readonly delay?: string | number | undefined;
   /** How long a node may take to be back. Default `"2m"`. */

@@ -247,7 +247,8 @@ export const remove: OptionRules<RemoveOptions> = nullable<RemoveOptions>({
 /** For `cluster.rollingRestart`. */
 export const rollingRestart: OptionRules<RollingRestartOptions> = {
   only: { expected: "an array of node ids", accepts: Array.isArray },
-  ...nullable<Omit<RollingRestartOptions, "only">>({
+  retired: { expected: "an array of service names", accepts: Array.isArray },
+  ...nullable<Omit<RollingRestartOptions, "only" | "retired">>({
     type: delegated,
     delay: delegated,
     timeout: delegated,

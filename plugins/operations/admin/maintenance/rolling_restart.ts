@@ -4,7 +4,8 @@
  *
  * One full node forwards the individual steps (plugin.ts) and restarts last. A node is back when it
  * reports a new incarnation that accepts work, is no less healthy than before, and offers the same
- * services. If a node does not come back, the remaining nodes are not restarted.
+ * services, except those that the caller names as retired. A node cannot tell a retired service from
+ * one that failed to start. If a node does not come back, the remaining nodes are not restarted.
  */
 import type {
   Maintenance,
@@ -38,20 +39,22 @@ const pollIntervalMs = 200;
 const fatalCodes = ["unsupervised", "restart_running", "permission_denied", "unauthenticated"];
 const severity = ["healthy", "degraded", "unhealthy"];
 
+/** The start of `waitingFor` while a restarted node lacks services. */
+export const waitingForServices = "to serve ";
+
 /**
  * Describes what a node still has to do. Returns undefined if the node is back.
- * @param moved services that other nodes have taken over.
+ * @param lacking the services that it has yet to offer again.
  */
 function missing(
   before: NodeReport,
   now: NodeReport | undefined,
-  moved: ReadonlySet<string>,
+  lacking: readonly string[],
 ): string | undefined {
   if (now === undefined) return "to respond";
   if (now.generation <= before.generation) return now.owes ?? "to finish in-flight work";
   if (now.state !== "ready") return "to be ready";
-  const lacking = before.services.filter((it) => !now.services.includes(it) && !moved.has(it));
-  if (lacking.length > 0) return `to serve ${lacking.slice(0, 5).join(", ")}`;
+  if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
   if (severity.indexOf(now.status) <= severity.indexOf(before.status)) return now.owes;
   return `to be ${before.status}: ${now.reasons.slice(0, 3).join("; ")}`;
 }
@@ -93,6 +96,8 @@ export class RollingRestart {
   #plan: readonly NodeReport[] = [];
   /** What the current node has yet to do. */
   #waitingFor: string | undefined;
+  /** The services that the current node has yet to offer again. */
+  #lacking: readonly string[] = [];
   /** How many nodes offered each service at the start. */
   #offers: ReadonlyMap<string, number> = new Map();
 
@@ -213,18 +218,24 @@ export class RollingRestart {
     }
   }
 
-  /**
-   * Like {@linkcode missing}, but a service that one node offers at a time, such as a leader's, may
-   * have moved.
-   */
+  /** Like {@linkcode missing}, and notes which services the node lacks. */
   async #missing(before: NodeReport, now: NodeReport | undefined): Promise<string | undefined> {
-    const lacks = missing(before, now, new Set());
-    if (now?.state !== "ready" || lacks === undefined) return lacks;
-    const offered = await this.#ask(() => this.#offered()) ?? new Map<string, number>();
-    const moved = before.services.filter((it) =>
-      (offered.get(it) ?? 0) >= (this.#offers.get(it) ?? Infinity)
+    this.#lacking = now?.state === "ready" ? await this.#lackingServices(before, now) : [];
+    return missing(before, now, this.#lacking);
+  }
+
+  /**
+   * Returns the services that a node no longer offers, and that are not retired. A service that one
+   * node offers at a time, such as a leader's, may also have moved.
+   */
+  async #lackingServices(before: NodeReport, now: NodeReport): Promise<string[]> {
+    const { retired } = this.#options;
+    const gone = before.services.filter((it) =>
+      !now.services.includes(it) && !retired?.includes(it)
     );
-    return missing(before, now, new Set(moved));
+    if (gone.length === 0) return gone;
+    const offered = await this.#ask(() => this.#offered()) ?? new Map<string, number>();
+    return gone.filter((it) => (offered.get(it) ?? 0) < (this.#offers.get(it) ?? Infinity));
   }
 
   async #offered(): Promise<ReadonlyMap<string, number>> {
@@ -237,11 +248,18 @@ export class RollingRestart {
     const lacks = this.#waitingFor?.replace(/\.$/, "") ?? "to stay up";
     const message =
       `timed out waiting for "${id}" ${lacks}. The remaining nodes were not restarted`;
-    return new MycnetError("timeout", message, {
-      remedy:
-        "Check the node's log and its supervisor. Then continue with: mycnet rolling-restart " +
-        `--only ${left.join(",")}`,
-    });
+    const retired = this.#options.retired ?? [];
+    const command = (names: readonly string[]): string => {
+      const option = names.length === 0 ? "" : ` --retired ${names.join(",")}`;
+      return `mycnet rolling-restart --only ${left.join(",")}${option}`;
+    };
+    const ifRetired = this.#waitingFor?.startsWith(waitingForServices)
+      ? `If this deploy retires ${this.#lacking.join(", ")}, continue with ` +
+        `\`${command([...retired, ...this.#lacking])}\`. Otherwise check`
+      : "Check";
+    const remedy = `${ifRetired} the node's log and its supervisor. Then continue with: ` +
+      command(retired);
+    return new MycnetError("timeout", message, { remedy });
   }
 
   /** Returns the response, or undefined after a retryable error. @throws other errors. */

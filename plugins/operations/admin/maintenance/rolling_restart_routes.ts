@@ -20,6 +20,8 @@ const body = z.strictObject({
     .describe("The ids of the nodes to restart. Default: all nodes except hyphae."),
   type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]).optional()
     .describe("Restart only nodes of this type."),
+  retired: z.array(z.string().max(256)).max(10_000).optional()
+    .describe("The services and session types that the deploy removes."),
   delay: duration.describe(
     "How long a node must stay healthy before the next one restarts. Default: 5s.",
   ),
