@@ -14,8 +14,12 @@ function namesOf(data: readonly RestoredData[]): string {
   );
 }
 
-function showConsequences(out: Output, { leftAlone = [], warnings = [] }: Restored): void {
-  if (leftAlone.length > 0) out.line(`Left alone: ${namesOf(leftAlone)}.`);
+function showConsequences(
+  out: Output,
+  { leftAlone = [], warnings = [] }: Restored,
+  label = "Left alone",
+): void {
+  if (leftAlone.length > 0) out.line(`${label}: ${namesOf(leftAlone)}.`);
   for (const warning of warnings) out.line(printable(warning));
 }
 
@@ -35,8 +39,9 @@ function showDryRun(out: Output, report: Restored): number {
       ]),
     );
     out.line();
-    out.line(`Replaced: ${namesOf(replaced) || "nothing"}.`);
-    showConsequences(out, report);
+    const verb = hasFailed ? "If the checks passed, it would replace" : "Would replace";
+    out.line(`${verb}: ${namesOf(replaced) || "nothing"}.`);
+    showConsequences(out, report, "Would leave alone");
     out.note(`Nothing was changed. The restore would ${hasFailed ? "be refused" : "go ahead"}.`);
   }
   return hasFailed ? exitCodes.failed : exitCodes.ok;

@@ -55,9 +55,12 @@ export class Subcommands {
     const given = Object.entries(query).filter(([, value]) => value !== undefined);
     const url = `/api/v1/${this.#command}${own}?${new URLSearchParams(given)}`;
     const headers = { "content-type": "application/json" };
+    // Nodes of an earlier release have the command, but not all of its routes.
+    const isBulk = path === "count" || path === "bulk";
+    const feature = ["mycnet", this.#command, context.positionals[0], isBulk && "--state"];
     const response = await (await AdminClient.open(context))
       .ask(url, { method, limitMs, ...(body && { body, headers }) })
-      .catch(explainMissingRoute(`mycnet ${this.#command}`));
+      .catch(explainMissingRoute(feature.filter(Boolean).join(" ")));
     return response.status === 204 ? undefined as T : await response.json();
   }
 

@@ -98,6 +98,9 @@ clusterTest(
     const [a, b] = it.cluster.nodes;
     const { act, read } = b.get(views);
     const set = (key: string, value?: unknown) => act(a.id, { do: "config", key, value }, "ada");
+    await assert.rejects(set("node.rak", "r"), {
+      message: /^the request to node "node-1" failed: /,
+    });
     const key = "plugins.services.balancer";
     await set(key, "latency");
     assert.ok(a.plugins().some(({ id }) => id === "latency"));

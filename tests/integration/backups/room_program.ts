@@ -52,7 +52,7 @@ await node.store("later", z.int()).set("key", 1);
 
 assert.match(
   await mycnet("restore", large, "--overwrite", "--dry-run"),
-  /disk space on "a" +failed +the backup does not fit.*Replaced: photo\.\nLeft alone: the store later\..*would be refused\.\nexit 1/s,
+  /disk space on "a" +failed +the backup does not fit.*it would replace: photo\.\nWould leave alone: the store later\..*would be refused\.\nexit 1/s,
 );
 assert.match(await mycnet("restore", large, "--overwrite"), /does not fit.*Nothing was changed/s);
 assert.match(await mycnet("restore", small, "--overwrite", "--dry-run"), /go ahead\.\nexit 0/);

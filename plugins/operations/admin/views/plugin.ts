@@ -112,6 +112,15 @@ function decode<T>(bytes: Uint8Array, schema: z.ZodType<T>, what: string): T {
   }
 }
 
+/** Rethrows a request's error without the name of its message type, which no operator knows. */
+function withoutMessageName(error: unknown): never {
+  const internal = `"${name}" to node`;
+  if (error instanceof Error && error.message.includes(internal)) {
+    error.message = error.message.replace(internal, "the request to node");
+  }
+  throw error;
+}
+
 class NodeViews implements Views {
   readonly #deps: ViewsDependencies;
   readonly #survey: Survey;
@@ -259,7 +268,8 @@ class NodeViews implements Views {
     const bytes = encode(question);
     const answer = node === settings.id
       ? encode(await this.#answer(decode(bytes, questionSchema, "the view request")))
-      : await messenger.request(node, name, bytes, { timeout: timeouts[question.ask], signal });
+      : await messenger.request(node, name, bytes, { timeout: timeouts[question.ask], signal })
+        .catch(withoutMessageName);
     return decode(answer, schema, `the response from "${node}"`);
   }
 
