@@ -6,7 +6,12 @@
  * are several, only nodes that respond count.
  */
 import { textOf } from "@mycnet/protocols/text";
-import { adminNotePath, adminTokenPath, readNote } from "../plugins/shared/http/token_files.ts";
+import {
+  activeStateDir,
+  adminNotePath,
+  adminTokenPath,
+  readNote,
+} from "../plugins/shared/http/token_files.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../core/kernel/errors.ts";
 import type { Host } from "../core/kernel/host.ts";
 import { entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
@@ -183,7 +188,8 @@ export async function findAdmin(context: Context): Promise<AdminTarget> {
   const token = unquote(options.token ?? io.env("MYCNET_TOKEN") ?? "") || undefined;
   // With both given, skip the configuration, which might be invalid.
   if (given && token) return { address: originOf(given), token };
-  const stateDir = await stateFolder(io, options);
+  const folder = await stateFolder(io, options);
+  const stateDir = options["state-dir"] === undefined ? await activeStateDir(folder) : folder;
   const nodes = await localNodes(stateDir);
   if (given) {
     const address = originOf(given);

@@ -23,6 +23,7 @@ import type { PluginCatalog } from "../core/node/catalog.ts";
 import { type Application, applicationOf } from "./application.ts";
 import { launchedSignals, takeLauncherPid } from "./launcher.ts";
 import { type CliProgram, denoIo, Output, runCli } from "./mod.ts";
+import { withPortOffset } from "./port_offset.ts";
 import type { Invocation } from "./program.ts";
 import type { DialToJoin, StartOptions } from "./runtime.ts";
 
@@ -72,7 +73,7 @@ export function cliRuntime(
         cwd,
         log,
         logLevel,
-        adapt: overlay(over),
+        adapt: overlay({ ...over, node }),
         standalone: false,
         ...(supervised === undefined ? {} : { supervised }),
         ...(readyAfter === undefined ? {} : { readyAfter }),
@@ -128,15 +129,20 @@ export async function main(
 // reload, whichever form the file uses for its plugins.
 
 /** The options that override plugin settings. */
-export type Overlay = Pick<StartOptions, "adminAddress" | "seeds">;
+export type Overlay = Pick<StartOptions, "adminAddress" | "seeds" | "portOffset" | "node">;
 
 /**
  * Returns a function that applies the overrides to the resolved plugin entries. @throws `usage` if
  * an option's plugin is disabled.
  */
-export function overlay({ adminAddress, seeds = [] }: Overlay): (entries: Entry[]) => Entry[] {
+export function overlay(
+  { adminAddress, seeds = [], portOffset = 0, node }: Overlay,
+): (entries: Entry[]) => Entry[] {
   return (entries) => {
     let changed = entries;
+    if (portOffset > 0) {
+      changed = changed.map((it) => withPortOffset(it, portOffset, node?.bindAddress));
+    }
     if (adminAddress !== undefined) {
       changed = configure(changed, "admin", "--admin", (config) => ({
         ...config,

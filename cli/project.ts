@@ -29,7 +29,7 @@ export interface Project {
 }
 
 /** The commands that load a module of the user's. */
-const loadingCommands = ["node", "join", "schema", "sim"];
+const loadingCommands = ["node", "dev", "join", "schema", "sim"];
 
 /** `@mycnet/runtime` as a key: of `imports` in an import map, or of `dependencies`. */
 const dependency = /"@mycnet\/runtime"\s*:/;

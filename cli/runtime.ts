@@ -11,9 +11,15 @@ export interface StartOptions {
    */
   readonly config: string | undefined;
   /** Overrides of `mycnet.node`, applied at start-up and at every reload. */
-  readonly node?: { readonly id?: string; readonly bindAddress?: string };
+  readonly node?: {
+    readonly id?: string;
+    readonly bindAddress?: string;
+    readonly stateDir?: string;
+  };
   /** Overrides the admin endpoint's bind address. */
   readonly adminAddress?: string;
+  /** Is added to every port that the node listens on, except those of the overrides above. */
+  readonly portOffset?: number;
   /** Seeds in addition to the configured ones. */
   readonly seeds?: readonly string[];
   /** The working directory, absolute. */
@@ -38,6 +44,8 @@ export interface RunningNode {
   readonly adminAddress: string | undefined;
   /** `host:port`; undefined without gossip. */
   readonly gossipAddress: string | undefined;
+  /** The public gateway's URL; undefined without one. */
+  readonly gatewayAddress?: string | undefined;
   /** The running plugins, in start order. */
   plugins(): ReturnType<NodeControl["plugins"]>;
   /** Drains and stops the node, and resolves when it has stopped. Idempotent. */

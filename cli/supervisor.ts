@@ -53,6 +53,8 @@ export interface Supervision {
   readonly asked: () => Promise<unknown>;
   /** Prints a status message. */
   readonly note: (text: string) => void;
+  /** Reads a child's piped output until it ends. Without it, the child inherits the output. */
+  readonly readOutput?: (child: Deno.ChildProcess) => Promise<void>;
 }
 
 /**
@@ -81,14 +83,15 @@ export function forwardStopRequests(
  * Runs and restarts a command, and returns its final exit code. @throws `internal` when it gives
  * up.
  */
-export async function supervise({ command, host, asked, note }: Supervision): Promise<number> {
+export async function supervise(supervision: Supervision): Promise<number> {
+  const { host, asked, note } = supervision;
   const stopping = new AbortController();
   let child: Deno.ChildProcess | undefined;
   using _requests = forwardStopRequests({ host, asked }, () => child, () => stopping.abort());
   let short = 0;
   while (!stopping.signal.aborted) {
     const sinceMs = host.now();
-    const { code, signal, how } = await runOnce(command, (it) => void (child = it));
+    const { code, signal, how } = await runOnce(supervision, (it) => void (child = it));
     const restarts = code === exitCodes.restart;
     if (stopping.signal.aborted) return restarts ? exitCodes.ok : code;
     if (signal === null && finalExitCodes.includes(code)) return code;
@@ -112,31 +115,35 @@ export async function supervise({ command, host, asked, note }: Supervision): Pr
 
 /** Runs a command once, and returns its exit status with a description. */
 export async function runOnce(
-  command: readonly string[],
+  { command, readOutput }: Supervision,
   started: (child: Deno.ChildProcess) => void,
 ): Promise<Pick<Deno.CommandStatus, "code" | "signal"> & { readonly how: string }> {
   let child: Deno.ChildProcess;
   try {
-    child = start(command);
+    child = start(command, readOutput === undefined ? "inherit" : "piped");
   } catch (error) {
     if (error instanceof MycnetError) throw error;
     // Transient: the program is being replaced, or the machine is short of memory.
     return { code: exitCodes.failed, signal: null, how: textOf(error) };
   }
   started(child);
+  await readOutput?.(child);
   const { code, signal } = await child.status;
   await child.stdin.close().catch(() => {});
   return { code, signal, how: signal ?? `exit code ${code}` };
 }
 
-function start([program, ...args]: readonly string[]): Deno.ChildProcess {
+function start(
+  [program, ...args]: readonly string[],
+  output: "inherit" | "piped",
+): Deno.ChildProcess {
   try {
     return new Deno.Command(program, {
       args,
       env: { [supervisedVariable]: "1" },
       stdin: "piped",
-      stdout: "inherit",
-      stderr: "inherit",
+      stdout: output,
+      stderr: output,
       detached: true,
     }).spawn();
   } catch (cause) {
@@ -161,5 +168,14 @@ export function signalChild(
     child?.kill(signal);
   } catch {
     // The child has already exited.
+  }
+}
+
+/** Terminates processes that the application left behind, in the child's process group. */
+export function endGroup(child: Deno.ChildProcess | undefined): void {
+  try {
+    if (child !== undefined) Deno.kill(-child.pid, "SIGTERM");
+  } catch {
+    // The group is empty.
   }
 }

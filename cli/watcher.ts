@@ -2,27 +2,71 @@
  * `mycnet node --watch`: runs the node as a child, and restarts it gracefully when a source file
  * changes. Deno's own `--watch` is not used, because its process ignores SIGTERM once the program
  * in it has exited.
+ *
+ * A running node reloads its configuration by itself. One that has failed is restarted when its
+ * configuration changes, too.
  */
+import { join, resolve } from "node:path";
+import { MycnetError } from "../core/kernel/errors.ts";
 import type { Host } from "../core/kernel/host.ts";
+import { readTextSync } from "../core/kit/text_input.ts";
+import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
-import { workspaceRoot } from "./project.ts";
+import { ancestors, findProject, workspaceRoot } from "./project.ts";
 import { watchSources } from "./source_files.ts";
-import { forwardStopRequests, runOnce, signalChild, type Supervision } from "./supervisor.ts";
+import {
+  endGroup,
+  forwardStopRequests,
+  runOnce,
+  signalChild,
+  type Supervision,
+} from "./supervisor.ts";
 
 /** Editors write a file in several steps; a restart waits this long for the rest, in ms. */
 const settleMs = 100;
 /** How long a node has to stop before a restart kills it, in ms. */
 const stopTimeoutMs = 10_000;
+/** How often the configuration of a failed node is compared, in ms. */
+const configPollMs = 250;
 
-/** The options of {@linkcode watch}. */
-export interface WatchOptions extends Supervision {
-  readonly host: Supervision["host"] & Pick<Host, "after">;
+/** The files whose changes restart a node. */
+export interface WatchedFiles {
   /** The project's folder. Its source files are watched, and those of its workspace. */
   readonly folder: string;
+  /** The paths at which the node's configuration may be. */
+  readonly configPaths: readonly string[];
+}
+
+/** The options of {@linkcode watch}. */
+export interface WatchOptions extends Supervision, WatchedFiles {
+  readonly host: Supervision["host"] & Pick<Host, "after" | "every">;
+}
+
+/**
+ * Returns the files to watch for a command line's module and `--config`.
+ * @throws `usage` in an executable.
+ */
+export function watchedFiles(
+  io: CliIo,
+  module: string | undefined,
+  config: string | undefined,
+): WatchedFiles {
+  if (Deno.build.standalone) {
+    throw new MycnetError("usage", "--watch: an executable has no source files to watch");
+  }
+  const folder = findProject(["node", module ?? ""], io.cwd, undefined)?.folder ?? io.cwd;
+  const named = config ?? io.env("MYCNET_CONFIG");
+  const bases = named === undefined
+    ? ancestors(io.cwd).flatMap((it) => [join(it, "deno.json"), join(it, "deno.jsonc")])
+    : [named];
+  const overlay = io.env("MYCNET_CONFIG_OVERLAY");
+  const paths = overlay === undefined ? bases : [...bases, overlay];
+  return { folder, configPaths: paths.map((it) => resolve(io.cwd, it)) };
 }
 
 /** Runs a command again after each change, until asked to stop. Returns its last exit code. */
-export async function watch({ command, folder, host, asked, note }: WatchOptions): Promise<number> {
+export async function watch(options: WatchOptions): Promise<number> {
+  const { folder, configPaths, host, asked, note } = options;
   let child: Deno.ChildProcess | undefined;
   let isStopping = false;
   let wake = () => {};
@@ -34,13 +78,22 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
     const woken = Promise.withResolvers<void>();
     wake = woken.resolve;
     using sources = watchSources(workspaceRoot(folder), folder);
-    const running = runOnce(command, (it) => void (child = it)).finally(() => endGroup(child));
+    // Read before the start, so that a correction is noticed even while the node still fails.
+    const config = textsOf(configPaths);
+    const running = runOnce(options, (it) => void (child = it)).finally(() => endGroup(child));
     let changed = await Promise.race([sources.changed, running.then(() => undefined)]);
     if (changed === undefined && !isStopping) {
       const { code, how } = await running;
       if (code === exitCodes.restart) continue;
-      note(`The node stopped (${how}). It restarts when a source file changes.`);
-      changed = await Promise.race([sources.changed, woken.promise.then(() => undefined)]);
+      const hasFailed = code !== exitCodes.ok;
+      const what = hasFailed ? "a source file or its configuration" : "a source file";
+      note(`The node stopped (${how}). It restarts when ${what} changes.`);
+      const corrected = Promise.withResolvers<string>();
+      using _polling = host.every(configPollMs, () => {
+        if (hasFailed && textsOf(configPaths) !== config) corrected.resolve("The configuration");
+      });
+      const stopped = woken.promise.then(() => undefined);
+      changed = await Promise.race([sources.changed, corrected.promise, stopped]);
     }
     if (!isStopping) {
       note(`${changed} changed. Restarting the node.`);
@@ -52,11 +105,14 @@ export async function watch({ command, folder, host, asked, note }: WatchOptions
   }
 }
 
-/** Terminates processes that the application left behind, in the child's process group. */
-function endGroup(child: Deno.ChildProcess | undefined): void {
-  try {
-    if (child !== undefined) Deno.kill(-child.pid, "SIGTERM");
-  } catch {
-    // The group is empty.
-  }
+/** Reads the files that exist, to compare them later. */
+function textsOf(paths: readonly string[]): string {
+  const texts = paths.map((path) => {
+    try {
+      return readTextSync(path, { lossy: true });
+    } catch {
+      return undefined;
+    }
+  });
+  return JSON.stringify(texts);
 }

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { createHost } from "../core/kernel/real_host.ts";
-import { inFolder } from "./fakes.ts";
-import { watch } from "./watcher.ts";
+import { FakeIo, inFolder } from "./fakes.ts";
+import { watch, watchedFiles } from "./watcher.ts";
 
 Deno.test("after a failed start it waits for a source file to change, and for no other", () =>
   inFolder(async (folder) => {
@@ -17,12 +17,13 @@ Deno.test("after a failed start it waits for a source file to change, and for no
     const watching = watch({
       command: [Deno.execPath(), "eval", "Deno.exit(2)"],
       folder,
+      configPaths: [],
       host: createHost(),
       asked: () => requests.pop() ?? new Promise(() => {}),
       note: (text) => void writer.write(text),
     });
 
-    assert.match(await next(), /exit code 2\)\. It restarts when a source file changes/);
+    assert.match(await next(), /exit code 2\)\. It restarts when a source file or its/);
     await Deno.writeTextFile(join(folder, "deno.json"), '{ "mycnet": {} }');
     for (const path of ["node_modules/a.js", ".mycnet/a.ts", "notes.md", ".a.ts", "src/a.tmp"]) {
       await Deno.writeTextFile(join(folder, path), "");
@@ -57,6 +58,7 @@ Deno.test("what the application started ends with it", () =>
     const watching = watch({
       command: [Deno.execPath(), "eval", app],
       folder,
+      configPaths: [],
       host: createHost(),
       asked: () => requests.pop() ?? new Promise(() => {}),
       note: () => stop.resolve(),
@@ -65,3 +67,25 @@ Deno.test("what the application started ends with it", () =>
     await watching;
     assert.equal(await connection.read(new Uint8Array(1)), null);
   }));
+
+for (const [name, given] of [["deno.json", undefined], ["other.json", "other.json"]] as const) {
+  Deno.test(`after a failed start it restarts when the mycnet key of ${name} changes`, () =>
+    inFolder(async (folder) => {
+      await Deno.writeTextFile(join(folder, name), '{ "mycnet": { "nod": {} } }');
+      const notes: string[] = [];
+      const stop = Promise.withResolvers<void>();
+      const requests = [stop.promise];
+      await watch({
+        ...watchedFiles(Object.assign(new FakeIo(), { cwd: folder }), undefined, given),
+        command: [Deno.execPath(), "eval", "Deno.exit(1)"],
+        host: createHost(),
+        asked: () => requests.pop() ?? new Promise(() => {}),
+        note(text) {
+          notes.push(text);
+          if (notes.length > 1) stop.resolve();
+          else Deno.writeTextFileSync(join(folder, name), '{ "mycnet": { "node": {} } }');
+        },
+      });
+      assert.equal(notes[1], "The configuration changed. Restarting the node.");
+    }));
+}

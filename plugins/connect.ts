@@ -6,6 +6,7 @@ import type { MycnetConfig } from "../core/node/config/options.ts";
 import { temporaryIdentity } from "./cluster/identity/temporary.ts";
 import { clientConfig, hasDiscovery, isInsecure } from "./connect/client_config.ts";
 import { seedsOf } from "./connect/seeds.ts";
+import { activeStateDir } from "./shared/http/token_files.ts";
 
 /** Implements `PluginCatalog.planClient`. */
 export async function planClient(
@@ -13,13 +14,13 @@ export async function planClient(
   baseDir: string,
   host: Host,
 ): Promise<ClientPlan> {
-  const stateDir = resolve(baseDir, project.node?.stateDir ?? ".mycnet");
+  const stateDir = await activeStateDir(resolve(baseDir, project.node?.stateDir ?? ".mycnet"));
   const id = `script-${host.randomBytes(6).toHex()}`;
   const identity = isInsecure(project)
     ? { insecure: true, folder: false }
     : { use: await temporaryIdentity(stateDir, id, host) };
   return {
-    config: clientConfig(project, id, identity),
+    config: clientConfig({ ...project, node: { ...project.node, stateDir } }, id, identity),
     seeds: await seedsOf(project, stateDir, host),
     hasDiscovery: hasDiscovery(project),
   };

@@ -24,8 +24,8 @@ import {
   writeConfig,
 } from "../config_edit.ts";
 import { withOwnClone } from "../new/link.ts";
+import { startOptions } from "../port_offset.ts";
 import { declaredNode, stateDirOf } from "../state_folder.ts";
-import { startOptions } from "./node.ts";
 
 const specs = {
   cluster: {
@@ -214,7 +214,7 @@ async function printNextSteps(
   }
   if (earlier + made.length > 1) {
     out.line(
-      out.style("dim", "A node on its own machine needs neither --bind nor --admin."),
+      out.style("dim", "A node on its own machine needs no --port-offset."),
     );
   }
 }

@@ -51,7 +51,7 @@ Deno.test("run again it adds a node, and what the file says of its own stays", a
     assert.match(out, /^Extended the cluster/);
     assert.match(
       out,
-      /\nNext:\n {2}mycnet node --id b --admin 127\.0\.0\.1:7081 --seed 127\.0\.0\.1:7000\nA node on its own machine/,
+      /\nNext:\n {2}mycnet node --id b --port-offset 1 --seed 127\.0\.0\.1:7000\nA node on its own machine/,
     );
     assert.equal(await Deno.readTextFile(join(folder, "deno.json")), before);
     const twice = await init(folder, "--id", "b");
@@ -100,7 +100,7 @@ Deno.test("several nodes are issued at once, by a list or a count", async () => 
     assert.deepEqual(JSON.parse(text), { mycnet: { node: {} } });
     const count = await init(folder, "--nodes", "2", "--type", "hyphae");
     assert.match(count.out, /node-1 +hyphae[^]*node-2 +hyphae/);
-    assert.match(count.out, /mycnet node --id node-1 --admin \S+:7083 --seed \S+:7000\n/);
+    assert.match(count.out, /mycnet node --id node-1 --port-offset 3 --seed \S+:7000\n/);
   });
 });
 

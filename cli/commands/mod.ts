@@ -12,6 +12,7 @@ export const builtInCommands: Commands = {
   "invite": () => import("./invite.ts").then((it) => it.invite),
   "join": () => import("./join.ts").then((it) => it.join),
   "node": () => import("./node.ts").then((it) => it.node),
+  "dev": () => import("./dev.ts").then((it) => it.dev),
   "manifest": () => import("./manifest.ts").then((it) => it.manifest),
   "status": () => import("./status.ts").then((it) => it.status),
   "top": () => import("./top.ts").then((it) => it.top),

@@ -156,7 +156,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
     out.line("README.md shows how a project loads the plugin.");
     return exitCodes.ok;
   }
-  out.line(`  ${task} dev`);
+  out.line(`  ${task} dev   # one node; \`${task} cluster\` runs three`);
   out.line(`  ${usesNpm ? "npx" : task} mycnet call greeter/hello '"Ada"'   # in another terminal`);
   return exitCodes.ok;
 }
@@ -171,7 +171,8 @@ export const newProject: Command = defineCommand({
   details:
     "With a tarball or a git URL, the project has a package.json, and npm installs it. A tarball is\n" +
     "copied to vendor/. With a clone, its deno.json links to the clone, and it needs only Deno.\n" +
-    "The tasks are dev, test and compile. A plugin has test, which runs its conformance suite.",
+    "The tasks are dev (one node), cluster (three nodes), test and compile. A plugin has test, which\n" +
+    "runs its conformance suite.",
   maxPositionals: 1,
   options,
   run,

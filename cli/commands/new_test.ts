@@ -28,7 +28,7 @@ Deno.test("by default a new project links to the clone that is running", () =>
     assert.equal((await run(folder, "new", "a")).code, 0);
     const { links, tasks } = json(`${folder}/a/deno.json`);
     assert.ok(existsSync(`${folder}/a/${links[0]}/mod.ts`));
-    assert.deepEqual(Object.keys(tasks), ["mycnet", "dev", "test", "compile"]);
+    assert.deepEqual(Object.keys(tasks), ["mycnet", "dev", "cluster", "test", "compile"]);
   }));
 
 Deno.test("new overwrites nothing, and writes nothing after a mistake", () =>

@@ -12,22 +12,22 @@
  * - Once the node runs, uncaught errors are logged. Otherwise a handler that leaves a rejected
  *   promise behind would end the process, and all other calls, each time it is called.
  */
-import type { NodeType } from "@mycnet/protocols/identity";
+import { resolve } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
 import { parseDuration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { createLogger, errorFields, type Host, type LogLevel } from "../../core/kernel/host.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import { formatHostPort, isWildcard, parseAddress, parseHostPort } from "../../core/kit/address.ts";
+import { parseAddress, parseHostPort } from "../../core/kit/address.ts";
 import { AppResources } from "../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
-import type { CliIo } from "../io.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../logging.ts";
 import { loadApp, moduleSpecifier } from "../module.ts";
 import { exitCodes, type Output } from "../output.ts";
 import type { RunningNode, StartOptions } from "../runtime.ts";
 import { configOf } from "../state_folder.ts";
+import { StopRequests } from "../stop_requests.ts";
 import { isSupervised, supervise } from "../supervisor.ts";
 
 /** The time after which a module that has not returned causes a warning, in ms. */
@@ -54,6 +54,16 @@ const options = {
     type: "string",
     value: "HOST:PORT",
     description: "The admin endpoint's address; overrides admin.bindAddress.",
+  },
+  "port-offset": {
+    type: "string",
+    value: "N",
+    description: "Add N to every configured or default port, for several nodes on one machine.",
+  },
+  "state-dir": {
+    type: "string",
+    value: "DIR",
+    description: "The state folder; overrides node.stateDir.",
   },
   seed: {
     type: "string",
@@ -111,65 +121,28 @@ function startTimeoutOf(text = "30s"): number {
   return parseDuration(checked("--start-timeout", text, parseDuration));
 }
 
-/** Returns the options that override the configuration file. */
-function overridesOf(
-  { id, bind, admin, seed }: CommandContext<typeof options>["options"],
-): Pick<StartOptions, "node" | "adminAddress" | "seeds"> {
-  if (bind !== undefined) checked("--bind", bind, parseHostPort);
-  return {
-    ...(id === undefined && bind === undefined ? {} : {
-      node: {
-        ...(id === undefined ? {} : { id }),
-        ...(bind === undefined ? {} : { bindAddress: bind }),
-      },
-    }),
-    ...(admin === undefined ? {} : { adminAddress: checked("--admin", admin, parseHostPort) }),
-    ...(seed.length === 0 ? {} : { seeds: seed.map((it) => checked("--seed", it, parseAddress)) }),
-  };
+/** The value of `--port-offset`. @throws `usage`. */
+function portOffsetOf(text: string): number {
+  if (/^\d{1,4}$/.test(text)) return Number(text);
+  throw new MycnetError("usage", `--port-offset ${JSON.stringify(text)}: expected 0 to 9999`);
 }
 
-/** A queue of stop requests, from signals and the end of standard input. */
-class StopRequests implements Disposable {
-  readonly #waiting: ((reason: string) => void)[] = [];
-  readonly #received: string[] = [];
-  readonly #undo = new DisposableStack();
-
-  constructor(io: CliIo, withStdin: boolean) {
-    const inTerminal = io.stdout.isTerminal || io.stderr.isTerminal;
-    this.#undo.use(io.onSignal((signal) => {
-      if (signal !== "SIGHUP" || inTerminal) this.#request(signal);
-    }));
-    if (withStdin) this.#watch(io.stdin);
-  }
-
-  /** Resolves with the next request's reason. */
-  next(): Promise<string> {
-    const came = this.#received.shift();
-    if (came !== undefined) return Promise.resolve(came);
-    const { promise, resolve } = Promise.withResolvers<string>();
-    this.#waiting.push(resolve);
-    return promise;
-  }
-
-  [Symbol.dispose](): void {
-    this.#undo.dispose();
-  }
-
-  #request(reason: string): void {
-    const resolve = this.#waiting.shift();
-    if (resolve !== undefined) resolve(reason);
-    else if (this.#received.length < 2) this.#received.push(reason); // Only two requests have a meaning.
-  }
-
-  #watch(stdin: ReadableStream<Uint8Array>): void {
-    const reader = stdin.getReader();
-    this.#undo.defer(() => reader.cancel().catch(() => {}));
-    const read = async () => {
-      while (!(await reader.read()).done);
-    };
-    const ended = () => this.#request("the end of standard input");
-    read().then(ended, ended);
-  }
+/** Returns the options that override the configuration file. */
+function overridesOf(
+  { io, options: given }: CommandContext<typeof options>,
+): Pick<StartOptions, "node" | "adminAddress" | "seeds" | "portOffset"> {
+  const { id, bind, admin, seed, "port-offset": offset, "state-dir": stateDir } = given;
+  const node = {
+    ...(id === undefined ? {} : { id }),
+    ...(bind === undefined ? {} : { bindAddress: checked("--bind", bind, parseHostPort) }),
+    ...(stateDir === undefined ? {} : { stateDir: resolve(io.cwd, stateDir) }),
+  };
+  return {
+    ...(Object.keys(node).length === 0 ? {} : { node }),
+    ...(admin === undefined ? {} : { adminAddress: checked("--admin", admin, parseHostPort) }),
+    ...(seed.length === 0 ? {} : { seeds: seed.map((it) => checked("--seed", it, parseAddress)) }),
+    ...(offset === undefined ? {} : { portOffset: portOffsetOf(offset) }),
+  };
 }
 
 /** Logs uncaught errors and unhandled rejections until disposed. */
@@ -195,7 +168,8 @@ function announce(node: RunningNode, out: Output, verbose: boolean): void {
   const plugins = node.plugins();
   if (out.json) {
     const { id, addresses, adminAddress: admin, gossipAddress: gossip } = node;
-    out.value({ event: "started", id, addresses, admin, gossip, plugins });
+    const gateway = node.gatewayAddress;
+    out.value({ event: "started", id, addresses, admin, gossip, gateway, plugins });
     return;
   }
   if (verbose) {
@@ -209,6 +183,7 @@ function announce(node: RunningNode, out: Output, verbose: boolean): void {
   out.line(`listen   ${node.addresses.join(", ") || "on no address (outbound links only)"}`);
   out.line(`gossip   ${node.gossipAddress ?? "off"}`);
   out.line(`admin    ${node.adminAddress ?? "none"}`);
+  if (node.gatewayAddress !== undefined) out.line(`gateway  ${node.gatewayAddress}`);
   out.line(out.style("dim", "Press Ctrl-C to stop, or twice to exit immediately."));
 }
 
@@ -231,9 +206,6 @@ async function runAsParent(context: CommandContext<typeof options>): Promise<num
   if (supervises && watches) {
     throw new MycnetError("usage", "--watch and --supervise cannot be combined");
   }
-  if (watches && Deno.build.standalone) {
-    throw new MycnetError("usage", "--watch: an executable has no source files to watch");
-  }
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
   const supervision = {
     command: await childCommand(context),
@@ -242,11 +214,10 @@ async function runAsParent(context: CommandContext<typeof options>): Promise<num
     note: (text: string) => out.note(text),
   };
   if (supervises) return await supervise(supervision);
+  const { watch, watchedFiles } = await import("../watcher.ts");
+  const files = watchedFiles(io, module, context.options.config);
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
-  const { findProject } = await import("../project.ts");
-  const { watch } = await import("../watcher.ts");
-  const folder = findProject(["node", module ?? ""], io.cwd, undefined)?.folder ?? io.cwd;
-  return await watch({ ...supervision, folder });
+  return await watch({ ...supervision, ...files });
 }
 
 function abortedBy(request: Promise<unknown>): AbortSignal {
@@ -273,7 +244,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "log-level") ?? "info";
   const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "log-format") ??
     "text";
-  const over = overridesOf(context.options);
+  const over = overridesOf(context);
   const startMs = startTimeoutOf(context.options["start-timeout"]);
   // Install the signal handlers before anything starts, so that no signal is missed.
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
@@ -349,7 +320,7 @@ export const node: Command = defineCommand({
     "node [module] [options]",
     "node app.ts",
     "node --watch app.ts",
-    "node --id b --bind 0.0.0.0:7001 --admin 127.0.0.1:7081 --seed 127.0.0.1:7000",
+    "node --id b --port-offset 1 --seed 127.0.0.1:7000",
   ],
   details: "The module's default export is a function that receives the node:\n" +
     "export default (node: Node) => { node.serve(greeter, { hello: (name) => `Hello, ${name}` }); };\n\n" +
@@ -361,79 +332,3 @@ export const node: Command = defineCommand({
   handlesSignals: true,
   run,
 });
-
-// Options for starting the nodes that `mycnet init` created, all on one machine. The first node
-// listens at the configured address, and the others use the next ports, with the first as their
-// seed.
-
-/** A node that is to be started. */
-export interface NodeToStart {
-  readonly id: string;
-  readonly type: NodeType;
-}
-
-/** The default listen addresses. */
-const defaultBindAddress = "0.0.0.0:7000";
-const defaultAdminAddress = "127.0.0.1:7080";
-
-/** The address settings of an unvalidated `mycnet` key. */
-interface DeclaredAddresses {
-  readonly node?: { readonly bindAddress?: unknown };
-  readonly plugins?: { readonly admin?: unknown };
-}
-
-function adminAddressOf(value: DeclaredAddresses | undefined): unknown {
-  const admin = value?.plugins?.admin as
-    | { readonly bindAddress?: unknown; readonly config?: { readonly bindAddress?: unknown } }
-    | false
-    | undefined;
-  if (admin === false) return false;
-  return admin?.bindAddress ?? admin?.config?.bindAddress;
-}
-
-/** Adds `by` to an address's port. Returns undefined for an invalid address or port 0. */
-function offsetPort(address: unknown, usual: string, by: number): string | undefined {
-  if (address !== undefined && typeof address !== "string") return undefined;
-  try {
-    const { host, port } = parseHostPort(address ?? usual);
-    return port === 0 || port + by > 65_535 ? undefined : formatHostPort(host, port + by);
-  } catch {
-    return undefined; // The node reports the invalid address when it starts.
-  }
-}
-
-/** Returns the address at which a local process reaches a bind address. */
-function localDialAddress(bind: string): string {
-  const { host, port } = parseHostPort(bind);
-  return isWildcard(host) ? `127.0.0.1:${port}` : bind;
-}
-
-/**
- * Returns the options that each node needs besides `--id`.
- * @param before the number of nodes that were already on this machine.
- * @param value the unvalidated `mycnet` key of the configuration.
- */
-export function startOptions(
-  nodes: readonly NodeToStart[],
-  before: number,
-  value: unknown,
-): readonly (readonly string[])[] {
-  const declared = value as DeclaredAddresses | undefined;
-  // A hyphae does not listen by default, so it cannot be a seed.
-  const listens = ({ type }: NodeToStart) =>
-    type !== "hyphae" || typeof declared?.node?.bindAddress === "string";
-  const firstHere = before > 0 ? -1 : nodes.findIndex(listens);
-  const bindOf = (place: number) =>
-    offsetPort(declared?.node?.bindAddress, defaultBindAddress, place);
-  const first = before > 0 || firstHere >= 0 ? bindOf(before > 0 ? 0 : firstHere) : undefined;
-  return nodes.map((node, at) => {
-    const place = before + at;
-    const bind = listens(node) ? bindOf(place) : undefined;
-    const admin = offsetPort(adminAddressOf(declared), defaultAdminAddress, place);
-    return [
-      ...(place === 0 || bind === undefined ? [] : ["--bind", bind]),
-      ...(place === 0 || admin === undefined ? [] : ["--admin", admin]),
-      ...(first === undefined || at === firstHere ? [] : ["--seed", localDialAddress(first)]),
-    ];
-  });
-}

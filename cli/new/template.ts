@@ -27,6 +27,7 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
   const config = { unstable: ["net", "no-legacy-abort"], exclude: ["dist"], mycnet: {} };
   const tasks = (mycnet: string, compileFlags: string) => ({
     dev: `${mycnet} init --if-missing && ${mycnet} node --watch app.ts`,
+    cluster: `${mycnet} dev --watch app.ts`,
     test: "deno test",
     compile: `deno compile --allow-all ${compileFlags} --output dist/${name} main.ts`,
   });

@@ -9,6 +9,7 @@ import type { NodeDescription } from "@mycnet/protocols/identity";
 import { admin } from "../contracts/admin.ts";
 import type { WithAuthorize } from "../contracts/authorize.ts";
 import { type Bulk, bulk } from "../contracts/bulk.ts";
+import { publicGateway } from "../contracts/gateway.ts";
 import { identity } from "../contracts/identity.ts";
 import { type Membership, membership } from "../contracts/membership.ts";
 import { type Region, type RegionOptions, replication } from "../contracts/memory.ts";
@@ -214,6 +215,12 @@ export class Node extends NodeMessages implements AsyncDisposable {
   get adminAddress(): string | undefined {
     const [endpoint] = this.#kernel.live(admin);
     return endpoint?.address;
+  }
+
+  /** The public gateway's URL, such as `http://127.0.0.1:8080`, or undefined without one. */
+  get gatewayAddress(): string | undefined {
+    const [gateway] = this.#kernel.live(publicGateway);
+    return gateway?.address;
   }
 
   /** The advertised gossip address, `host:port`, or undefined if the node does not gossip. */

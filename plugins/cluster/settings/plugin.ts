@@ -195,10 +195,14 @@ const nodeSettings = z.strictObject({
 });
 
 /** The plugin's configuration: the `node` and `profiles` sections, and the base folder. */
+/** The port of a node's links, unless `node.bindAddress` is set. */
+export const defaultLinkPort = 7000;
+
 const settingsConfig = z.strictObject({
   node: nodeSettings.prefault({ connectionTimeout: undefined }),
   profiles: overridesSchema.default({}),
   baseDir: z.string(),
+  defaultPort: z.int().default(defaultLinkPort),
 });
 
 /** The cluster id, node id and node type found in a state folder. */
@@ -321,7 +325,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     };
   },
   async setup(scope) {
-    const { node, profiles, baseDir } = scope.config;
+    const { node, profiles, baseDir, defaultPort } = scope.config;
     warnOfUnknownCompressions(profiles, scope.host.log);
     await loadCompressions(profiles, scope.host.log);
     const stateDir = resolve(baseDir, node.stateDir);
@@ -330,7 +334,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     const complete = node.id !== undefined && node.cluster !== undefined && node.type !== undefined;
     const state: StateFolder = complete ? {} : await readState(stateDir, node.id);
     const type = node.type ?? state.type ?? "sclerotia";
-    const bindAddress = node.bindAddress ?? (type === "hyphae" ? false : "0.0.0.0:7000");
+    const bindAddress = node.bindAddress ?? (type === "hyphae" ? false : `0.0.0.0:${defaultPort}`);
     const settings = {
       id: node.id ?? state.id ?? hostId(),
       type,

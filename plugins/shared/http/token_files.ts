@@ -8,6 +8,8 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { ignoreFile, ignoreFileOf } from "../storage/git_ignore.ts";
 import {
+  clusterPaths,
+  entriesIn,
   ignoreNotFound,
   nodePaths,
   opened,
@@ -184,6 +186,27 @@ export async function readNote(path: string): Promise<AdminNote | undefined> {
   } catch {
     return undefined;
   }
+}
+
+/**
+ * Returns the state folder of the nodes that a command or script should reach: that of `mycnet dev`
+ * if its nodes are running, and else the project's own. A crash leaves a node's note behind, so the
+ * latest start decides.
+ */
+export async function activeStateDir(stateDir: string): Promise<string> {
+  const { dev } = clusterPaths(stateDir);
+  const devStartedAt = await latestStart(dev).catch(() => 0);
+  return devStartedAt > 0 && devStartedAt > await latestStart(stateDir) ? dev : stateDir;
+}
+
+/** Returns the latest `startedAt` of the notes in a state folder, or 0 if there is none. */
+async function latestStart(stateDir: string): Promise<number> {
+  let latest = 0;
+  for (const { name } of await entriesIn(clusterPaths(stateDir).nodes)) {
+    const note = await readNote(adminNotePath(stateDir, name));
+    latest = Math.max(latest, note?.startedAt ?? 0);
+  }
+  return latest;
 }
 
 /** Returns the token of an `Authorization: Bearer <token>` header, if there is one. */

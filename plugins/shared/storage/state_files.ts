@@ -247,6 +247,8 @@ export interface ClusterPaths {
   readonly founder: string;
   /** The private key for this machine's join request, kept until it has joined. */
   readonly joiningKey: string;
+  /** The state folder of the separate cluster that `mycnet dev` runs. */
+  readonly dev: string;
   /** Held while the folder is being changed. */
   readonly lock: string;
 }
@@ -287,6 +289,7 @@ export function clusterPaths(stateDir: string): ClusterPaths {
     nodes: join(stateDir, "nodes"),
     founder: join(stateDir, "founder"),
     joiningKey: join(stateDir, "join.key"),
+    dev: join(stateDir, "dev"),
     lock: join(stateDir, "init.lock"),
   };
 }
