@@ -15,18 +15,20 @@ import { route, routeGroup } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/network/rolling-restart";
 const duration = z.union([z.string().max(20), z.number()]).optional();
-const body = z.strictObject({
-  only: z.array(z.string().max(63)).max(10_000).optional()
-    .describe("The ids of the nodes to restart. Default: all nodes except hyphae."),
-  type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]).optional()
-    .describe("Restart only nodes of this type."),
-  retired: z.array(z.string().max(256)).max(10_000).optional()
-    .describe("The services and session types that the deploy removes."),
-  delay: duration.describe(
-    "How long a node must stay healthy before the next one restarts. Default: 5s.",
-  ),
-  timeout: duration.describe("How long to wait for a restarted node to return. Default: 2m."),
-});
+const body = z.lazy(() =>
+  z.strictObject({
+    only: z.array(z.string().max(63)).max(10_000).optional()
+      .describe("The ids of the nodes to restart. Default: all nodes except hyphae."),
+    type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]).optional()
+      .describe("Restart only nodes of this type."),
+    retired: z.array(z.string().max(256)).max(10_000).optional()
+      .describe("The services and session types that the deploy removes."),
+    delay: duration.describe(
+      "How long a node must stay healthy before the next one restarts. Default: 5s.",
+    ),
+    timeout: duration.describe("How long to wait for a restarted node to return. Default: 2m."),
+  })
+);
 
 /** The response to GET. */
 interface Status {
