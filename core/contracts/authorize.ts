@@ -1,6 +1,6 @@
 /** The rule that decides which requests of a gateway's clients a server accepts. */
 import type { SchemaOutput } from "../kernel/schema.ts";
-import type { AuthenticatedClient } from "./gateway.ts";
+import type { UntypedGatewayRequest } from "./gateway.ts";
 import type { JobOptions, QueueDefinition } from "./queues.ts";
 import type { Methods, ServiceDefinition } from "./services.ts";
 import type { SessionDefinition, SubscribeInput } from "./sessions.ts";
@@ -30,7 +30,7 @@ export type JobRequest<D extends QueueDefinition> =
 
 /** A request for a service, session type, workflow or queue. `method` narrows `input`. */
 export type GatewayRequest<D> =
-  & { readonly client: AuthenticatedClient }
+  & UntypedGatewayRequest
   & (D extends WorkflowDefinition ? { readonly key: string } & RunRequest<D>
     : D extends QueueDefinition ? JobRequest<D>
     : D extends SessionDefinition ?

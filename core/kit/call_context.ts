@@ -27,8 +27,6 @@ export interface ParentCall {
   readonly depth: number;
   /** The sessions whose handlers wait for its nested calls, as `type/key`, outermost first. */
   sessions?: readonly string[] | undefined;
-  /** True while its server's `authorize` function runs. */
-  readonly isAuthorizing?: boolean;
   /** The retry budget that its nested calls share. */
   retriesLeft: number;
   /** Returns the ms left until the deadline: `Infinity` without one, 0 once it has passed. */

@@ -7,6 +7,8 @@ import { CallError } from "./failure.ts";
 
 /** The session fields of a call. A retry has the same `client` and `sequence`. */
 export interface SessionCall {
+  /** Set by the host if `authorize` has refused the call, which then may only get a stored result. */
+  readonly refusal?: unknown;
   /** The session's key. */
   readonly key: string;
   /** True if the caller's key had a mark that `key` lacks. See marked_keys.ts. */
@@ -80,6 +82,8 @@ export interface SessionAdmission {
   mayRunAhead(method: string, call: SessionCall): boolean;
   /** True if a node that is short of memory refuses the call. Others finish work, or only read. */
   isNewWork(method: string, call: SessionCall): boolean;
+  /** True if an earlier attempt of the call has stored its result. */
+  hasResult?(method: string, call: SessionCall): Promise<boolean>;
 }
 
 /** The key of the {@linkcode SessionAdmission} among the handlers that `services.serve` gets. */

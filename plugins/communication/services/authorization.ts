@@ -6,6 +6,7 @@
  */
 import type { AuthenticatedClient, UntypedAuthorize } from "../../../core/contracts/gateway.ts";
 import type { MethodDefinition } from "../../../core/contracts/services.ts";
+import type { SchemaResult } from "../../../core/kernel/schema.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
@@ -19,8 +20,11 @@ interface CheckedCall {
   readonly sessionCall: { readonly key: string } | undefined;
 }
 
-/** Resolves if a call may go ahead. @throws `permission_denied`; the function's own error. */
-export type CallCheck = (call: CheckedCall, input: unknown) => Promise<void>;
+/**
+ * Returns the parsed input of a call that may go ahead.
+ * @throws `invalid_argument`; `permission_denied`; the function's own error.
+ */
+export type CallCheck = (call: CheckedCall, input: unknown) => Promise<SchemaResult<unknown>>;
 
 /** True for a call that a gateway has sent. A nested call only inherits the client's name. */
 export function isFromGateway({ depth, metadata }: CheckedCall): boolean {
@@ -40,7 +44,7 @@ export function callCheck(
     const client = clientOf(metadata);
     const key = sessionCall?.key;
     const isAllowed = await authorize({ client, key, method, input: parsed.value });
-    if (isAllowed === true) return;
+    if (isAllowed === true) return parsed;
     const subject = `${service}/${method}${key === undefined ? "" : ` for ${JSON.stringify(key)}`}`;
     throw new CallError("permission_denied", `${client.name} may not call ${subject}`, {
       remedy: "Use the credentials of a client that the server's `authorize` function allows.",

@@ -120,7 +120,6 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   sessionCall: SessionCall | undefined;
   /** See `SessionCallContext.sentInput`. */
   sentInput: Uint8Array | undefined;
-  isAuthorizing = false;
   /** True once the exchange is over. */
   over = false;
   /** True once the handler has finished. */
@@ -265,23 +264,36 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     const refusal = this.#owner.memoryRefusal(this);
     const { check } = this.method;
     if (refusal !== undefined) this.#answerFailure(refusal);
-    else if (check !== undefined && isFromGateway(this)) this.#authorize(check, input);
-    else this.#proceed(input);
+    else if (check === undefined || !isFromGateway(this)) this.#proceed(input);
+    else runIn(this, () => this.#authorize(check, input));
   }
 
-  #authorize(check: CallCheck, input: unknown): void {
-    this.isAuthorizing = true;
-    runIn(this, () =>
-      check(this, input).then(() => {
-        this.isAuthorizing = false;
-        if (this.over) this.#release();
-        else this.#proceed(input);
-      }, (error) => this.#threw(error)));
+  async #authorize(check: CallCheck, input: unknown): Promise<void> {
+    let parsed: SchemaResult<unknown> | undefined;
+    try {
+      parsed = await check(this, input).catch((refusal) => this.#allowRepeat(refusal));
+    } catch (error) {
+      return this.#threw(error);
+    }
+    if (this.over) this.#release();
+    else this.#proceed(input, parsed);
   }
 
-  #proceed(input: unknown): void {
-    if (this.#owner.chain.wraps(this.method.service.name)) this.#runThroughMiddleware(input);
-    else this.#parse(input);
+  /** A call's own change may take its client's access away, but its retry must get the result. */
+  async #allowRepeat(refusal: unknown): Promise<undefined> {
+    const { sessionCall, method: { admission } } = this;
+    if (sessionCall === undefined || !await admission?.hasResult?.(this.method.name, sessionCall)) {
+      throw refusal;
+    }
+    this.sessionCall = { ...sessionCall, refusal };
+  }
+
+  /** @param parsed the input, if it is parsed already. A default may differ at each parse. */
+  #proceed(input: unknown, parsed?: SchemaResult<unknown>): void {
+    if (this.#owner.chain.wraps(this.method.service.name)) {
+      this.#runThroughMiddleware(input, parsed);
+    } else if (parsed === undefined) this.#parse(input);
+    else this.#invoke(parsed);
   }
 
   /** True if a session's host has told the caller to send this call again, later or elsewhere. */
@@ -415,14 +427,14 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
 
   // Processing steps.
 
-  async #runThroughMiddleware(input: unknown): Promise<void> {
+  async #runThroughMiddleware(input: unknown, known?: SchemaResult<unknown>): Promise<void> {
     const { method } = this;
     // Middleware may add to it, for the handler and for the calls that it makes.
     const metadata = this.metadata = { ...this.metadata };
     const call = middlewareCallOf(this, metadata, input);
     try {
       const result = await this.#owner.chain.run(call, async () => {
-        const parsed = await parseValue(method.definition.input, input);
+        const parsed = known ?? await parseValue(method.definition.input, input);
         if (parsed.issues !== undefined) throw inputError(parsed.issues);
         this.#started = true;
         return await method.handler(parsed.value, contextOf(this));

@@ -271,7 +271,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       throw new MycnetError("invalid_argument", message);
     }
     const service = new Service(definition, options);
-    const { authorize } = options;
+    const authorize = options.authorize ?? undefined;
     const routes = Object.entries(definition.methods).map(([method, declared]): Route => {
       const handler = handlers[method];
       if (typeof handler !== "function") {

@@ -230,7 +230,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     const { name } = definition;
     this.#server.add(definition, handlers as Readonly<Record<string, unknown>>, options);
-    this.#descriptions.set(name, describe(definition, options.authorize !== undefined));
+    this.#descriptions.set(name, describe(definition, Boolean(options.authorize)));
     this.#drainMs.set(name, options.drainTimeoutMs);
     const { check } = options;
     try {

@@ -2,14 +2,14 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { UntypedAuthorize } from "../../../core/contracts/gateway.ts";
-import type { QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
+import type { JobInfo, QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
 import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { defineService, inputError } from "../../../core/kit/define_service.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
-import { noSuchJob } from "./wire.ts";
+import { arrivalMs, noSuchJob } from "./wire.ts";
 
 /** The longest time for which a request for a result is held, in ms. */
 const longPollMs = 20_000;
@@ -40,7 +40,8 @@ function serviceOf({ name, queue }: QueueDefinition) {
         timeout: "30s",
       },
       result: {
-        input: z.strictObject({ id: z.string() }),
+        // Likewise, since an older version might not know all of a job's result.
+        input: z.strictObject({ id: z.custom<string>((it) => typeof it === "string") }),
         output: z.object({
           state: z.enum(["pending", "completed", "failed", "cancelled"]),
           result: z.unknown().optional(),
@@ -90,10 +91,11 @@ export class PublishedQueues {
     authorize: UntypedAuthorize | undefined,
     worker: Registration,
   ): Registration {
+    const disposed = new AbortController();
     let served: Registration | undefined;
     try {
       served = authorize &&
-        this.#serve({ definition, client: this.#clientOf(definition), authorize });
+        this.#serve({ definition, client: this.#clientOf(definition), authorize }, disposed.signal);
     } catch (error) {
       void worker[Symbol.asyncDispose]();
       throw error;
@@ -102,38 +104,50 @@ export class PublishedQueues {
     return {
       notReady: () => worker.notReady?.() ?? served?.notReady?.(),
       [Symbol.asyncDispose]: async () => {
+        disposed.abort();
         this.#unpublished.delete(worker);
         await Promise.all([worker[Symbol.asyncDispose](), served?.[Symbol.asyncDispose]()]);
       },
     };
   }
 
-  #serve(queue: PublishedQueue): Registration {
+  #serve(queue: PublishedQueue, disposed: AbortSignal): Registration {
+    const stopping = anySignal(this.#draining, disposed);
     return this.#services.serve(serviceOf(queue.definition), {
       add: ({ input, ...options }) => queue.client.add(input, options).catch(toCaller),
-      result: ({ id }, context) => outcomeOf(queue.client, id, context, this.#draining),
+      result: ({ id }, context) => outcomeOf(queue.client, id, context, stopping),
     }, { authorize: authorizeJobs(queue) });
   }
 }
 
 /** Gives the application's function the job's key and input, instead of the request's fields. */
 function authorizeJobs({ definition, client, authorize }: PublishedQueue): UntypedAuthorize {
-  const parse = async (input: unknown): Promise<unknown> => {
-    const parsed = await parseValue(definition.queue.input, input);
-    if (parsed.issues !== undefined) throw inputError(parsed.issues);
-    return parsed.value;
-  };
+  const schema = definition.queue.input;
   return async (request) => {
     if (request.method === "add") {
       const { input, key, ...options } = request.input as z.output<Methods["add"]["input"]>;
-      const job = { key, input: await parse(input), options };
+      const parsed = await parseValue(schema, input);
+      if (parsed.issues !== undefined) throw inputError(parsed.issues);
+      const job = { key, input: parsed.value, options };
       return await authorize({ ...request, ...job });
     }
     const { id } = request.input as z.output<Methods["result"]["input"]>;
-    const job = await client.get(id).catch(toCaller);
+    const job = await findJob(client, id).catch(toCaller);
     if (job === undefined) throw noSuchJob(definition.name, id);
-    return await authorize({ ...request, key: job.key, input: await parse(job.input) });
+    const parsed = await parseValue(schema, job.input);
+    // A job of an earlier version may not match the schema any more.
+    const input = parsed.issues === undefined ? parsed.value : job.input;
+    return await authorize({ ...request, key: job.key, input });
   };
+}
+
+/** Returns a job, also one that a commit has added and that is still on its way to the queue. */
+async function findJob(client: QueueClient, id: string): Promise<JobInfo | undefined> {
+  const job = await client.get(id);
+  if (job !== undefined) return job;
+  // Only a wait for the result knows whether a job may still arrive.
+  await client.result(id, { timeout: arrivalMs }).catch(() => {});
+  return await client.get(id);
 }
 
 /** Waits for a job for a while. The reason of a failure is left out: it may be confidential. */
@@ -141,11 +155,11 @@ async function outcomeOf(
   client: QueueClient,
   id: string,
   context: CallContext,
-  draining: AbortSignal,
+  stopping: AbortSignal,
 ): Promise<Outcome> {
   const leftMs = context.deadline();
   const timeout = Math.min(longPollMs, Math.max(leftMs / 2, leftMs - answerMs));
-  const signal = anySignal(context.signal, draining);
+  const signal = anySignal(context.signal, stopping);
   try {
     return { state: "completed", result: await client.result(id, { timeout, signal }) };
   } catch (error) {

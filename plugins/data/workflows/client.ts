@@ -32,8 +32,6 @@ type Answer = ReturnType<Requests["wait"]>;
 type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;
 
 const pageRuns = 200;
-/** How long a start waits for its run before it is answered, in ms. A long poll takes over then. */
-const executeHoldMs = 1000;
 const waitRules = { timeout: option.duration, signal: option.signal };
 const signalRules = { idempotencyKey: option.string, start: startRule };
 const requestRules = { ...signalRules, timeout: option.duration, signal: option.signal };
@@ -220,11 +218,15 @@ async function startAndWait(
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
   await connection.requireFormat(needs("Starting a run with `execute`"));
-  const request = { ...start, holdMs: Math.min(executeHoldMs, timeoutMs) };
+  const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
   // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
   const answer = await outlastMove(
     run.id,
-    ({ timeout }) => connection.ask(run, "execute", request, { timeout, signal }),
+    ({ timeout }) =>
+      connection.ask(run, "execute", start, {
+        timeout: Math.min(Number(timeout), leftMs()),
+        signal,
+      }),
   );
   if (hasRested(answer)) return answer;
   return await waitForEnd(connection, run, timeoutMs, signal, sinceMs);

@@ -65,9 +65,9 @@ export interface Requests {
   deliver(batch: RunBatch): null;
   /** Answers when the run has finished or is stuck, or after a while. */
   wait(request: null): Outcome & Pick<RunRecord, "state" | "reason">;
-  /** Like `start` followed by a `wait` of at most `holdMs`. */
+  /** Like `start` followed by a `wait`. */
   execute(
-    request: { input?: unknown; version: number; holdMs: number },
+    request: { input?: unknown; version: number },
   ): ReturnType<Requests["wait"]>;
   /** Returns the run with a page of its steps. */
   get(
@@ -160,7 +160,7 @@ function internalMethods(): PlacedType["methods"] {
   const read = (input: z.ZodType) => ({ ...write(input), readOnly: true, idempotent: true });
   return {
     wait: read(z.null()),
-    execute: write(z.object({ input: value, version, holdMs: z.number().min(0).max(longPollMs) })),
+    execute: read(z.object({ input: value, version })),
     get: read(count),
     cancel: write(z.boolean()),
     retry: write(z.null()),

@@ -3,6 +3,7 @@ import { client, queue, sessions, workflows } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
+import { services } from "../../../core/contracts/services.ts";
 import {
   CallError,
   createNode,
@@ -69,7 +70,12 @@ async function start(size = 1) {
   });
   const url = authenticate(cluster.nodes[0]);
   const dispose = () => cluster[Symbol.asyncDispose]();
-  return { node: cluster.nodes.at(-1), url, [Symbol.asyncDispose]: dispose };
+  return {
+    gateway: cluster.nodes[0],
+    node: cluster.nodes.at(-1),
+    url,
+    [Symbol.asyncDispose]: dispose,
+  };
 }
 
 for (const size of [1, 2]) {
@@ -104,6 +110,65 @@ for (const size of [1, 2]) {
     }
   });
 }
+
+Deno.test("a rule may reach its session through a service, and lets a retry get its result", async () => {
+  await using it = await start();
+  const { node, url } = it;
+  const friends = defineService("friends", {
+    version: 1,
+    methods: { of: { input: z.string(), output: z.string().optional() } },
+  });
+  node.serve(friends, { of: (key) => node.session(account, key).friend() });
+  await node.host(account, accountHandlers, {
+    authorize: async ({ client, key }) =>
+      (await node.client(friends).of(key) ?? key) === client.name,
+  }).whenReady({ timeout: patienceMs });
+  const adas = sessions(url("account"), as("ada"))("ada");
+  for (const _attempt of [1, 2]) await adas.befriend("bob", { idempotencyKey: "handover" });
+  await assert.rejects(adas.befriend("eve", { idempotencyKey: "other" }), denied);
+  await assert.rejects(adas.add(1, { idempotencyKey: "handover" }), { code: "invalid_argument" });
+  assert.equal(await node.session(account, "ada").friend(), "bob");
+});
+
+Deno.test("a rule and its handler get the same generated default, and null is no rule", async () => {
+  await using it = await start();
+  const pay = { input: z.string().default(() => crypto.randomUUID()), output: z.string() };
+  const stamped = defineService("bank", { version: 1, methods: { pay } });
+  let seen;
+  const authorize = ({ input }) => Boolean(seen = input);
+  const served = it.node.serve(stamped, { pay: (id) => id }, { authorize });
+  assert.equal(await client(it.url("bank"), as("ada")).pay(), seen);
+  await served[Symbol.asyncDispose]();
+  it.node.serve(stamped, { pay: (id) => id }, { authorize: null });
+  assert.equal(await client(it.url("bank"), as("ada")).pay("x"), "x");
+});
+
+Deno.test("the newest worker answers for a job's result, and ends its waits when it stops", async () => {
+  await using it = await start(2);
+  const mailsOf = (version, output) => defineQueue("mails", { version, input: z.null(), output });
+  const older = mailsOf(1, z.object({ id: z.int() }));
+  const newer = mailsOf(2, older.queue.output.extend({ size: z.int() }));
+  const options = { authorize: () => true };
+  const worker = it.node.work(newer, () => ({ id: 1, size: 2 }), options);
+  const { id } = await it.node.queue(newer).add(null);
+  await it.node.queue(newer).result(id);
+  const mails = queue(it.url("mails"), as("ada"));
+  await mails.result(id);
+  await it.gateway.work(older, () => ({ id: 1 }), options).whenReady({ timeout: patienceMs });
+  for (let round = 0; round < 10; round++) {
+    assert.deepEqual(await mails.result(id), { id: 1, size: 2 });
+  }
+
+  const later = await mails.add(null, { delay: "1h" });
+  const poll = client(it.url("mails"), { ...as("ada"), attempts: 1 }).result({ id: later.id });
+  const polls = () =>
+    it.node.get(services).statistics().find((it) =>
+      it.method === "result" && it.service === "mails"
+    );
+  await waitFor("the poll", () => polls().active === 1);
+  await worker[Symbol.asyncDispose]();
+  assert.deepEqual(await poll, { state: "pending" });
+});
 
 Deno.test("only true allows a request, also past middleware and across a reload", async () => {
   await using node = await createNode({
@@ -207,11 +272,11 @@ Deno.test("a published queue adds a job once, and gives its result only to its s
 
 Deno.test("a gateway warns of open keys, misspelt methods and unpublished queues", async () => {
   const lines = [];
-  const services = ["account", "order", "bank/pya", "mails"];
+  const listed = ["account", "order", "bank/pya", "mails"];
   await using node = await createNode({
     config: false,
     log: (...line) => lines.push(JSON.stringify(line)),
-    plugins: { "public-gateway": { ...gateway, services } },
+    plugins: { "public-gateway": { ...gateway, services: listed } },
   });
   const url = authenticate(node);
   node.host(flow(1, z.int()), () => {}, { authorize: () => true });

@@ -7,12 +7,26 @@ import {
   defineService,
   defineSession,
   defineWorkflow,
+  type JobHandler,
+  type Node,
+  type QueueDefinition,
+  type WorkOptions,
 } from "../../../mod.ts";
 
 const methods = {
   rename: { input: z.object({ name: z.string() }), output: z.void() },
   add: { input: z.int(), output: z.void() },
 };
+
+/** A wrapper that passes options on to a definition whose type it does not know. */
+export function work<D extends QueueDefinition>(
+  node: Node,
+  queue: D,
+  handler: JobHandler<D>,
+  options: WorkOptions,
+) {
+  return node.work(queue, handler, options);
+}
 
 Deno.test("the method narrows the input of a gateway's request", async () => {
   await using node = await createNode({ config: false, log() {} });

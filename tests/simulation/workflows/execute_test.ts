@@ -37,6 +37,16 @@ for (const crashAtMs of [300, 5000]) {
   });
 }
 
+test("waiting executions hold up no signal", async (it) => {
+  const run = await clientOf(it, (_, run) => run.signal("go"));
+  const results = Array.from({ length: 10 }, () => run.execute(null));
+  await it.until("waiting");
+  const sinceMs = Date.now();
+  await run.signal("go", 7);
+  assert.ok(Date.now() - sinceMs < 500);
+  assert.deepEqual(await Promise.all(results), Array(10).fill(7));
+});
+
 test("a timeout or a signal ends an execution's wait, but not its run", async (it) => {
   const run = await clientOf(it, (_, run) => run.step("slow", () => sleep(10_000).then(() => 7)));
   await run.get();

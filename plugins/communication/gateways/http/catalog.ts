@@ -70,9 +70,11 @@ export class Catalog {
     const differing = offers.find((it) =>
       it.version < highest && !hasSameSchemas(method, it.method)
     );
+    // An older server may appear while this is cached, and would then differ too.
+    const isComparable = hasSameSchemas(method, method);
     const found = {
       method,
-      version: (differing?.version ?? 0) + 1,
+      version: isComparable ? (differing?.version ?? 0) + 1 : highest,
       statuses: listing.service.httpStatuses,
       isSession: listing.service.session === true,
     };

@@ -154,9 +154,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
     if (target.streaming || ambient?.sessions?.includes(`${target.service}/${key}`)) return;
-    if (ambient?.isAuthorizing) return;
     // A transaction orders its own calls.
-    return target.session!.readOnly || transaction !== undefined ? undefined : key;
+    if (target.session!.readOnly || transaction !== undefined) return;
+    // A gateway's call may wait for the calls that `authorize` makes. No key has a lone surrogate.
+    const isOfGateway = ambient === undefined && this.plan.plainMetadata?.client !== undefined;
+    return isOfGateway ? `\ud800${key}` : key;
   }
 
   #findShard(): number | undefined {

@@ -249,6 +249,7 @@ export class Calls {
       this.#counters.duplicates++;
       return decodeOutcome(this.#type.name, earlier);
     }
+    if ("refusal" in context.sessionCall) throw context.sessionCall.refusal;
     const { key } = context.sessionCall;
     const record = this.#term.recordOf(key);
     if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);

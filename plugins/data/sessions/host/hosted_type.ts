@@ -1,6 +1,6 @@
 /** A session type on this node: its service, its replication log, and the shards between them. */
 import type { Principal } from "@mycnet/protocols/identity";
-import { type HotKey, HotKeys } from "@mycnet/protocols/sessions";
+import { type HotKey, HotKeys, idempotencyRow } from "@mycnet/protocols/sessions";
 import type {
   HostedLog,
   LogRoutes,
@@ -237,6 +237,7 @@ export class HostedType implements AsyncDisposable {
       isPipelined: (method, call) => this.#isPipelined(method, call),
       mayRunAhead: (method, call) => this.#mayRunAhead(method, call),
       isNewWork: (method, call) => this.#isNewWork(method, call),
+      hasResult: (method, call) => this.#hasResult(method, call),
     };
     const handlers: Record<string, unknown> = { [admissionKey]: admission };
     for (const method of this.#type.methods.values()) {
@@ -278,12 +279,24 @@ export class HostedType implements AsyncDisposable {
     return this.#findPrimary(call.key)?.calls.mayRunAhead(call) ?? false;
   }
 
+  async #hasResult(name: string, call: SessionCall): Promise<boolean> {
+    if (this.#orderedMethod(name, call) === undefined || this.#dependencies.engine) return false;
+    const { key, client, sequence, idempotencyKey } = call;
+    const { term } = this.#primaryOf(key);
+    if (term.resultOf(client, sequence) instanceof Uint8Array) return true;
+    if (idempotencyKey === undefined) return false;
+    const row = idempotencyRow(key, idempotencyKey);
+    await term.copy.prefetch(row);
+    return term.read(row) !== undefined;
+  }
+
   /** Steps of a commit and subscriptions are not among the type's methods, and so are not new. */
   #isNewWork(name: string, { key, client, sequence, transaction }: SessionCall): boolean {
     const { engine } = this.#dependencies;
     const method = this.#type.methods.get(name);
-    if (method === undefined || (method.readOnly && transaction === undefined)) return false;
-    if (engine !== undefined && !engine.newWork?.includes(name)) return false;
+    if (method === undefined) return false;
+    const isChange = !method.readOnly || transaction !== undefined;
+    if (!(engine === undefined ? isChange : engine.newWork?.includes(name))) return false;
     // A retry gets its stored result, and a call to a former owner is sent on to the next.
     const term = this.#findPrimary(key)?.term;
     return term !== undefined && term.resultOf(client, sequence) === undefined;

@@ -141,7 +141,10 @@ function buildFiller(schema: ZodSchema): Filler {
         ? optionFiller(String(definition.discriminator), definition.options)
         : parsingFiller(schema, combine(parts));
     case "pipe":
-      return parsingFiller(schema, combine(parts));
+      // The output of a transform may be in another order, so its input's schema is followed.
+      return parts[1] === fillNothing
+        ? validFiller(definition.in, parts[0])
+        : parsingFiller(schema, combine(parts));
     default:
       return combine(parts);
   }
@@ -225,6 +228,16 @@ function optionFiller(discriminator: string, options: readonly ZodSchema[]): Fil
   };
 }
 
+/** Fills a value only if it matches a schema. A transform may have given it another shape. */
+function validFiller(schema: ZodSchema, fill: Filler): Filler {
+  return (value, onlyChecks) => {
+    if (!fill(value, true)) return false;
+    if (onlyChecks) return true;
+    const result = parseValue(schema, copyOf(value));
+    return !(result instanceof Promise) && result.issues === undefined && fill(value, false);
+  };
+}
+
 /** Takes the missing fields from a parsed copy, if `check` finds that some may be missing. */
 function parsingFiller(schema: AnySchema | ZodSchema, check: Filler): Filler {
   let isAsynchronous = false;
@@ -256,12 +269,22 @@ function addMissingFields(value: unknown, parsed: unknown): boolean {
   }
   const items = itemsOf(value);
   const outputs = itemsOf(parsed);
-  // If a transform has filtered the items, their positions do not correspond.
-  if (items.length !== outputs.length) return false;
+  // If a transform has filtered or sorted the items, their positions do not correspond.
+  const correspond = items.length === outputs.length &&
+    items.every((item, index) => isKeptIn(item, outputs[index]));
+  if (!correspond) return false;
   for (const [index, item] of items.entries()) {
     if (addMissingFields(item, outputs[index])) hasAdded = true;
   }
   return hasAdded;
+}
+
+/** True if a parsed item has the stored one's simple fields unchanged, besides unknown ones. */
+function isKeptIn(item: unknown, parsed: unknown): boolean {
+  if (!isPlain(item) || !isPlain(parsed)) return true;
+  return Object.entries(item).every(([name, value]) =>
+    typeof value === "object" || !Object.hasOwn(parsed, name) || Object.is(value, parsed[name])
+  );
 }
 
 function itemsOf(value: unknown): readonly unknown[] {

@@ -99,7 +99,7 @@ Deno.test("stored values are not transformed again, and a complete state is not 
     return it;
   });
   assert.deepEqual(filled(schema, { id: 1, cents: 5 }), { id: 1, cents: 5, tags: [] });
-  assert.equal(runs, 1);
+  assert.equal(runs, 0);
 });
 
 Deno.test("a default does not hide the value that preprocessing derives", () => {
@@ -121,4 +121,17 @@ Deno.test("states do not share a default, with the schemas of any library", () =
     filled(it, {} as z.output<typeof schema>).box.list.push(1);
     assert.deepEqual(filled(it, { newer: 1 }), { newer: 1, box: { list: [] } });
   }
+});
+
+Deno.test("a transform that sorts items does not give one the fields of another", () => {
+  const task = item.extend({ assignee: z.string().optional() });
+  const byId = (all) => all.toSorted((a, b) => a.id - b.id);
+  const stored = [{ id: 2 }, { id: 1, assignee: "ada" }];
+  assert.deepEqual(filled(z.array(task).transform(byId), stored), [
+    { id: 2, tags: [] },
+    { id: 1, assignee: "ada", tags: [] },
+  ]);
+  const state = structuredClone(stored);
+  fillDefaults(z.preprocess(byId, z.array(task)), state);
+  assert.equal(state[0].assignee, undefined);
 });

@@ -99,12 +99,12 @@ export const requests: Handlers = {
     return state === "completed" ? { state, result: value && decode(value) } : { state };
   },
 
-  wait: (call) => outcomeWithin(call, existing(call), longPollMs),
+  wait: (call) => outcomeOf(call, existing(call)),
 
   execute(call, request) {
     // No caller learns whether it has started the run, so none is recorded.
     const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, {}));
-    return outcomeWithin(call, run, request.holdMs);
+    return outcomeOf(call, run);
   },
 
   get({ runs, id }, from) {
@@ -251,29 +251,25 @@ function resume({ runs, receipt }: ShardCall, run: RunRecord, changes: Partial<R
   return runs.store.atomically(() => (runs.wake(Object.assign(run, changes)), true), receipt);
 }
 
-/** Returns a run's state once it has finished or is stuck, or after `holdMs`. */
-async function outcomeWithin(
+/** Returns a run's state once it has finished or is stuck, or after a while. */
+async function outcomeOf(
   call: Call,
   found: RunRecord,
-  holdMs: number,
 ): Promise<ReturnType<Requests["wait"]>> {
   const hasRested = isFinished(found) || found.state === "stuck";
-  const { state, reason, ending } = hasRested
-    ? found
-    : await rested(call, holdMs) ?? existing(call);
+  const { state, reason, ending } = hasRested ? found : await rested(call) ?? existing(call);
   return { state, reason, value: ending?.value, error: ending?.error };
 }
 
-/** Returns the run once it has finished or is stuck, or undefined after `holdMs`. */
+/** Returns the run once it has finished or is stuck, or undefined after a while. */
 async function rested(
   { runs: { waiters, shard }, held, context, id }: Call,
-  holdMs: number,
 ): Promise<RunRecord | undefined> {
   const { promise, resolve } = Promise.withResolvers<RunRecord | undefined>();
   const own = waiters.get(id) ?? new Set();
   own.add(resolve);
   waiters.set(id, own);
-  using _held = held.hold(context, holdMs, () => resolve(undefined));
+  using _held = held.hold(context, longPollMs, () => resolve(undefined));
   const run = await promise;
   own.delete(resolve);
   if (own.size === 0) waiters.delete(id);
