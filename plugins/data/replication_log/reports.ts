@@ -20,7 +20,8 @@ const maxReasons = 8;
 
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
-  const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log, copies));
+  const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
+  if (copies > 1) reasons.push(...singleCopyProblem(logs));
   for (const { name, hosts } of logs.unreachable) {
     const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
     reasons.push(`"${name}" has all shards out of service: none of its hosts answers (${nodes})`);
@@ -36,7 +37,7 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   return { status: "degraded", reason: [...reasons.slice(0, maxReasons), ...more].join("; ") };
 }
 
-function problemsOf(name: string, log: LogHost, copies: number): string[] {
+function problemsOf(name: string, log: LogHost): string[] {
   if (log.problem !== undefined) return [`this node cannot host "${name}": ${log.problem}`];
   if (log.lacksRecords) {
     return [`this node cannot serve any shard of "${name}": the Raft group has not answered`];
@@ -46,7 +47,6 @@ function problemsOf(name: string, log: LogHost, copies: number): string[] {
   const working = known.filter((it) => it.health.problem === undefined);
   const short = working.filter((it) => it.health.lastingLack !== undefined);
   const slowed = working.filter((it) => it.health.lastingSlowdown !== undefined);
-  const single = working.filter(({ shard }) => shard.leader && shard.record!.members.length === 1);
   const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
     const numbers = placers.map((it) => it.shard.number);
     const list = numbers.slice(0, maxNamed).join(", ") + (numbers.length > maxNamed ? ", ..." : "");
@@ -62,13 +62,41 @@ function problemsOf(name: string, log: LogHost, copies: number): string[] {
   }
   if (short.length > 0) {
     problems.push(describe(short, "short of copies", short[0].health.lastingLack));
-  } else if (single.length > 0 && copies > 1) {
-    problems.push(
-      `"${name}" has only one copy of ${count(single.length)}; host it on another node, ` +
-        "or accept that with plugins.replication-log.copies set to 1",
-    );
   }
   return problems;
+}
+
+/** One reason for all logs, since on a single node it is true of each. */
+function singleCopyProblem(logs: Logs): string[] {
+  const names: string[] = [];
+  let shards = 0;
+  for (const [name, log] of logs.hosted) {
+    const single = countSingleCopies(log);
+    if (single > 0) names.push(`"${name}"`);
+    shards += single;
+  }
+  if (names.length === 0) return [];
+  const remedy = "or accept that with plugins.replication-log.copies set to 1";
+  if (names.length === 1) {
+    return [
+      `${names[0]} has only one copy of ${count(shards)}; host it on another node, ${remedy}`,
+    ];
+  }
+  const more = names.length > maxReasons ? ` and ${names.length - maxReasons} more` : "";
+  const list = names.slice(0, maxReasons).join(", ") + more;
+  return [
+    `this node has only one copy of ${
+      count(shards)
+    } (${list}); host them on another node, ${remedy}`,
+  ];
+}
+
+/** Counts the shards that this node leads alone, unless the log reports a graver lack. */
+function countSingleCopies(log: LogHost): number {
+  if (log.problem !== undefined || log.lacksRecords) return 0;
+  const working = log.placers.filter((it) => it.shard.record && it.health.problem === undefined);
+  if (working.some((it) => it.health.lastingLack !== undefined)) return 0;
+  return working.filter(({ shard }) => shard.leader && shard.record!.members.length === 1).length;
 }
 
 function isUnavailable(log: LogHost, { shard, health }: ShardPlacer): boolean {
