@@ -10,6 +10,7 @@ export type {
   ClientOptions,
   ErrorSchemas,
   Handler,
+  HandlerLog,
   Handlers,
   MethodDefinition,
   Methods,

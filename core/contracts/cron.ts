@@ -1,6 +1,7 @@
 /** Cron jobs that run once in the cluster, on top of any coordination engine. */
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { Contender } from "./locks.ts";
+import type { HandlerLog } from "./services.ts";
 
 /** Options of a cron job. */
 export interface CronOptions {
@@ -82,7 +83,7 @@ export interface Cron {
     name: string,
     pattern: string,
     options: CronOptions,
-    handler: (context: CronContext) => unknown,
+    handler: (context: CronContext & HandlerLog) => unknown,
   ): CronJob;
 }
 

@@ -3,7 +3,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { UntypedAuthorize } from "./gateway.ts";
-import type { AnySchema, ReadinessProbe } from "./services.ts";
+import type { AnySchema, HandlerLog, ReadinessProbe } from "./services.ts";
 
 /** The limits of queues. */
 export const queueLimits = {
@@ -263,10 +263,13 @@ export interface JobContext {
   progress(value: unknown): void;
 }
 
-/** Runs a job. Returning completes it, and throwing fails the attempt. */
-export type JobHandler<D> = D extends QueueDefinition<infer I, infer O> ? (
+/**
+ * Runs a job. Returning completes it, and throwing fails the attempt. For a handler that logs,
+ * `Extra` is {@linkcode HandlerLog}.
+ */
+export type JobHandler<D, Extra = unknown> = D extends QueueDefinition<infer I, infer O> ? (
     input: SchemaOutput<I>,
-    job: JobContext,
+    job: JobContext & Extra,
   ) => O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
   : never;
 
@@ -287,7 +290,7 @@ export interface Queues {
   /** Runs a queue's jobs until disposed. Disposal lets running jobs finish, as a drain does. */
   work<D extends QueueDefinition>(
     definition: D,
-    handler: NoInfer<JobHandler<D>>,
+    handler: NoInfer<JobHandler<D, HandlerLog>>,
     options?: WorkOptions,
   ): AsyncDisposable & ReadinessProbe;
 }

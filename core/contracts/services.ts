@@ -6,7 +6,7 @@ import type { Rate, RoutedCall, RoutingRule } from "@mycnet/protocols/balancing"
 import type { Priority } from "@mycnet/protocols/frame";
 import type { NodeType, Principal } from "@mycnet/protocols/identity";
 import type { AllowedCaller } from "@mycnet/protocols/policy";
-import { type Topic, topic } from "../kernel/host.ts";
+import { type Logger, type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
 import type { JsonSchema, Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { UntypedAuthorize } from "./gateway.ts";
@@ -278,14 +278,17 @@ export type HandlerContext<M extends MethodDefinition> = M extends
   { upload: infer U extends AnySchema } ? UploadContext<SchemaOutput<U>> : CallContext;
 
 /** The handler of one method: a function, or an async generator for a stream. */
-export type Handler<M extends MethodDefinition> = (
+export type Handler<M extends MethodDefinition, Extra = unknown> = (
   input: SchemaOutput<M["input"]>,
-  context: HandlerContext<M>,
+  context: HandlerContext<M> & Extra,
 ) => HandlerResult<M>;
 
-/** The implementation of a service: one handler per method. */
-export type Handlers<D> = D extends ServiceDefinition<infer M, infer _E>
-  ? { readonly [K in keyof M]: Handler<M[K]> }
+/**
+ * The implementation of a service: one handler per method. For handlers that log, `Extra` is
+ * {@linkcode HandlerLog}.
+ */
+export type Handlers<D, Extra = unknown> = D extends ServiceDefinition<infer M, infer _E>
+  ? { readonly [K in keyof M]: Handler<M[K], Extra> }
   : never;
 
 /** The second argument of `defineService`. */
@@ -324,6 +327,12 @@ export interface CallContext {
   readonly fencingEpoch: number | undefined;
   /** Returns the ms left until the deadline: `Infinity` without one, 0 once it has passed. */
   deadline(): number;
+}
+
+/** The part of a context with which a handler, job or step logs. */
+export interface HandlerLog {
+  /** Writes to the node's log. Each line names the call, job or run, and its request id. */
+  readonly log: Logger;
 }
 
 /** The context of a method with `upload`. */
@@ -548,7 +557,7 @@ export interface Services {
    */
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
     options?: ServeOptions,
   ): AsyncDisposable & ReadinessProbe;
   /** Creates a typed client: a plain object with one function per method. */

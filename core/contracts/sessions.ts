@@ -188,7 +188,8 @@ export interface SessionJobs {
 
 /**
  * The implementation of a session type: `create`, and one handler per method. For handlers that add
- * jobs or start runs, `Extra` is {@linkcode SessionJobs} or {@linkcode SessionRuns}.
+ * jobs, start runs or log, `Extra` is {@linkcode SessionJobs}, {@linkcode SessionRuns} or
+ * `HandlerLog`.
  */
 export type SessionHandlers<D, Extra = unknown> = D extends
   SessionDefinition<infer S, infer M, infer _E, infer V> ?

@@ -2,7 +2,7 @@
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { JobInput, JobOptions, JobResult, QueueDefinition } from "./queues.ts";
-import type { AnySchema, ReadinessProbe, ServeOptions } from "./services.ts";
+import type { AnySchema, HandlerLog, ReadinessProbe, ServeOptions } from "./services.ts";
 import type { TransactionBodyContext } from "./transactions.ts";
 import type {
   StartOption,
@@ -12,6 +12,7 @@ import type {
   WorkflowResult,
   WorkflowSignals,
 } from "./workflow_definitions.ts";
+import type { Logger } from "../kernel/host.ts";
 
 export type * from "./workflow_definitions.ts";
 
@@ -102,7 +103,7 @@ export interface StepChangeOptions {
 }
 
 /** The options of a step. Durations are `"1h"` or milliseconds. */
-export interface StepOptions<T, Context = StepContext> extends StepChangeOptions {
+export interface StepOptions<T, Context = StepContext & HandlerLog> extends StepChangeOptions {
   /** How often the step is tried. An attempt whose host fails counts. Default 5. */
   readonly attempts?: number;
   /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
@@ -117,10 +118,12 @@ export interface StepOptions<T, Context = StepContext> extends StepChangeOptions
 export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> {
   /** The run's id. */
   readonly id: string;
+  /** Writes to the node's log. A replay does not repeat the body's lines. */
+  readonly log: Logger;
   /** Runs `work` with retries, and stores its outcome under a name that is unique in the run. */
   step<T>(
     name: string,
-    work: (context: StepContext & StepEmitter<D>) => T,
+    work: (context: StepContext & StepEmitter<D> & HandlerLog) => T,
     options?: StepOptions<Awaited<T>> & AbortOptions,
   ): Promise<Awaited<T>>;
   /** Runs a step as a transaction, which takes effect exactly once. So does its undo. */
@@ -249,6 +252,8 @@ export interface StepInfo extends StepProgress {
   readonly kind: "step" | "transaction" | "job" | "child" | "sleep" | "signal" | "now" | "random";
   /** When the body first reached it. */
   readonly startedAt: Date;
+  /** True for a wait for a signal that has timed out. Its state is `completed`. */
+  readonly timedOut?: true;
   /** Its result, if it is completed. */
   readonly result: unknown;
   /** The queue and job, or the workflow and run, that it has started. */

@@ -19,6 +19,7 @@ import {
   type Client,
   type ClientOptions,
   type ErrorSchemas,
+  type HandlerLog,
   type Handlers,
   type Methods,
   type Middleware,
@@ -312,7 +313,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
     options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
     return serveService(this.#context, definition, handlers, options as NodeServeOptions);
@@ -337,7 +338,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   host<D extends SessionDefinition | WorkflowDefinition>(
     definition: D,
     // With overloads, the literal types that handlers return would widen.
-    handlers: NoInfer<SessionHandlers<D, SessionJobs & SessionRuns> | WorkflowBody<D>>,
+    handlers: NoInfer<SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D>>,
     options: NoInfer<WithAuthorize<HostSessionOptions, D>> = {},
   ): Serving {
     const untyped = options as HostSessionOptions;
@@ -385,7 +386,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   work<D extends QueueDefinition>(
     definition: D,
-    handler: NoInfer<JobHandler<D>>,
+    handler: NoInfer<JobHandler<D, HandlerLog>>,
     options?: NoInfer<WithAuthorize<WorkOptions, D>>,
   ): Serving {
     return startWorker(this.#context, definition, handler, options as WorkOptions | undefined);
@@ -459,8 +460,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
     name: string,
     pattern: string,
     ...rest:
-      | [handler: (context: CronContext) => unknown]
-      | [options: CronOptions, handler: (context: CronContext) => unknown]
+      | [handler: (context: CronContext & HandlerLog) => unknown]
+      | [options: CronOptions, handler: (context: CronContext & HandlerLog) => unknown]
   ): CronJob {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] as const : rest;
     return scheduleCronJob(this.#context, name, pattern, options, handler);

@@ -66,12 +66,14 @@ export class Recorder {
       const counts = levels.indexOf(level) >= levels.indexOf(this.level ?? "info");
       if (counts || this.level === undefined) host.log[level](message, fields);
       if (!counts) return;
-      this.lines.add({
+      const line = {
         at: host.wallTime(),
         level,
         message: truncate(message),
         fields: boundedFields(fields),
-      });
+      };
+      // The levels share the history fairly, so that routine lines do not evict an error.
+      this.lines.add(line, level);
     });
     this.host = {
       now: host.now.bind(host),

@@ -1,13 +1,23 @@
 // Code that was typed against the contexts of release 3. `deno task check` is the test.
+import type { z } from "zod";
 import type {
+  CallContext,
+  CronContext,
+  Handlers,
+  JobContext,
+  JobHandler,
+  Methods,
   Node,
   QueueDefinition,
+  ServiceDefinition,
   SessionContext,
   SessionDefinition,
   SessionHandlers,
   TransactionContext,
 } from "../../mod.ts";
 import type { account } from "./programs/accounts.ts";
+
+type Greeter = ServiceDefinition<{ hello: { input: z.ZodString; output: z.ZodString } }>;
 
 Deno.test("a transaction's test double needs no queue", () => {
   type Members = "id" | "attempt" | "signal" | "deadline" | "session" | "use";
@@ -34,4 +44,28 @@ Deno.test("node.host takes handlers of any type, and gives inline ones a queue",
 Deno.test("a handler's test double needs no queue", () => {
   type Context = Omit<SessionContext<{ balance: number }, typeof account.methods, number>, "queue">;
   void ((handlers: SessionHandlers<typeof account>, context: Context) => handlers.add(1, context));
+});
+
+Deno.test("a test double needs no log, and inline handlers have one", () => {
+  void ((handlers: Handlers<Greeter>, context: CallContext) => handlers.hello("Ada", context));
+  void ((handler: JobHandler<QueueDefinition>, job: JobContext) => handler(null, job));
+  void ((node: Node, type: Greeter, old: Handlers<Greeter>) => [
+    node.serve(type, old),
+    node.serve(type, { hello: (it, context) => (context.log.info(it), old.hello(it, context)) }),
+  ]);
+  void ((node: Node, jobs: QueueDefinition, old: (context: CronContext) => void) => [
+    node.work(jobs, (_, { log }) => log.info("Working")),
+    node.cron("old", "* * * * *", old),
+    node.cron("new", "* * * * *", ({ log }) => log.info("Running")),
+  ]);
+});
+
+Deno.test("generic code passes on handlers that know of no log", () => {
+  void (<M extends Methods>(
+    node: Node,
+    type: ServiceDefinition<M>,
+    handlers: Handlers<ServiceDefinition<M>>,
+  ) => node.serve(type, handlers));
+  void (<D extends QueueDefinition>(node: Node, type: D, handler: JobHandler<D>) =>
+    node.work(type, handler));
 });

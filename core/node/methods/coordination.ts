@@ -18,6 +18,7 @@ import { validateStrictly } from "../../kit/options.ts";
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import type { MethodContext } from "./context.ts";
+import type { HandlerLog } from "../../contracts/services.ts";
 
 /** Implements `node.lock`. */
 export function acquireLock(
@@ -64,7 +65,7 @@ export function scheduleCronJob(
   name: string,
   pattern: string,
   options: CronOptions,
-  handler: (run: CronContext) => unknown,
+  handler: (run: CronContext & HandlerLog) => unknown,
 ): CronJob {
   checkArgument(
     typeof handler === "function",

@@ -9,7 +9,7 @@ import {
   queues,
   type WorkOptions,
 } from "../../contracts/queues.ts";
-import type { Serving } from "../../contracts/services.ts";
+import type { HandlerLog, Serving } from "../../contracts/services.ts";
 import { checkQueue } from "../../kit/define_queue.ts";
 import { programQueue } from "../across_reloads.ts";
 import { currentPlugin, type MethodContext, requirePlugin } from "./context.ts";
@@ -28,7 +28,7 @@ export function queueClient<D extends QueueDefinition>(
 export function startWorker<D extends QueueDefinition>(
   context: MethodContext,
   definition: D,
-  handler: NoInfer<JobHandler<D>>,
+  handler: NoInfer<JobHandler<D, HandlerLog>>,
   options: WorkOptions | undefined,
 ): Serving {
   checkQueue("node.work", definition);

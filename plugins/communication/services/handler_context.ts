@@ -1,10 +1,11 @@
 /** The views of a served call that its handler and its middleware receive. */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { CallContext, MiddlewareCall } from "../../../core/contracts/services.ts";
+import type { CallContext, HandlerLog, MiddlewareCall } from "../../../core/contracts/services.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import type { ParentCall } from "../../../core/kit/call_context.ts";
 import type { SessionCall, SessionCallContext } from "../../../core/kit/session_call.ts";
+import type { Logger } from "../../../core/kernel/host.ts";
 import { ParsedUpload } from "./items.ts";
 import type { ServedMethod } from "./served_method.ts";
 
@@ -17,16 +18,17 @@ interface ContextSource extends ParentCall, Omit<CallContext, "service" | "metho
   readonly sessionCall: SessionCall | undefined;
   readonly sentInput: Uint8Array | undefined;
   readonly isAborted: boolean;
+  readonly log: Logger;
   endTurn(): void;
 }
 
 /** Returns the context that a call's handler receives. */
-export function contextOf(call: ContextSource): CallContext {
+export function contextOf(call: ContextSource): CallContext & HandlerLog {
   if (call.sessionCall !== undefined) return new SessionContext(call);
   return call.method.uploads ? new UploadingContext(call) : new Context(call);
 }
 
-class Context implements CallContext {
+class Context implements CallContext, HandlerLog {
   static {
     bindMethods(this);
   }
@@ -67,6 +69,10 @@ class Context implements CallContext {
 
   get fencingEpoch(): number | undefined {
     return this.#call.fencingEpoch;
+  }
+
+  get log(): Logger {
+    return this.#call.log;
   }
 
   deadline(): number {

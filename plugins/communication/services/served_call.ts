@@ -23,7 +23,7 @@ import type { AnySchema } from "../../../core/contracts/services.ts";
 import type { Span } from "../../../core/contracts/telemetry.ts";
 import { abortSafely, asPromise } from "../../../core/kernel/callback.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, type LogFields } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, type LogFields, type Logger } from "../../../core/kernel/host.ts";
 import type { SchemaIssue, SchemaResult } from "../../../core/kernel/schema.ts";
 import type { IntrusiveSetMember } from "../../shared/collections/intrusive_set.ts";
 import {
@@ -51,6 +51,8 @@ import type { CallTurn, CallTurns } from "./sessions/call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./sessions/session_wire.ts";
 import { ItemQueue, ParsedUpload } from "./items.ts";
 import { type Source, sourceOf } from "../../../core/kit/item_source.ts";
+import { handlerLog } from "../../../core/kit/handler_log.ts";
+import { requestIdOf } from "../../../core/kit/request_id.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { decodeBody, encodeBody, encodeBodyShared, responseQueueFull } from "./wire.ts";
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
@@ -406,6 +408,13 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     return this.#aborted !== undefined;
   }
 
+  /** Not cached, since a field would cost every call, and middleware may change the metadata. */
+  get log(): Logger {
+    const { service: { name: service }, name: method } = this.method;
+    const subject = { service, method, key: this.sessionCall?.key, requestId: requestIdOf(this) };
+    return handlerLog(this.#owner.host.log, subject);
+  }
+
   get upload(): ParsedUpload {
     const { definition } = this.method;
     return this.#upload ??= new ParsedUpload(this.#uploaded!, definition.upload!);
@@ -617,7 +626,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
 
   #internal(line: string, fields: LogFields): Failure {
     const { service: { name: service }, name: method } = this.method;
-    this.#owner.host.log.error(line, { service, method, caller: this.caller.id, ...fields });
+    this.log.error(line, { caller: this.caller.id, ...fields });
     const message = `${service}/${method} failed on the serving node; see its log`;
     return { code: "internal", message, mayHaveRun: this.#started };
   }
@@ -648,9 +657,8 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     this.#wake();
     this.#uploaded?.fail(reason);
     if (this.#controller !== undefined) {
-      const { log } = this.#owner.host;
       abortSafely(this.#controller, reason, (error) => {
-        log.error("Abort listener of a call threw.", errorFields(error));
+        this.log.error("Abort listener of a call threw.", errorFields(error));
       });
     }
     const nested = this.#nested;

@@ -19,6 +19,7 @@ import type {
   Client,
   ClientOptions,
   ErrorSchemas,
+  HandlerLog,
   Handlers,
   Methods,
   MethodStatistics,
@@ -222,7 +223,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
     options: ServeOptions = {},
   ): AsyncDisposable & ReadinessProbe {
     if (this.#stopping !== undefined) {

@@ -6,6 +6,8 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { errorLength } from "../../shared/coordination/cron_records.ts";
 import type { CronContext, CronRun } from "../../../core/contracts/cron.ts";
+import type { HandlerLog } from "../../../core/contracts/services.ts";
+import { handlerLog } from "../../../core/kit/handler_log.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import { isMemoryRefusal, memoryRetryMs } from "../../shared/node/memory_shortage.ts";
 
@@ -14,7 +16,7 @@ export interface HandlerCall {
   readonly host: Host;
   readonly job: string;
   readonly run: CronRun;
-  readonly handler: (context: CronContext) => unknown;
+  readonly handler: (context: CronContext & HandlerLog) => unknown;
   /** Each of them aborts the handler's signal. */
   readonly signals: readonly AbortSignal[];
   readonly timeoutMs: number | undefined;
@@ -71,10 +73,11 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
 
 /** Calls the handler, and an idempotent one again for as long as a node refuses it for memory. */
 async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise<void> {
-  const { host, run: { at, attempt }, handler, isIdempotent } = call;
+  const { host, job, run: { at, attempt }, handler, isIdempotent } = call;
+  const log = handlerLog(host.log, { job, attempt });
   while (true) {
     try {
-      await inCleanContext(() => handler({ at: new Date(at), signal, attempt }));
+      await inCleanContext(() => handler({ at: new Date(at), signal, attempt, log }));
       return;
     } catch (error) {
       if (!isIdempotent || !isMemoryRefusal(error)) throw error;

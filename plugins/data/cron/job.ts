@@ -26,6 +26,7 @@ import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.t
 import { backOff } from "../../../core/kit/time.ts";
 import { callHandler } from "./handler.ts";
 import type { CronContext, CronJob, CronOptions, CronRun } from "../../../core/contracts/cron.ts";
+import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { JobMonitor, type JobProblem, type MonitoredJob } from "./monitor.ts";
 import {
   cronTable as table,
@@ -82,7 +83,7 @@ export function runCron(
   name: string,
   pattern: string,
   options: CronOptions,
-  handler: (context: CronContext) => unknown,
+  handler: (context: CronContext & HandlerLog) => unknown,
 ): CronJob {
   checkName(name);
   return new Job(setup, name, pattern, options, handler);
@@ -107,7 +108,7 @@ class Job implements CronJob, MonitoredJob {
   readonly #setup: CronSetup;
   readonly #options: CronOptions;
   readonly #pattern: string;
-  readonly #handler: (context: CronContext) => unknown;
+  readonly #handler: (context: CronContext & HandlerLog) => unknown;
   readonly #schedule: Schedule;
   readonly #timeoutMs: number | undefined;
   readonly #monitor: JobMonitor;
@@ -141,7 +142,7 @@ class Job implements CronJob, MonitoredJob {
     name: string,
     pattern: string,
     options: CronOptions,
-    handler: (context: CronContext) => unknown,
+    handler: (context: CronContext & HandlerLog) => unknown,
   ) {
     this.#setup = setup;
     this.name = name;

@@ -20,6 +20,7 @@ import {
 } from "../../../core/kit/options.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
+import { currentRequestId } from "../../../core/kit/request_id.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 import { jobName, type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";
@@ -56,7 +57,7 @@ export function queueClient(connection: Connection, definition: QueueDefinition)
       const { job, limits } = splitOptions(options);
       const [added] = await addJobs(
         "add",
-        [newJob(definition, input, job, connection.trace)],
+        [newJob(definition, input, job, connection.trace, currentRequestId())],
         limits,
       );
       return added;
@@ -64,7 +65,9 @@ export function queueClient(connection: Connection, definition: QueueDefinition)
     async addMany(jobs, options) {
       const isList = Array.isArray(jobs) && jobs.every((it) => "input" in Object(it));
       if (!isList) throw invalidOption("addMany", "expected an array of { input, ...options }");
-      const all = jobs.map(({ input, ...it }) => newJob(definition, input, it, connection.trace));
+      const all = jobs.map(({ input, ...it }) =>
+        newJob(definition, input, it, connection.trace, currentRequestId())
+      );
       return await addJobs("addMany", all, options);
     },
     async result(id, options = {}) {

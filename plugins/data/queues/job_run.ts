@@ -10,11 +10,14 @@ import { inCleanContext } from "../../../core/kernel/async_context.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, type LogFields, type Logger } from "../../../core/kernel/host.ts";
 import { lazyFields } from "../../../core/kit/lazy_fields.ts";
 import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { retryLaterOf } from "../../../core/kit/retry_later.ts";
+import { handlerLog } from "../../../core/kit/handler_log.ts";
+import { requestFields } from "../../../core/kit/request_id.ts";
+import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
 import {
   isMemoryRefusal,
@@ -30,7 +33,7 @@ import type { Assignment } from "./wire.ts";
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
 
-const withSignal = lazyFields<Pick<JobContext, "signal">>("signal");
+const withGetters = lazyFields<Pick<JobContext, "signal"> & HandlerLog>("signal", "log");
 
 /** The parts of a worker that its runs share. */
 export interface RunOwner {
@@ -38,7 +41,7 @@ export interface RunOwner {
   readonly tracing: Tracing;
   readonly log: RateLimitedLogger;
   readonly definition: QueueDefinition;
-  readonly handler: (input: unknown, job: JobContext) => unknown;
+  readonly handler: (input: unknown, job: JobContext & HandlerLog) => unknown;
   /** See `SyncRequest.reader`. */
   readonly reader: string;
   /** A run has its outcome. An overdue one may get a second, if its handler still succeeds. */
@@ -81,6 +84,13 @@ export class JobRun {
     return this.#controller.signal;
   }
 
+  /** The handler's logger. */
+  get log(): Logger {
+    const { host, definition: { name: queue } } = this.#owner;
+    const { id: job, key, attempts: attempt, requestId } = this.job;
+    return handlerLog(host.log, { queue, job, key, attempt, requestId });
+  }
+
   /** Calls the handler, unless the attempt has ended meanwhile. */
   start(): void {
     const { job } = this;
@@ -91,12 +101,7 @@ export class JobRun {
     this.#isolate = undefined;
     this.#timer = timeout === undefined ? undefined : host.after(parseDuration(timeout), () => {
       const reason = `the attempt exceeded its timeout of ${parseDuration(timeout)} ms`;
-      owner.log.say(
-        "warn",
-        "An attempt of a job failed",
-        { queue: name, id: job.id, reason },
-        name,
-      );
+      this.#logFailure({ reason });
       this.stop(new MycnetError("deadline_exceeded", reason), { kind: "timeout", reason });
     });
     const trace = parseTraceparent(job.trace);
@@ -121,7 +126,7 @@ export class JobRun {
     if (!this.hasStarted) return this.#end(unstarted);
     this.#aborted = outcome;
     abortSafely(this.#controller ??= new AbortController(), reason, (error) => {
-      this.#owner.host.log.error("Abort listener of a job threw.", errorFields(error));
+      this.log.error("Abort listener of a job threw.", errorFields(error));
     });
   }
 
@@ -137,7 +142,7 @@ export class JobRun {
 
   /** Never rejects. */
   async #run(): Promise<Outcome> {
-    const { definition: { name, queue }, handler, reader, log, host } = this.#owner;
+    const { definition: { name, queue }, handler, reader, host } = this.#owner;
     const { id, version, input } = this.job;
     let kind: "unreadable" | "failed" | "fatal" = "unreadable";
     try {
@@ -165,24 +170,27 @@ export class JobRun {
       if (mayRepeat && isMemoryRefusal(error) && mayWaitForMemory(host, `${name}/${id}`)) {
         return { kind, reason, later: { delayMs: memoryRetryMs } };
       }
-      log.say(
-        "warn",
-        "An attempt of a job failed",
-        { queue: name, id, ...errorFields(error) },
-        name,
-      );
+      this.#logFailure(errorFields(error));
       // A handler whose result is refused has run to its end.
       const isUncertain = kind === "fatal" || (!isFatal && hasUnknownOutcome(error)) || undefined;
       return { kind: isFatal ? "fatal" : kind, ...thrown, isUncertain };
     }
   }
 
-  #context(): JobContext {
+  #logFailure(cause: LogFields): void {
+    const { definition: { name }, log } = this.#owner;
+    const { id, requestId } = this.job;
+    const fields = { queue: name, id, ...requestFields(requestId), ...cause };
+    // Each request has its own limit, so that another job's failure does not hide this one.
+    log.say("warn", "An attempt of a job failed", fields, requestId ?? name);
+  }
+
+  #context(): JobContext & HandlerLog {
     const { id, key, attempts } = this.job;
     const progress = (value: unknown): void => {
       this.progress = encodeValue(value, "progress", queueLimits.progressBytes);
     };
-    return withSignal({ id, key, attempt: attempts, progress }, this);
+    return withGetters({ id, key, attempt: attempts, progress }, this);
   }
 
   #end(outcome: Outcome): void {

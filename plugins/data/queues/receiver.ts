@@ -3,6 +3,7 @@ import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/shards/jobs.ts";
 import { type Connection, nameOperation } from "./connection.ts";
 import { queuesType } from "./wire.ts";
+import { currentRequestId } from "../../../core/kit/request_id.ts";
 
 /** Returns the receiver of all queues. */
 export function jobReceiver(connection: Connection): JobReceiver {
@@ -19,7 +20,7 @@ export function jobReceiver(connection: Connection): JobReceiver {
     }),
     deliver: ({ key }, batch, signal) => connection.ask(key, "deliver", batch, { signal }),
     prepare(definition, input, options) {
-      const job = newJob(definition, input, options, connection.trace);
+      const job = newJob(definition, input, options, connection.trace, currentRequestId());
       return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
     },
     async stage(queue, batch, tx) {

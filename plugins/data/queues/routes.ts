@@ -173,6 +173,7 @@ function addRoute(access: QueueAccess): AdminRoute {
         input,
         { ...options, replace: replace === "true" },
         access.connection.trace,
+        undefined,
       );
       const added = await access.send(it, "submit", job);
       access.note(it, "add", added.id);

@@ -13,14 +13,14 @@ const timeout = 10_000;
 export function watchedJobsOf(connection: Connection): WatchedJobs {
   const adders = new WeakMap<QueueDefinition, Adder>();
   return {
-    async add(definition, input, options, watch) {
+    async add(definition, input, options, watch, requestId) {
       const adder = adders.getOrInsertComputed(
         definition,
         () => new Adder(connection, definition.name, settingsOf(definition)),
       );
       const job = watch.wasAdded
         ? { id: options.id, version: definition.queue.version, input: new Uint8Array() }
-        : newJob(definition, input, options, connection.trace);
+        : newJob(definition, input, options, connection.trace, requestId);
       return await adder.add([{ ...job, watch }], timeout);
     },
     outcomes: (queue, request, signal) =>

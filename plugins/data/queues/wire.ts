@@ -125,7 +125,8 @@ export interface SyncRequest {
 }
 
 /** An attempt that a worker is to run. */
-export interface Assignment extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts"> {
+export interface Assignment
+  extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId"> {
   readonly token: string;
   readonly input: Uint8Array;
   /** True if it takes the offered slot. */
@@ -210,6 +211,7 @@ function define(): PlacedType {
   const jobs = z.array(
     z.object({
       ...optional,
+      requestId: token,
       delayMs: z.number(),
       dueAt: z.number(),
       replace: z.literal(true),

@@ -19,6 +19,7 @@ import {
   runIn,
 } from "../../../core/kit/call_context.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
+import { requestFields, requestIdOf } from "../../../core/kit/request_id.ts";
 import { addJobInTransaction } from "../../shared/shards/jobs.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
 import { BodyCalls, notAwaited } from "./body_calls.ts";
@@ -148,6 +149,7 @@ export class Attempt implements RemoteBranchContext {
     this.#hasLoggedRefusal = true;
     this.#setup.host.log.error("A transaction was used after its decision", {
       transaction: this.id,
+      ...requestFields(requestIdOf(this.#outer)),
       ...errorFields(error),
       remedy: "Await every call inside the body. This one had no effect, so check the data.",
     });
@@ -342,7 +344,8 @@ export class Attempt implements RemoteBranchContext {
     this.failure = { reason, isRetryable };
     this.#failed.reject(reason);
     abortSafely(this.#controller, reason, (error) => {
-      this.#setup.host.log.error("Abort listener of a transaction threw.", errorFields(error));
+      const fields = { ...requestFields(requestIdOf(this.#outer)), ...errorFields(error) };
+      this.#setup.host.log.error("Abort listener of a transaction threw.", fields);
     });
     for (const call of [...this.inFlight]) call.cancel();
   }

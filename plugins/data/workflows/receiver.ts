@@ -6,6 +6,7 @@ import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { checkWorkflow } from "../../../core/kit/define_workflow.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { validateStrictly } from "../../../core/kit/options.ts";
+import { currentRequestId, requestFields } from "../../../core/kit/request_id.ts";
 import { formatTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import type { BatchLimit, Destination } from "../../shared/shards/outbox.ts";
 import { keyInShard } from "../../shared/shards/placement.ts";
@@ -119,7 +120,8 @@ function startOf(
 ): RunMessage["start"] {
   const trace = tracing.outgoing();
   const input = encodeValid(workflow.input, value, "the input");
-  return { input, version: workflow.version, trace: trace && formatTraceparent(trace) };
+  const request = requestFields(currentRequestId());
+  return { input, version: workflow.version, trace: trace && formatTraceparent(trace), ...request };
 }
 
 /** Checks a value as its host will see it. The schema's transforms apply there. */

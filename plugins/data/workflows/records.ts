@@ -128,6 +128,8 @@ export interface RunRecord {
   readonly startedBy?: string | undefined;
   /** A `traceparent`. */
   readonly trace?: string | undefined;
+  /** The gateway's request that has started it, or its parent. Release 4 ignores it. */
+  readonly requestId?: string | undefined;
   parent?: Parent | undefined;
   state: RunState;
   changedAt: number;
@@ -194,13 +196,17 @@ export function countOutcomes(steps: readonly StepRecord[]): number {
   return steps.reduce((count, it) => Math.max(count, it.after, (it.order ?? -1) + 1), 0);
 }
 
+/** True if a step is a wait for a signal that has ended without one. */
+export function hasTimedOut({ kind, endedAt, value, error }: StepRecord): boolean {
+  return kind === "signal" && endedAt !== undefined && !value && error === undefined;
+}
+
 /** Returns the failures and timeouts that the body has thrown, or after which it started no step. */
 export function unhandledFailures(run: RunRecord, steps: readonly StepRecord[]): StepRecord[] {
   const thrown = new Set(run.ending?.steps);
   const lastStart = steps.findLast(({ kind }) => kind !== "now" && kind !== "random")?.after ?? 0;
   return steps.filter((step) => {
-    const isTimeout = step.kind === "signal" && step.endedAt !== undefined && !step.value;
-    return (isTimeout || step.error) &&
+    return (hasTimedOut(step) || step.error) &&
       (thrown.has(step.index) || step.isLate || step.order! >= lastStart);
   });
 }

@@ -1,6 +1,12 @@
 /** Stored runs as users see them. */
 import type { RunInfo, RunSummary, StepProgress } from "../../../core/contracts/workflows.ts";
-import { isFinished, type Progress, type RunRecord, type StepRecord } from "./records.ts";
+import {
+  hasTimedOut,
+  isFinished,
+  type Progress,
+  type RunRecord,
+  type StepRecord,
+} from "./records.ts";
 import type { RunHeader } from "./wire.ts";
 
 export function headerOf(run: RunRecord): RunHeader {
@@ -37,6 +43,7 @@ export function infoOf(
       kind: step.kind,
       startedAt: new Date(step.startedAt),
       ...progressOf(run, step),
+      ...hasTimedOut(step) && { timedOut: true },
       result: step.value && read(step.value),
       target: step.target,
       undo: step.undo && progressOf(run, step.undo),

@@ -83,7 +83,13 @@ export interface Requests {
   skip(request: null): boolean;
   delete(request: null): boolean;
   startChild(
-    request: { input?: unknown; version: number; parent: Parent; isCancelled: boolean },
+    request: {
+      input?: unknown;
+      version: number;
+      parent: Parent;
+      isCancelled: boolean;
+      requestId?: string;
+    },
   ): null;
   childEnded(request: { parent: Parent; outcome: Outcome }): null;
   /** These three are about the key's whole shard. A run comes with its position in the listing. */
@@ -150,9 +156,11 @@ function internalMethods(): PlacedType["methods"] {
   const workflow = z.string().regex(serviceName);
   const parent = z.object({ name: workflow, id: text, key: text, step: count, retries: count });
   const signalName = z.string().max(63);
+  const trace = z.string().max(64).optional();
+  const requestId = z.string().max(64).optional();
   const message = z.object({
     id: z.string().min(1).max(200),
-    start: z.object({ input: someBytes, version, trace: z.string().max(64).optional() }).optional(),
+    start: z.object({ input: someBytes, version, trace, requestId }).optional(),
     signal: z.object({ name: signalName, value: someBytes }).optional(),
   });
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
@@ -177,7 +185,9 @@ function internalMethods(): PlacedType["methods"] {
       messages: z.array(message).max(batchLimits.messages),
       from: z.tuple([z.hex().max(64), count]),
     })),
-    startChild: read(z.object({ input: value, version, parent, isCancelled: z.boolean() })),
+    startChild: read(
+      z.object({ input: value, version, parent, isCancelled: z.boolean(), requestId }),
+    ),
     childEnded: read(z.object({ parent, outcome })),
     list: read(z.object({ state, after: text, limit: count.min(1).max(1000) })),
     status: read(z.null()),

@@ -82,6 +82,8 @@ export interface NewJob {
   readonly input: Uint8Array;
   /** A `traceparent`. */
   readonly trace?: string | undefined;
+  /** The gateway's request that has added it. Release 4 ignores it. */
+  readonly requestId?: string | undefined;
   readonly replace?: true | undefined;
   readonly watch?: Watch | undefined;
 }
@@ -183,6 +185,7 @@ export function newJob(
   value: unknown,
   options: JobOptions | undefined,
   trace: string | undefined,
+  requestId: string | undefined,
 ): NewJob {
   checkQueue("queue", definition);
   if (options !== undefined) validateStrictly("add", options, jobRules);
@@ -196,10 +199,12 @@ export function newJob(
   }
   if (parsed.issues !== undefined) throw inputError(parsed.issues, `the input of "${name}"`);
   // Undefined fields would be a quarter of a small job on the wire.
-  if (options === undefined && trace === undefined) return { version, input };
+  const isBare = options === undefined && trace === undefined && requestId === undefined;
+  if (isBare) return { version, input };
   const { id, key, priority, delay, replace } = options ?? {};
   if (replace && id === undefined) throw invalidOption("add", "replace needs the id of a job");
-  const job = { id, key, priority, version, input, trace, replace: replace || undefined };
+  let job: NewJob = { id, key, priority, version, input, trace, replace: replace || undefined };
+  if (requestId !== undefined) job = { ...job, requestId };
   if (delay === undefined) return job;
   if (delay instanceof Date) return { ...job, dueAt: +delay };
   return { ...job, delayMs: typeof delay === "number" ? delay : parseDuration(delay) };

@@ -16,7 +16,12 @@ export const runReceiverName = "mycnet.workflows";
 export interface RunMessage {
   readonly id: string;
   readonly start?:
-    | { readonly input: Uint8Array; readonly version: number; readonly trace?: string | undefined }
+    | {
+      readonly input: Uint8Array;
+      readonly version: number;
+      readonly trace?: string | undefined;
+      readonly requestId?: string | undefined;
+    }
     | undefined;
   readonly signal?: { readonly name: string; readonly value: Uint8Array } | undefined;
 }

@@ -78,6 +78,7 @@ export interface WatchedJobs {
     input: unknown,
     options: JobOptions & { readonly id: string },
     watch: Watch,
+    requestId?: string,
   ): Promise<unknown>;
   outcomes(queue: string, request: OutcomeRequest, signal: AbortSignal): Promise<OutcomePage>;
 }

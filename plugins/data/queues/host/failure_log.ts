@@ -1,6 +1,7 @@
 /** Logs the work that a queue has given up. */
 import type { Host } from "../../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { requestFields } from "../../../../core/kit/request_id.ts";
 import { type Job, stateOf } from "../state/jobs.ts";
 import type { Queue } from "../state/queue.ts";
 
@@ -37,9 +38,16 @@ export class FailureLog {
     });
   }
 
-  #reportFailure(queue: Queue, { id, attempts, losses, failures }: Job): void {
+  #reportFailure(queue: Queue, { id, attempts, losses, failures, requestId }: Job): void {
     const { node, reason, causes } = failures?.at(-1) ?? {};
-    const fields = { queue: this.#name, id, attempts, worker: node, reason };
+    const fields = {
+      queue: this.#name,
+      id,
+      ...requestFields(requestId),
+      attempts,
+      worker: node,
+      reason,
+    };
     if (queue.isSetAside(id)) {
       return this.#host.log.error("A job keeps killing its worker, and is set aside", {
         ...fields,

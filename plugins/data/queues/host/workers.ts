@@ -333,10 +333,11 @@ function jobsOf({ running }: Queue, worker: string): ReadonlyMap<string, Job> {
 
 /** Adds a job that has just started to the answer for its worker. */
 function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
-  const { id, key, version, trace, attempts } = job;
+  const { id, key, version, trace, attempts, requestId } = job;
   const { token, isolation } = job.attempt!;
   const isSuspect = isolation === undefined ? undefined : true;
-  poll.jobs.push(shortLived({ token, id, key, version, trace, attempts, input, isSuspect }));
+  const assignment: Assignment = { token, id, key, version, trace, attempts, input, isSuspect };
+  poll.jobs.push(shortLived(requestId === undefined ? assignment : { ...assignment, requestId }));
   poll.bytes += input.length;
 }
 

@@ -144,7 +144,7 @@ function stopJob(queue: Queue, job: Job, { aborts, needsCertainty }: JobStop, ti
 function newRow(id: string, added: NewJob, time: number): Job {
   const { key, priority, version, trace, input, watch } = added;
   const watcher = watch?.watcher;
-  return shortLived<Job>({
+  const job = shortLived<Job>({
     id,
     key,
     priority,
@@ -157,4 +157,6 @@ function newRow(id: string, added: NewJob, time: number): Job {
     attempts: 0,
     watcher,
   });
+  if (added.requestId !== undefined) job.requestId = added.requestId;
+  return job;
 }

@@ -103,6 +103,8 @@ export interface Job {
   readonly priority: Priority | undefined;
   readonly version: number;
   readonly trace: string | undefined;
+  /** See `NewJob.requestId`. */
+  requestId?: string | undefined;
   readonly addedAt: number;
   input: Uint8Array | undefined;
   /** The key of its index row, which starts with its state. */
@@ -162,6 +164,7 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   wasInterrupted: 22,
   latestLost: 23,
   wasPostponed: 24,
+  requestId: 25,
 });
 
 /** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */

@@ -6,7 +6,7 @@ import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { JobOptions, QueueDefinition } from "../../../../core/contracts/queues.ts";
 import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
 import { runInHandler, type RunSender } from "../../../shared/shards/run_messages.ts";
-import type { CallContext } from "../../../../core/contracts/services.ts";
+import type { CallContext, HandlerLog } from "../../../../core/contracts/services.ts";
 import {
   type RepeatingSessionTimer,
   type SessionContext,
@@ -15,10 +15,12 @@ import {
   type SessionMethods,
   type SessionTimer,
 } from "../../../../core/contracts/sessions.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Logger } from "../../../../core/kernel/host.ts";
 import { validateOptions } from "../../../../core/kit/options.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { bindMethods } from "../../../../core/kit/bind_methods.ts";
+import { handlerLog } from "../../../../core/kit/handler_log.ts";
+import { requestIdOf } from "../../../../core/kit/request_id.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { addJobInHandler } from "../../../shared/shards/jobs.ts";
 import {
@@ -58,7 +60,7 @@ export interface DraftOwner {
 }
 
 /** The context that a handler gets. */
-export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
+export class Draft implements SessionContext<unknown, SessionMethods, unknown>, HandlerLog {
   static {
     bindMethods(this);
   }
@@ -107,6 +109,11 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
 
   get fencingEpoch(): number | undefined {
     return this.#call.fencingEpoch;
+  }
+
+  get log(): Logger {
+    const { service, method, key } = this;
+    return handlerLog(this.#owner.host.log, { service, method, key, requestId: requestIdOf(this) });
   }
 
   deadline(): number {

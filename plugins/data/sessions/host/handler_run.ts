@@ -5,6 +5,7 @@ import type { CallContext } from "../../../../core/contracts/services.ts";
 import { abortSafely } from "../../../../core/kernel/callback.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import type { CallBox, NestedCall, ParentCall } from "../../../../core/kit/call_context.ts";
+import { requestFields, requestIdOf } from "../../../../core/kit/request_id.ts";
 
 /**
  * The context of a call or timer while its handler runs.
@@ -110,7 +111,8 @@ export class HandlerRun implements CallContext, ParentCall, NestedCall {
     this.#aborted = { reason };
     if (this.#controller !== undefined) {
       abortSafely(this.#controller, reason, (error) => {
-        this.#host.log.error("Abort listener of a call threw.", errorFields(error));
+        const fields = { ...requestFields(requestIdOf(this)), ...errorFields(error) };
+        this.#host.log.error("Abort listener of a call threw.", fields);
       });
     }
     for (const call of [...this.#nested ?? []]) call.cancel();

@@ -5,6 +5,7 @@ import type { SessionContext, SessionMethods } from "../../../../core/contracts/
 import { workflowLimits } from "../../../../core/contracts/workflows.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { requestFields } from "../../../../core/kit/request_id.ts";
 import type { RunBatch, RunMessage } from "../../../shared/shards/run_messages.ts";
 import { newBatchLimit } from "../receiver.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
@@ -168,21 +169,23 @@ export class Deliveries {
 /** Nobody can be told of an input that its version refuses, so that run starts as failed. */
 function runOf(
   ref: RunRef,
-  { input, version, trace }: NonNullable<RunMessage["start"]>,
+  { input, version, trace, requestId }: NonNullable<RunMessage["start"]>,
 ): RunRecord {
   try {
-    return newRun(ref, { input: decode(input), version }, { trace });
+    return newRun(ref, { input: decode(input), version }, { trace, requestId });
   } catch (error) {
     const { workflow } = ref.runs;
     const fields = {
       workflow: workflow.name,
       id: ref.id,
+      ...requestFields(requestId),
       error: textOf(error),
       code: codeOf(error),
     };
-    workflow.parts.log.say("warn", "A run failed", fields, workflow.name);
+    workflow.parts.log.say("warn", "A run failed", fields, requestId ?? workflow.name);
     const ending = { state: "failed", error: storedError(error), isSettled: true } as const;
-    return recordOf(ref, startingVersion(ref, version).workflow.version, input, { trace, ending });
+    const origin = { trace, requestId, ending };
+    return recordOf(ref, startingVersion(ref, version).workflow.version, input, origin);
   }
 }
 

@@ -29,6 +29,7 @@ export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", 
   publishedTurn: 23,
   redoneTurns: 24,
   emittingSteps: 25,
+  requestId: 26,
 });
 
 export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step/", {

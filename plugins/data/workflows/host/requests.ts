@@ -2,6 +2,7 @@
 import { decode } from "@mycnet/protocols/codec";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { notOwner } from "../../../../core/kit/session_call.ts";
+import { requestIdOf } from "../../../../core/kit/request_id.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 import {
   hasEnded,
@@ -72,7 +73,8 @@ export const requests: Handlers = {
   start(call, request) {
     const { idempotencyKey, client, sequence } = call.context.sessionCall;
     const startedBy = idempotencyKey === undefined ? client + sequence : hashOf(idempotencyKey);
-    const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, { startedBy }));
+    const origin = { startedBy, requestId: requestIdOf(call.context) };
+    const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, origin));
     return { duplicate: run.startedBy !== startedBy };
   },
 
@@ -103,7 +105,8 @@ export const requests: Handlers = {
 
   execute(call, request) {
     // No caller learns whether it has started the run, so none is recorded.
-    const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, {}));
+    const origin = { requestId: requestIdOf(call.context) };
+    const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, origin));
     return outcomeOf(call, run);
   },
 
@@ -179,12 +182,12 @@ export const requests: Handlers = {
       return requests[request.action](one, null) as boolean;
     }),
 
-  async startChild(call, { parent, isCancelled, ...request }) {
+  async startChild(call, { parent, isCancelled, requestId, ...request }) {
     authorize(call, "serve", parent.name);
     let run = call.runs.find(call.id);
     const ending = isCancelled ? { state: "cancelled" } as const : undefined;
     if (run === undefined || wasUndone(run, parent)) {
-      run = startRun(call, newRun(call, request, { parent, ending }), run);
+      run = startRun(call, newRun(call, request, { parent, ending, requestId }), run);
     }
     if (run.parent?.key !== parent.key) {
       throw new CallError("already_exists", `${labelOf(call)} already exists`, {

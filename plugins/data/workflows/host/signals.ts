@@ -2,6 +2,7 @@
 import { decode } from "@mycnet/protocols/codec";
 import { workflowLimits } from "../../../../core/contracts/workflows.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
+import { requestIdOf } from "../../../../core/kit/request_id.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";
@@ -29,7 +30,9 @@ export function sendSignal<T>(
     throw new CallError(code, message);
   }
   const isNew = start !== undefined && runs.find(id) === undefined;
-  const run = isNew ? newRun(call, start, {}) : existing(call);
+  const run = isNew
+    ? newRun(call, start, { requestId: requestIdOf(call.context) })
+    : existing(call);
   const key = idempotencyKey && hashOf(name, idempotencyKey).slice(0, 16);
   // Only its sender can know it.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);

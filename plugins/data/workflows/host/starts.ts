@@ -8,7 +8,7 @@ import { definitionOf, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
-export type Origin = Pick<RunRecord, "startedBy" | "parent" | "ending" | "trace">;
+export type Origin = Pick<RunRecord, "startedBy" | "parent" | "ending" | "trace" | "requestId">;
 
 /** Returns the caller's version or, if that is no longer hosted, the next one. */
 export function startingVersion(ref: RunRef, wanted: number | undefined): WorkflowDefinition {

@@ -205,7 +205,7 @@ export class ActiveRun implements TaskOwner {
     this.#renames = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
     probe?.replaying?.(this, replay);
     const body = () => version.body(decode(record.input), runApi(this, replay));
-    return replay.start(body, branchFailureLogger(workflow, record.id));
+    return replay.start(body, branchFailureLogger(workflow, record));
   }
 
   /** Decides what follows once the body has got all outcomes. Returns false if nothing does. */

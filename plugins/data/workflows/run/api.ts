@@ -8,7 +8,7 @@ import {
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { checkQueue, durationIn } from "../../../../core/kit/define_queue.ts";
 import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
-import { shortLived } from "../../../../core/kit/short_lived.ts";
+import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
 import {
   invalidOption,
   oneOf,
@@ -17,6 +17,7 @@ import {
   validateStrictly,
 } from "../../../../core/kit/options.ts";
 import { jobDelay } from "../../../../core/kit/define_queue.ts";
+import type { Logger } from "../../../../core/kernel/host.ts";
 import { jobName, priorities, userId } from "../../../shared/shards/jobs.ts";
 import { maxTime } from "../records.ts";
 import { encodeValue, hashOf, signalSchema } from "../values.ts";
@@ -26,6 +27,7 @@ import { SignalWaits } from "./signal_waits.ts";
 import { probe } from "./probe.ts";
 import { foreignAwait, type Replay } from "./replay.ts";
 import type { BodyOwner, StepSpec, Task } from "./task.ts";
+import { bodyLog, logProblem } from "./logging.ts";
 
 type Options = StepSpec["options"];
 /** The value of a step of `run.receive`. */
@@ -59,6 +61,8 @@ const signalNames: OptionRule = {
   accepts: (it) => option.strings.accepts(it) && (it as string[]).length > 0,
 };
 
+const withLog = lazyFields<Pick<WorkflowRun, "log">>("log");
+
 /** Returns the `run` object. Its methods may be destructured. */
 export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
   const effects = new EffectCalls(replay, owner.record);
@@ -81,7 +85,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
       const input = encodeValue(value, () => `the input of the step "${name}"`);
       return { kind, name, target, input, options, context: replay.rejections.stepContext() };
     });
-  const api: Record<keyof WorkflowRun, unknown> = {
+  const api: Record<Exclude<keyof WorkflowRun, "log">, unknown> = {
     id: owner.record.id,
     step: local("step"),
     transaction: local("transaction"),
@@ -105,7 +109,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return shortLived(api) as WorkflowRun;
+  return withLog(api, calls) as WorkflowRun;
 }
 
 class BodyCalls {
@@ -122,6 +126,10 @@ class BodyCalls {
     this.#waits = new SignalWaits(replay.effects);
     this.#owner = owner;
     this.#replay = replay;
+  }
+
+  get log(): Logger {
+    return bodyLog(this.#owner, this.#replay);
   }
 
   /** A mistake fails the run and is not thrown, since a loop that caught it would block the node. */
@@ -244,15 +252,13 @@ class BodyCalls {
   }
 
   #late(method: string): Error {
-    const { workflow: { name, parts }, record: { id } } = this.#owner;
+    const { workflow, record } = this.#owner;
     const error = foreignAwait(
       `run.${method} was called inside a step, or after awaiting something else`,
     );
-    parts.log.say("warn", "A workflow cannot be replayed", {
-      workflow: name,
-      id,
+    logProblem(workflow, record, "warn", "A workflow cannot be replayed", {
       reason: error.message,
-    }, name);
+    });
     // A run that has left memory meanwhile would never see the error.
     this.#owner.block(error.message);
     return Object.assign(error, { nonRetryable: true });

@@ -4,11 +4,17 @@ import type { RunRecord, StepRecord } from "../records.ts";
 import { runApi } from "./api.ts";
 import { type DryStep, Replay } from "./replay.ts";
 import type { BodyOwner, Version } from "./task.ts";
+import { createLogger } from "../../../../core/kernel/host.ts";
 
 /** A long replay lets other work run after this many turns. */
 const turnsPerSlice = 256;
 /** How often a body may use one placeholder. A loop over its fields would never end. */
 const maxPlaceholderUses = 10_000;
+
+const silentParts: BodyOwner["workflow"]["parts"] = {
+  host: { log: createLogger(() => {}) },
+  log: { say() {} },
+};
 
 /** A run with its steps. */
 export interface StoredRun {
@@ -32,7 +38,7 @@ export class DryRun implements BodyOwner, StoredRun {
   #turns = 0;
 
   constructor(run: StoredRun, version: Version, pause: Pause) {
-    this.workflow = { name: run.workflow.name, parts: { log: { say() {} } } };
+    this.workflow = { name: run.workflow.name, parts: silentParts };
     this.store = { time: run.store.time };
     this.record = structuredClone(run.record);
     this.steps = run.steps.map((step) => ({ ...step }));

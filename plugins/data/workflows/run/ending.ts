@@ -8,6 +8,7 @@ import { encodeParsed, restoredError, storedError } from "../values.ts";
 import { hasEffects } from "./changes.ts";
 import { type BodyEnd, type Replay, stepsOfError } from "./replay.ts";
 import type { TaskOwner, Version, WorkflowContext } from "./task.ts";
+import { logProblem, type RunName } from "./logging.ts";
 
 type Workflow = Pick<WorkflowContext, "name" | "versions">;
 type Run = TaskOwner & { readonly steps: readonly StepRecord[] };
@@ -78,16 +79,14 @@ function isBug(error: unknown): boolean {
 }
 
 /** Logs the error with which a run fails. */
-export function logFailure({ workflow: { name, parts }, record }: TaskOwner, error: unknown): void {
-  const fields = { workflow: name, id: record.id, ...errorFields(error) };
+export function logFailure({ workflow, record }: TaskOwner, error: unknown): void {
   // The console prints a stack only for errors.
-  parts.log.say(isBug(error) ? "error" : "warn", "A run failed", fields, name);
+  logProblem(workflow, record, isBug(error) ? "error" : "warn", "A run failed", errorFields(error));
 }
 
 /** Logs the error because of which a run blocks. */
-export function logBug({ workflow: { name, parts }, record }: TaskOwner, error: unknown): void {
-  const fields = { workflow: name, id: record.id, ...errorFields(error) };
-  parts.log.say("error", "A workflow's body has a bug", fields, name);
+export function logBug({ workflow, record }: TaskOwner, error: unknown): void {
+  logProblem(workflow, record, "error", "A workflow's body has a bug", errorFields(error));
 }
 
 /**
@@ -98,11 +97,11 @@ export function reportUnawaited(
   run: Run,
   replay: Replay | undefined,
 ): Promise<string | undefined> | undefined {
-  const { workflow: { name, parts }, record: { id } } = run;
+  const { workflow, record } = run;
   const failed = run.steps.filter(hasFailed);
   if (failed.length === 0) return undefined;
   // By then Deno has reported the rejections that have no handler.
-  return parts.host.barrier().then(() => {
+  return workflow.parts.host.barrier().then(() => {
     const rejected = new Set(replay?.rejections.unawaited.values().flatMap(stepsOfError));
     const step = failed.find((it) =>
       it.endedAt === undefined || it.isLate || rejected.has(it.index) || replay?.isUndelivered(it)
@@ -110,8 +109,8 @@ export function reportUnawaited(
     if (step === undefined) return undefined;
     const error = textOf(step.error?.message ?? step.failures!.at(-1)!.reason);
     const remedy = "Await the step, so that it is retried and its error reaches the body.";
-    const fields = { workflow: name, id, step: step.name, error, remedy };
-    parts.log.say("warn", "A step failed, and nothing awaited it", fields, name);
+    const fields = { step: step.name, error, remedy };
+    logProblem(workflow, record, "warn", "A step failed, and nothing awaited it", fields);
     return `the step "${step.name}" failed, and nothing awaited it: ${error}`;
   });
 }
@@ -125,11 +124,11 @@ function hasFailed(step: StepRecord): boolean {
 
 /** Returns a `BodyRejections.onBranchFailure`. It is created here so that it does not retain the run. */
 export function branchFailureLogger(
-  { name, parts }: WorkflowContext,
-  id: string,
+  workflow: WorkflowContext,
+  { id, requestId }: RunName,
 ): (error: unknown) => void {
   return (error) => {
-    const fields = { workflow: name, id, ...errorFields(error) };
-    parts.log.say("warn", "A branch of a run failed before it was awaited", fields);
+    const message = "A branch of a run failed before it was awaited";
+    logProblem(workflow, { id, requestId }, "warn", message, errorFields(error));
   };
 }

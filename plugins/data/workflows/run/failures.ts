@@ -20,6 +20,7 @@ import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../values.ts";
 import { maxTime, type Progress } from "../records.ts";
 import type { Task, TaskOwner } from "./task.ts";
+import { logProblem } from "./logging.ts";
 
 /**
  * A failed attempt.
@@ -109,14 +110,14 @@ export function noteFailure(
   task: Task,
   error: unknown,
 ): void {
-  const { name, parts } = workflow;
+  const { parts } = workflow;
   const { progress, progress: { failures = [], node = parts.node } } = task;
   const reason = storedError(error).message.slice(0, maxReasonLength);
   progress.failures = [...failures, { node, reason, at: store.time }].slice(-maxFailures);
   endAttempt(progress);
   workflow.attempts.failed++;
-  const fields = { workflow: name, id: record.id, step: task.step.name, ...errorFields(error) };
-  parts.log.say("warn", "An attempt of a step failed", fields, name);
+  const fields = { step: task.step.name, ...errorFields(error) };
+  logProblem(workflow, record, "warn", "An attempt of a step failed", fields);
 }
 
 function endAttempt(progress: Progress): void {

@@ -6,6 +6,7 @@ import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { inputError } from "../../../../core/kit/define_service.ts";
 import { parseValue } from "../../../../core/kit/parsing.ts";
 import type { SchemaResult } from "../../../../core/kernel/schema.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { type JobOutcome, watchedJobsFormat } from "../../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "../host/job_feed.ts";
@@ -65,6 +66,7 @@ export async function askQueue(
       decode(input!),
       { id, key, priority },
       watch,
+      record.requestId,
     );
   } catch (error) {
     if (outages.includes(codeOf(error))) feed.giveUp(textOf(error));
@@ -130,7 +132,10 @@ async function askEarlierQueue(
   const { id } = step.target!;
   const queue = queues.queue(queueOf(task));
   if (step.sent === undefined) {
-    const { duplicate } = await queue.add(decode(input!), { id, key, priority });
+    // The call that has woken the run may be of another request than the one that started it.
+    const { duplicate } = await withoutCallContext(() =>
+      queue.add(decode(input!), { id, key, priority })
+    );
     if (duplicate && step.retries) await queue.retry(id).catch(unlessNotFound);
     step.sent = "start";
     return undefined;

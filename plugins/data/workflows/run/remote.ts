@@ -5,6 +5,7 @@ import { textOf } from "@mycnet/protocols/text";
 import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
+import { requestFields } from "../../../../core/kit/request_id.ts";
 import { runError } from "../client.ts";
 import { nextRound, runLabel, type RunRecord } from "../records.ts";
 import { idempotencyKeyOf, storedError } from "../values.ts";
@@ -82,6 +83,7 @@ async function askChild(
       version,
       parent,
       isCancelled: isCancelled(record, task),
+      ...requestFields(record.requestId),
     };
     await connection.ask(step.target!, "startChild", start, { signal, timeout });
     return void (step.sent = "start");

@@ -110,6 +110,8 @@ export class Replay {
   readonly #passed: number;
   /** True during a turn at a place that the run has been past, so that a new step is an addition. */
   #isRetracing = true;
+  /** True if an earlier execution has stored a step, and so has taken the first turn. */
+  readonly #hasRunBefore: boolean;
   /** See `RunRecord.retriedAfter`. */
   readonly #retriedAfter: number;
   #outcomes: number;
@@ -127,6 +129,7 @@ export class Replay {
     const hasOpenStep = steps.some((it) => it.endedAt === undefined);
     const lastStart = steps.reduce((last, it) => Math.max(last, it.after), 0);
     this.#passed = hasOpenStep ? this.#outcomes : lastStart;
+    this.#hasRunBefore = steps.length > 0;
     this.version = version;
     for (const step of steps) {
       this.unreached.set(step.name, step);
@@ -137,6 +140,11 @@ export class Replay {
   /** True while the body waits at a place that the run has been past. */
   get isCatchingUp(): boolean {
     return this.#added.size > 0 || this.#ready.size > 0;
+  }
+
+  /** True if an earlier execution has been past the place of the latest turn. */
+  get isRepeatingTurn(): boolean {
+    return this.turn < 0 ? this.#hasRunBefore : this.#isRetracing;
   }
 
   /** Runs the first turn. @param unhandled takes the error of a branch that nothing awaits yet. */

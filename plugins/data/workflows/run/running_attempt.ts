@@ -3,27 +3,31 @@ import type { StepContext, StepEmitter } from "../../../../core/contracts/workfl
 import { abortSafely } from "../../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
+import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
 import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
+import type { HandlerLog } from "../../../../core/contracts/services.ts";
 import { idempotencyKeyOf } from "../values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";
 import { StepEvents } from "./publishing.ts";
 import { encodeResult, type Task, taskLabel, type TaskOwner } from "./task.ts";
 import { runTransaction } from "./transaction.ts";
+import { stepLog } from "./logging.ts";
 
-const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal">>(
+const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal"> & HandlerLog>(
   "idempotencyKey",
   "signal",
+  "log",
 );
 
 /** One call of the function of a step or undo. */
 export class RunningAttempt {
   readonly #owner: TaskOwner;
   readonly #task: Task;
-  /** These two may change in the records while a function that was given up goes on. */
+  /** These three may change in the records while a function that was given up goes on. */
   readonly #seed: string;
   readonly #round: number | undefined;
+  readonly #attempt: number;
   readonly #events: StepEvents;
   readonly #ended = Promise.withResolvers<AttemptEnd>();
   /** Created on demand, since it costs more than all else in an empty step. */
@@ -35,6 +39,7 @@ export class RunningAttempt {
     this.#task = task;
     this.#seed = owner.record.seed;
     this.#round = task.step.round;
+    this.#attempt = task.progress.attempts;
     this.#events = new StepEvents(owner, task);
   }
 
@@ -51,11 +56,16 @@ export class RunningAttempt {
     return this.#controller.signal;
   }
 
+  /** See `HandlerLog`. */
+  get log(): Logger {
+    return stepLog(this.#owner, this.#task, this.#attempt);
+  }
+
   /** Calls the function, and returns how it has ended. */
   async run(): Promise<AttemptEnd> {
     const task = this.#task;
     const context: StepContext & StepEmitter = withGetters({
-      attempt: task.progress.attempts,
+      attempt: this.#attempt,
       emit: (event: unknown) => this.#events.emit(event),
     }, this);
     const abort = (error: unknown): void => this.#abort(error);
@@ -95,10 +105,9 @@ export class RunningAttempt {
   }
 
   #abortSignal(reason: unknown): void {
-    const { log } = this.#owner.workflow.parts.host;
     this.#controller ??= new AbortController();
     abortSafely(this.#controller, reason, (error) => {
-      log.error("Abort listener of a step threw.", errorFields(error));
+      this.log.error("Abort listener of a step threw.", errorFields(error));
     });
   }
 }

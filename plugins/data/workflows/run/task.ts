@@ -10,6 +10,7 @@ import type {
 import type { AsyncContext } from "../../../../core/kernel/async_context.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import type { LogTarget } from "../../../../core/kit/handler_log.ts";
 import type { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import type { Period } from "../../../shared/backup/partial_restores.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";
@@ -120,7 +121,10 @@ export interface WorkflowContext {
 export interface BodyOwner {
   readonly workflow: {
     readonly name: string;
-    readonly parts: { readonly log: Pick<RateLimitedLogger, "say"> };
+    readonly parts: {
+      readonly host: { readonly log: LogTarget };
+      readonly log: Pick<RateLimitedLogger, "say">;
+    };
   };
   readonly store: Pick<RunStore, "time">;
   readonly record: RunRecord;

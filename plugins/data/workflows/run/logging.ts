@@ -1,0 +1,45 @@
+/** The log lines of a run: those of its body and steps, and the runtime's own about its failures. */
+import type { LogFields, Logger, LogLevel } from "../../../../core/kernel/host.ts";
+import { handlerLog } from "../../../../core/kit/handler_log.ts";
+import { requestFields } from "../../../../core/kit/request_id.ts";
+import type { RunRecord } from "../records.ts";
+import type { Replay } from "./replay.ts";
+import type { BodyOwner, Task, TaskOwner } from "./task.ts";
+
+/** What a line says about its run. */
+export type RunName = Pick<RunRecord, "id" | "requestId">;
+
+/**
+ * Returns `run.log`. Outside a turn it is used by a step's function, which no replay runs. The body
+ * of a run that is ending is replayed only to find its undos.
+ */
+export function bodyLog({ workflow, record }: BodyOwner, replay: Replay): Logger {
+  const subject = { workflow: workflow.name, run: record.id, requestId: record.requestId };
+  const isMuted = (): boolean =>
+    replay.isInTurn && (replay.isRepeatingTurn || record.ending !== undefined);
+  return handlerLog(workflow.parts.host.log, subject, isMuted);
+}
+
+/** Returns the logger of one attempt of a step or undo. */
+export function stepLog({ workflow, record }: TaskOwner, task: Task, attempt: number): Logger {
+  return handlerLog(workflow.parts.host.log, {
+    workflow: workflow.name,
+    run: record.id,
+    step: task.step.name,
+    undo: task.progress === task.step ? undefined : true,
+    attempt,
+    requestId: record.requestId,
+  });
+}
+
+/** Logs a run's problem. Each request has its own rate limit, so that no other run hides the line. */
+export function logProblem(
+  { name, parts }: BodyOwner["workflow"],
+  { id, requestId }: RunName,
+  level: LogLevel,
+  message: string,
+  details: LogFields,
+): void {
+  const fields = { workflow: name, id, ...requestFields(requestId), ...details };
+  parts.log.say(level, message, fields, requestId ?? name);
+}
