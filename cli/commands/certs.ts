@@ -27,7 +27,7 @@ import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { type Cell, exitCodes } from "../output.ts";
 import { stateFolder } from "../state_folder.ts";
-import { formatTimeSpan } from "./status.ts";
+import { formatTimeSpan } from "../time_span.ts";
 import { readText } from "../../core/kit/text_input.ts";
 
 type Context = CommandContext<typeof adminOptions>;

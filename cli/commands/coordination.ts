@@ -13,7 +13,7 @@ import { type Cell, exitCodes, type Output, printable } from "../output.ts";
 import { bodyOf, sizeOfFile } from "../sized_body.ts";
 import { cronOptions, runJob } from "./cron_run.ts";
 import { printLostWrites } from "./spores.ts";
-import { formatTimeSpan } from "./status.ts";
+import { formatTimeSpan } from "../time_span.ts";
 
 /** The timeout for transferring the coordination state, in ms. */
 const stateTimeoutMs = 600_000;

@@ -1,8 +1,9 @@
 /** `mycnet events` and `mycnet logs`: print past and live entries of all nodes, one a line. */
 import type { ClusterEvent, LogLine } from "../../core/contracts/views.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import type { NodeEvent } from "../../core/node/events.ts";
+import { requestIdHeader, requestIdPattern } from "../../core/kit/request_id.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { Bookmarks, following } from "../following.ts";
@@ -15,6 +16,8 @@ const historyOptions = {
 } as const;
 
 type Context = CommandContext<typeof historyOptions>;
+/** The parameters of a query. */
+type Filter = Readonly<Record<string, string | undefined>>;
 
 const levelStyles: Readonly<Record<string, Style>> = { debug: "dim", warn: "yellow", error: "red" };
 
@@ -57,7 +60,7 @@ const eventTypes = Object.keys(
 async function* read<T extends { readonly at: number }>(
   context: Context,
   name: "events" | "logs",
-  filter: Readonly<Record<string, string | undefined>>,
+  filter: Filter,
   whose: (item: T) => string,
   isWanted: (item: T) => boolean = () => true,
 ): AsyncGenerator<T> {
@@ -159,9 +162,35 @@ export const events: Command = defineCommand({
   },
 });
 
+async function* readLogs(
+  context: Context,
+  filter: Filter,
+  request: string | undefined,
+): AsyncGenerator<LogLine> {
+  const whose = (line: LogLine): string => line.node;
+  try {
+    yield* read(context, "logs", { ...filter, request }, whose);
+  } catch (error) {
+    if (request === undefined || codeOf(error) !== "invalid_argument") throw error;
+    // A node of release 4 refuses the parameter.
+    const isWanted = (line: LogLine): boolean => line.fields.requestId === request;
+    yield* read(context, "logs", { ...filter, tail: `${maxTail}` }, whose, isWanted);
+  }
+}
+
+/** Prints a line, with its stack on lines of its own. */
+function printLine(context: Context, { at, node, level, message, fields }: LogLine): void {
+  const { stack, ...others } = fields;
+  const hasStack = typeof stack === "string";
+  const style = levelStyles[level] ?? "bold";
+  print(context, at, node, style, `${level} ${message}`, hasStack ? others : fields);
+  if (!hasStack) return;
+  for (const frame of stack.split("\n")) context.out.line(`    ${printable(frame)}`);
+}
+
 export const logs: Command = defineCommand({
   summary: "Show the merged logs of all nodes.",
-  usage: ["logs [options]", "logs --follow --level warn"],
+  usage: ["logs [options]", "logs --follow --level warn", "logs --request ID"],
   options: {
     level: {
       type: "string",
@@ -173,16 +202,27 @@ export const logs: Command = defineCommand({
       value: "ID",
       description: "Only this node's log. Default: all nodes, up to 64.",
     },
+    request: {
+      type: "string",
+      value: "ID",
+      description: `Only the lines of one request. Its response has the id in ${requestIdHeader}.`,
+    },
     ...historyOptions,
   },
   async run(context) {
-    const { level, target } = context.options;
-    for await (
-      const line of read<LogLine>(context, "logs", { level, node: target }, (it) => it.node)
-    ) {
-      const { at, node, level, message, fields } = line;
+    const { level, target, request } = context.options;
+    if (request !== undefined && !requestIdPattern.test(request)) {
+      const message = `--request: expected the value of a response's header ${requestIdHeader}`;
+      throw new MycnetError("usage", message);
+    }
+    let isEmpty = true;
+    for await (const line of readLogs(context, { level, node: target }, request)) {
+      isEmpty = false;
       if (context.out.json) context.out.value(line);
-      else print(context, at, node, levelStyles[level] ?? "bold", `${level} ${message}`, fields);
+      else printLine(context, line);
+    }
+    if (isEmpty && request !== undefined) {
+      context.out.note("No node has a line of this request. Nodes keep only their latest lines.");
     }
     return exitCodes.ok;
   },

@@ -7,7 +7,7 @@ import { isLoopback, parseHostPort } from "../../core/kit/address.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../command.ts";
 import { type Output, printable } from "../output.ts";
-import { formatTimeSpan } from "./status.ts";
+import { formatTimeSpan } from "../time_span.ts";
 
 const path = "/api/v1/network/invitations";
 

@@ -4,7 +4,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand } from "../command.ts";
 import { exitCodes, type Output, printable } from "../output.ts";
-import { formatTimeSpan } from "./status.ts";
+import { formatTimeSpan } from "../time_span.ts";
 
 const path = "/api/v1/network/outbox";
 const operations = ["list", "retry", "delete", "drop"] as const;

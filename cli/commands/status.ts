@@ -15,6 +15,9 @@ import { type Cell, exitCodes, type Output, printable, type Style } from "../out
 import type { UpgradeStatus } from "../../plugins/shared/node/cluster_format.ts";
 import { currentRelease, releaseOfStats } from "../../plugins/shared/node/release.ts";
 import { upgradePath } from "./upgrade.ts";
+import type { ApplicationStatus } from "../../plugins/shared/views/application_status.ts";
+import { applicationRows } from "./status_application.ts";
+import { formatTimeSpan } from "../time_span.ts";
 
 /** The fields of the statistics route that this command reads. */
 interface Stats {
@@ -46,24 +49,6 @@ interface Stats {
 /** The colour of a status. */
 export function healthStyle(status: HealthStatus): Style {
   return status === "healthy" ? "green" : status === "degraded" ? "yellow" : "red";
-}
-
-/** Formats a duration in its two largest units: `3h 12m`. */
-export function formatTimeSpan(ms: number): string {
-  const units: readonly (readonly [string, number])[] = [
-    ["d", 86_400_000],
-    ["h", 3_600_000],
-    ["m", 60_000],
-    ["s", 1000],
-  ];
-  let rest = ms;
-  const parts: string[] = [];
-  for (const [unit, size] of units) {
-    const count = Math.floor(rest / size);
-    rest -= count * size;
-    if (count > 0 || (unit === "s" && parts.length === 0)) parts.push(`${count}${unit}`);
-  }
-  return parts.slice(0, 2).join(" ");
 }
 
 /** Says that the node's own event loop has stalled, unless that was for less than a second. */
@@ -109,11 +94,14 @@ export const status: Command = defineCommand({
   async run(context) {
     const { out } = context;
     const client = await AdminClient.open(context);
-    const [health, stats, upgrade] = await Promise.all([
+    const [health, stats, upgrade, application] = await Promise.all([
       client.get<NetworkHealth>("/api/v1/network/health"),
       client.get<Stats>("/api/v1/network/stats"),
       // Older nodes and those without coordination lack the route. Without a quorum it times out.
       client.get<UpgradeStatus>(upgradePath, 2000)
+        .catch((error) => codeOf(error) === "not_found" ? undefined : null),
+      // Older nodes lack the route. It answers within 2 s, and names what it could not read.
+      client.get<ApplicationStatus>("/api/v1/cluster/application", 3000)
         .catch((error) => codeOf(error) === "not_found" ? undefined : null),
     ]);
     // Older nodes lack the route.
@@ -122,7 +110,7 @@ export const status: Command = defineCommand({
     const waitingFor = report?.owes;
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
-      out.value({ admin: client.address, health, stats, upgrade, waitingFor });
+      out.value({ admin: client.address, health, stats, upgrade, waitingFor, application });
       return code;
     }
     const { links } = stats;
@@ -153,6 +141,7 @@ export const status: Command = defineCommand({
         "messages",
         `${links.messagesSent} sent, ${links.messagesReceived} received over these links`,
       ],
+      ...applicationRows(out, application, context.runtime.host.wallTime()),
     ];
     for (const [name, value] of rows) {
       if (value !== "") out.line(`${out.style("dim", name.padEnd(9))}  ${value}`);

@@ -6,6 +6,7 @@ async function statusWith(
   eventLoop: object | undefined,
   upgrade?: Response,
   owes?: string,
+  application = Response.json({ code: "not_found", detail: "none" }, { status: 404 }),
 ): Promise<string> {
   const health = { status: "healthy", reasons: [], node: { ready: true }, members: {}, owes };
   const stats = {
@@ -17,8 +18,11 @@ async function statusWith(
   };
   await using node = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
-    ({ url }) =>
-      url.endsWith("/upgrade") && upgrade || Response.json(url.endsWith("/stats") ? stats : health),
+    ({ url }) => {
+      if (url.endsWith("/application")) return application;
+      if (url.endsWith("/upgrade") && upgrade) return upgrade;
+      return Response.json(url.endsWith("/stats") ? stats : health);
+    },
   );
   const admin = `http://127.0.0.1:${node.addr.port}`;
   const { code, out, err } = await cli(["status", "--admin", admin, "--token", "t"]);
@@ -54,4 +58,19 @@ Deno.test("status says whether the upgrade is finalized, or that it cannot tell"
     /finalization unknown/,
   );
   assert.match(await withUpgrade({ code: "not_found", detail: "none" }, 404), /^release +4$/m);
+});
+
+Deno.test("status shows a few failures of each kind, and what it could not read", async () => {
+  const withApplication = (body: object, status = 200) =>
+    statusWith(undefined, undefined, undefined, Response.json(body, { status }));
+  const text = await withApplication({
+    failedJobs: [..."abcdefg"].map((queue) => ({ queue, count: 2 })),
+    troubledRuns: [{ workflow: "order", state: "stuck", count: 1 }],
+    unavailable: [{ part: "workflows", name: "mail", reason: "no\u001b[2J host" }],
+  });
+  assert.match(text, /2 failed in e: .*\n +and 2 more: `mycnet queues`\n/);
+  assert.match(text, /^runs +1 stuck in order: `mycnet workflows list order stuck`$/m);
+  assert.match(text, /^ +unknown in mail: no\P{Cc}+ host$/mu);
+  assert.match(await withApplication({ code: "internal", detail: "" }, 500), /^jobs +unknown/m);
+  assert.doesNotMatch(await statusWith(undefined), /^(jobs|runs|backup)/m);
 });

@@ -76,9 +76,20 @@ async function readRun(context: Context, id: string): Promise<RunPage> {
   }
 }
 
+/** Names a wait by its signal, and not by its generated name. */
+function stepLabel(name: string): string {
+  const [, signal] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
+  return signal === undefined ? showKey(name) : `wait for ${showKey(signal)}`;
+}
+
+function stateCell({ state, timedOut }: StepProgress & Partial<StepInfo>): Cell {
+  if (timedOut) return ["yellow", "timed out"];
+  return state === "failed" || state === "stuck" ? ["red", state] : state;
+}
+
 /** Returns the row of a step or an undo, and one for each of its failed attempts. */
 function timelineRows(step: StepProgress & Partial<StepInfo>): Cell[][] {
-  const { name, kind = "", state, attempts, endedAt, dueAt, error, target, undo } = step;
+  const { name, kind = "", attempts, endedAt, dueAt, error, target, undo } = step;
   const outcome = [
     target && `${target.name}/${showKey(target.id)}`,
     dueAt && `until ${dueAt}`,
@@ -88,9 +99,9 @@ function timelineRows(step: StepProgress & Partial<StepInfo>): Cell[][] {
   return [
     [
       `${step.startedAt ?? endedAt ?? ""}`,
-      name === undefined ? "  undo" : showKey(name),
+      name === undefined ? "  undo" : stepLabel(name),
       kind,
-      state === "failed" || state === "stuck" ? ["red", state] : state,
+      stateCell(step),
       `${attempts || ""}`,
       outcome.filter(Boolean).join(" "),
     ],

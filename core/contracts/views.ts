@@ -217,6 +217,8 @@ export interface Views {
     options?: HistoryOptions & {
       readonly node?: string | undefined;
       readonly level?: LogLevel | undefined;
+      /** Only the lines of the gateway's request with this id. */
+      readonly request?: string | undefined;
     },
   ): AsyncIterable<LogLine>;
 }

@@ -39,6 +39,8 @@ import { restoreBackup, unpause } from "./restore.ts";
 import { backupRoutes } from "./routes.ts";
 import { ScheduledBackups } from "./schedule.ts";
 import { takeBackup } from "./take.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { backupsSource } from "./last_backup.ts";
 
 const takeRules: OptionRules<BackupOptions> = {
   signal: option.signal,
@@ -132,6 +134,7 @@ const plugin: Plugin<Backups> = definePlugin({
       for (const metric of scheduled.metrics) contribute(metricFamilies, metric);
     }
     contribute(adminRoutes, backupRoutes(dependencies));
+    contribute(applicationSources, backupsSource(needs.engine));
     return {
       take(options = {}) {
         validateStrictly("take", options, takeRules);

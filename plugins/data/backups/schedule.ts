@@ -8,14 +8,13 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
 import { backupName, isNameOf } from "../../shared/backup/names.ts";
-import { backupsTable } from "../../shared/backup/records.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { type Destination, expiredNames } from "./destination.ts";
 import type { BackupDependencies } from "./run.ts";
 import { takeBackup } from "./take.ts";
+import { scheduleRecord } from "./last_backup.ts";
 
 const jobName = "mycnet.backups";
-const statusRecord = { table: backupsTable, key: "schedule" } as const;
 
 /** The settings of scheduled backups. */
 export interface ScheduleConfig {
@@ -61,10 +60,10 @@ export class ScheduledBackups implements AsyncDisposable {
       ({ signal }) => this.#take(signal),
     );
     this.#owned.use(host.on(drained, () => void (isDrained = true)));
-    this.#owned.use(followKey(host, engine, statusRecord, async (stored) => {
+    this.#owned.use(followKey(host, engine, scheduleRecord, async (stored) => {
       if (stored !== undefined) return void (this.#status = decode(stored) as Status);
-      const then = [{ ...statusRecord, value: encode(this.#status) }];
-      await engine.commit({ if: [{ ...statusRecord, revision: 0 }], then });
+      const then = [{ ...scheduleRecord, value: encode(this.#status) }];
+      await engine.commit({ if: [{ ...scheduleRecord, revision: 0 }], then });
     }));
   }
 
@@ -119,7 +118,10 @@ export class ScheduledBackups implements AsyncDisposable {
       isLoaded = true;
       await this.#removeLeftovers(time, signal);
       await this.#store({ ...this.#status, startedAt: time });
-      const parts = takeBackup(this.#dependencies, new BackupWriter(host), { signal });
+      const parts = takeBackup(this.#dependencies, new BackupWriter(host), {
+        signal,
+        isScheduled: true,
+      });
       const name = backupName(self.cluster, time);
       const path = await this.#config.destination.save(name, parts, signal);
       saved = { takenAt: time };
@@ -170,12 +172,14 @@ export class ScheduledBackups implements AsyncDisposable {
 
   /** A backup that is made up for at the node's start may come before the watch's first value. */
   async #load(signal: AbortSignal): Promise<void> {
-    const { table, key } = statusRecord;
+    const { table, key } = scheduleRecord;
     const { entries: [entry] } = await this.#dependencies.engine.read(table, { key, signal });
     if (entry !== undefined) this.#status = decode(entry.value) as Status;
   }
 
   async #store(status: Status): Promise<void> {
-    await this.#dependencies.engine.commit({ then: [{ ...statusRecord, value: encode(status) }] });
+    await this.#dependencies.engine.commit({
+      then: [{ ...scheduleRecord, value: encode(status) }],
+    });
   }
 }

@@ -9,6 +9,7 @@ import { checkNotInterrupted } from "./restore_progress.ts";
 import { type BackupDependencies, type RunOptions, startBackup } from "./run.ts";
 import { readUndonePeriods, recordBlocks } from "./tables.ts";
 import { CongestionWindow } from "./window.ts";
+import { noteManualBackup } from "./last_backup.ts";
 
 /** The number of shards that are read at a time. More would take CPU time from calls. */
 const concurrentReads = 3;
@@ -17,7 +18,7 @@ const concurrentReads = 3;
 export async function* takeBackup(
   dependencies: BackupDependencies,
   writer: BackupWriter,
-  options: RunOptions,
+  options: RunOptions & { readonly isScheduled?: boolean },
 ): AsyncGenerator<Uint8Array> {
   await using run = await startBackup(dependencies, options);
   // A consumer that has cancelled may never resume this generator.
@@ -51,6 +52,8 @@ export async function* takeBackup(
     options.onProgress?.(done += block.sessions, Math.max(done, total));
   }
   yield writer.end();
+  // The schedule records its backup once that is saved.
+  if (!options.isScheduled) await noteManualBackup(run, cut.takenAt);
 }
 
 /** Reads the next block of a shard only when the consumer has room for it. */

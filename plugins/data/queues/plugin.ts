@@ -42,6 +42,8 @@ import { queueRoutes } from "./routes.ts";
 import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "./watched_jobs.ts";
 import { Worker } from "./worker.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { queuesSource } from "./application.ts";
 
 /** Stores and runs background jobs. */
 const plugin: Plugin<Queues> = definePlugin({
@@ -96,6 +98,7 @@ const plugin: Plugin<Queues> = definePlugin({
     contribute(runningWork, () => connection.isAdding);
     contribute(watchedJobs, watchedJobsOf(connection));
     contribute(outboxReceivers, jobReceiver(connection));
+    contribute(applicationSources, queuesSource(connection));
     contribute(
       adminRoutes,
       queueRoutes(connection, (entry) => {

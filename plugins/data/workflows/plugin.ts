@@ -42,6 +42,8 @@ import { WorkflowHost } from "./host/workflow_host.ts";
 import { workflowRoutes } from "./routes.ts";
 import { CommitComparison } from "./run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { workflowsSource } from "./application.ts";
 
 /** Hosts and starts durable workflows. */
 const plugin: Plugin<Workflows> = definePlugin({
@@ -89,6 +91,7 @@ const plugin: Plugin<Workflows> = definePlugin({
     own(parts.tracing.follow(needs.tracers));
     contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
     contribute(runningWork, () => hosting.hasRunningSteps);
+    contribute(applicationSources, workflowsSource(connection, needs.services));
     contribute(
       adminRoutes,
       workflowRoutes(connection, needs.services, (entry) => {

@@ -4,6 +4,7 @@ import type { ClusterView, Views } from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { levels } from "../../../core/node/recorder.ts";
+import { requestIdHeader, requestIdPattern } from "../../../core/kit/request_id.ts";
 import { actionSchema } from "./views/wire.ts";
 import { type Access, accountOf } from "./access.ts";
 import { maxListeners } from "./events.ts";
@@ -12,6 +13,8 @@ import { json, problemOf } from "../../shared/http/problem.ts";
 import { historyRoute } from "./history.ts";
 import { clusterSessions } from "./sessions.ts";
 import { type AdminRoute, route } from "../../shared/http/router.ts";
+import type { ApplicationSource } from "../../shared/views/application_status.ts";
+import { readApplication } from "./application.ts";
 
 /** The dependencies of the routes. */
 export interface ClusterRoutesDependencies {
@@ -19,6 +22,7 @@ export interface ClusterRoutesDependencies {
   readonly access: Access;
   /** Aborts when the endpoint stops. */
   readonly signal: AbortSignal;
+  readonly applicationSources: Iterable<ApplicationSource>;
   views(): Views | undefined;
 }
 
@@ -52,6 +56,11 @@ const logsQuery = z.lazy(() =>
       "The id of the node whose log is read. Default: all nodes.",
     ),
     level: z.enum(levels).optional().describe("The minimum log level."),
+    request: z.string().regex(
+      requestIdPattern,
+      `must be the header ${requestIdHeader} of a response`,
+    )
+      .optional().describe("Only the lines of the gateway's request with this id."),
   })
 );
 
@@ -85,6 +94,10 @@ export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRo
     route("GET", `${root}/sessions`, {
       summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
       handler: () => clusterSessions(deps.host, requireViews(deps)),
+    }),
+    route("GET", `${root}/application`, {
+      summary: "Returns the failed jobs and runs, the oldest waiting job and the last backup.",
+      handler: () => readApplication(deps.host, deps.applicationSources, deps.signal),
     }),
     route("POST", `${root}/nodes/:id/actions`, {
       summary:

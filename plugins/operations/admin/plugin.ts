@@ -63,6 +63,7 @@ import { pageRoutes } from "./pages.ts";
 import { routes } from "./routes.ts";
 import { AdminServer, hostCheck } from "../../shared/http/server.ts";
 import type { EndpointView } from "./summaries.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
 
 const config = z.strictObject({
   bindAddress: bindField().default("127.0.0.1:7080")
@@ -215,6 +216,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
     routes: live(adminRoutes),
     states: live(memberStates),
     stalls: live(loopStalls),
+    application: live(applicationSources),
   },
   config: config.meta({
     "x-remote": ["bindAddress", "rate", "bodyTimeout", "drainTimeout", "listen"],
@@ -255,7 +257,13 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
     };
     const createRoutes = () => {
       const table = [
-        ...clusterRoutes({ host, access, signal: scope.signal, views: view.views }),
+        ...clusterRoutes({
+          host,
+          access,
+          signal: scope.signal,
+          views: view.views,
+          applicationSources: needs.application,
+        }),
         ...routes(view, host.log),
         eventsRoute({
           host,

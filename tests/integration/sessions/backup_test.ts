@@ -195,6 +195,8 @@ clusterTest("scheduled backups keep their number, and health reports when they f
   );
   Deno.removeSync(folder);
   await waitFor("health recovers", () => report().status === "healthy");
+  const isShown = (text: string) => /^backup +.* ago \(.*scheduled\)/m.test(text);
+  await waitFor("status shows the backup", () => it.sh("mycnet status"), isShown);
 });
 
 browserTest("the dashboard finds, shows and deletes a session, all as text", async (browser) => {

@@ -4,6 +4,7 @@
 import { confirmation } from "./actions.js";
 import { api } from "./api.js";
 import { coordination } from "./coordination.js";
+import { logs } from "./logs.js";
 import { map } from "./map.js";
 import { node } from "./node.js";
 import { overview } from "./overview.js";
@@ -36,6 +37,7 @@ const pages = new Map([
   ["workflows", ["Workflows", workflows, "M3 3h6v6H3zM13 13h6v6h-6zM6 9v7h7"]],
   ["spores", ["Spores and memory", spores, "M11 3l9 4-9 4-9-4zM2 11l9 4 9-4M2 15l9 4 9-4"]],
   ["timeline", ["Timeline", timeline, "M11 2a9 9 0 1 0 .1 0M11 6v5l4 2"]],
+  ["logs", ["Logs", logs, "M4 2h14v18H4zM8 7h6M8 11h6M8 15h4"]],
   ["api", ["API", api, "M7 6l-5 5 5 5M15 6l5 5-5 5"]],
 ]);
 const root = document.documentElement;

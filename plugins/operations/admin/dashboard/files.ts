@@ -6,6 +6,7 @@ import preact from "preact" with { type: "text" };
 import actions from "./actions.js" with { type: "text" };
 import api from "./api.js" with { type: "text" };
 import app from "./app.js" with { type: "text" };
+import application from "./application.js" with { type: "text" };
 import browse from "./browse.js" with { type: "text" };
 import bulk from "./bulk.js" with { type: "text" };
 import chart from "./chart.js" with { type: "text" };
@@ -13,6 +14,7 @@ import coordination from "./coordination.js" with { type: "text" };
 import failovers from "./failovers.js" with { type: "text" };
 import icon from "./icon.svg" with { type: "text" };
 import index from "./index.html" with { type: "text" };
+import logs from "./logs.js" with { type: "text" };
 import map from "./map.js" with { type: "text" };
 import node from "./node.js" with { type: "text" };
 import overview from "./overview.js" with { type: "text" };
@@ -35,6 +37,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "actions.js": actions,
   "api.js": api,
   "app.js": app,
+  "application.js": application,
   "browse.js": browse,
   "bulk.js": bulk,
   "chart.js": chart,
@@ -42,6 +45,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "failovers.js": failovers,
   "icon.svg": icon,
   "index.html": index,
+  "logs.js": logs,
   "map.js": map,
   "node.js": node,
   "overview.js": overview,

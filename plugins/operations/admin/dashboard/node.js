@@ -3,6 +3,7 @@
 /** @import { ClusterNode } from "./types.ts" */
 import { actionButtons } from "./actions.js";
 import { chart, loadHistory, units } from "./chart.js";
+import { logTable } from "./logs.js";
 import { methodsOf } from "./series.js";
 import { figureColumns } from "./services.js";
 import { clusterNow, view } from "./state.js";
@@ -14,13 +15,11 @@ import {
   code,
   count,
   figure,
-  found,
   h,
   heading,
   loaded,
   ms,
   nodeLink,
-  pairs,
   percent,
   releaseOf,
   search,
@@ -136,21 +135,11 @@ function configuration({ id }) {
   ]);
 }
 
-const levelTones = { debug: "idle", info: "info", warn: "degraded", error: "unhealthy" };
-
 /** @param {ClusterNode} node */
 function logs({ id }) {
   return card(
     "Log (newest first)",
-    loaded(view("logs", id, 700), ({ lines }) =>
-      table(
-        found(lines, (it) => `${it.level} ${it.message} ${pairs(it.fields)}`).reverse(),
-        {
-          Time: (it) => h("span.mono", time(it.at)),
-          Level: (it) => badge(levelTones[it.level], it.level),
-          Message: (it) => h("span.wrap", it.message, " ", h("span.mono.quiet", pairs(it.fields))),
-        },
-      )),
+    loaded(view("logs", id, 700), ({ lines }) => logTable(lines, false)),
     search("Filter lines"),
   );
 }

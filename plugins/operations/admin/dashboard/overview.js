@@ -1,6 +1,7 @@
-/** The overview page: cluster health, charts, nodes and recent events. */
+/** The overview page: cluster health, the application, charts, nodes and recent events. */
 // @ts-check
 /** @import { ClusterNode } from "./types.ts" */
+import { application } from "./application.js";
 import { chart, loadHistory, spark, units } from "./chart.js";
 import { methodsOf, valuesOf } from "./series.js";
 import { figureColumns } from "./services.js";
@@ -130,6 +131,7 @@ export function overview() {
       `${plural(present.length, "node")}, ${plural(links.length, "link")}`,
     ),
     verdict(present),
+    application(),
     h(
       ".charts",
       chart("Calls", "calls", units.rate),

@@ -31,13 +31,14 @@ export type { CopyStatus, ShardStatus } from "../../../../core/contracts/replica
 export type { SessionDetails, SessionPage } from "../../../shared/backup/json.ts";
 export type { JobInfo, QueueStatus } from "../../../../core/contracts/queues.ts";
 export type { RunSummary, StepInfo, StepProgress } from "../../../../core/contracts/workflows.ts";
+export type { ApplicationStatus } from "../../../shared/views/application_status.ts";
 export type { RunPage, WorkflowListing } from "../../../shared/views/workflow_views.ts";
 export type {
   ClusterLog,
   ClusterSessions,
   FailoverStatus,
 } from "../../../shared/views/failover_views.ts";
-export type { ClusterHistory, JsonRecord, MemoryStatus, RecordPage };
+export type { ClusterHistory, JsonRecord, LogLine, MemoryStatus, RecordPage };
 
 /** A part of the view `spores`, whose type belongs to another plugin. A type test compares them. */
 interface SporesView {

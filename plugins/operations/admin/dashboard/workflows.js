@@ -94,15 +94,21 @@ function outcome({ kind, target, dueAt, error, result, failures }) {
   ];
 }
 
+/** Names a wait by its signal, and not by its generated name. @param {string} name */
+function stepLabel(name) {
+  const [, signal] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
+  return signal === undefined ? displayName(name) : `wait for ${displayName(signal)}`;
+}
+
 /** @param {RunPage} run */
 function timeline({ steps, next }) {
   /** @type {(StepProgress & Partial<StepInfo> & { name: string })[]} */
   const rows = steps.flatMap((it) => it.undo ? [it, { ...it.undo, name: it.name }] : [it]);
   const body = table(rows, {
     Time: (it) => `${it.startedAt ?? it.endedAt ?? ""}`,
-    Step: (it) => h("span.mono.wrap", displayName(it.name)),
+    Step: (it) => h("span.mono.wrap", stepLabel(it.name)),
     Kind: (it) => it.kind ?? "undo",
-    State: stateBadge,
+    State: (it) => it.timedOut ? badge("degraded", "timed out") : stateBadge(it),
     "#Attempts": (it) => it.attempts || undefined,
     Outcome: outcome,
   }, "No steps.");

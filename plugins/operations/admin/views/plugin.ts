@@ -121,6 +121,10 @@ function withoutMessageName(error: unknown): never {
   throw error;
 }
 
+function isOfRequest({ fields }: Pick<LogLine, "fields">, request: string | undefined): boolean {
+  return request === undefined || fields.requestId === request;
+}
+
 class NodeViews implements Views {
   readonly #deps: ViewsDependencies;
   readonly #survey: Survey;
@@ -170,7 +174,7 @@ class NodeViews implements Views {
   logs: Views["logs"] = (options) => this.#logs(options);
 
   async *#logs(
-    { node, level = "debug", tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
+    { node, level = "debug", request, tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
   ): AsyncIterable<LogLine> {
     const { host, signal } = this.#deps;
     const ends = anySignal(follow, signal);
@@ -184,9 +188,10 @@ class NodeViews implements Views {
       const ids = node
         ? [node]
         : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      const most = isFirst ? tail : historyLength;
+      // Release 4 does not filter by request, so its last `tail` lines may be those of others.
+      const most = isFirst && request === undefined ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
-        const question = { ask: "lines", after: places.get(node), most, level } as const;
+        const question = { ask: "lines", after: places.get(node), most, level, request } as const;
         const { items, last, dropped } = await this.#ask(node, question, linesSchema);
         places.set(node, last);
         const at = items[0]?.at ?? host.wallTime();
@@ -196,21 +201,26 @@ class NodeViews implements Views {
           message: "Log lines were dropped",
           fields: { dropped },
         } as const;
-        return [...dropped > 0 ? [gap] : [], ...items].map((it) => ({ node, ...it }));
+        const wanted = items.filter((it) => isOfRequest(it, request));
+        return [...dropped > 0 ? [gap] : [], ...wanted].map((it) => ({ node, ...it }));
       }));
       // Only the first poll fails. Later the node may be restarting, and following should continue.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
       const lines = answers.flatMap((it, i): LogLine[] => {
         if (it.status === "fulfilled") return it.value;
-        if (codeOf(it.reason) !== "permission_denied") return [];
+        const notice = (message: string): LogLine[] => {
+          const fields = { reason: textOf(it.reason) };
+          return [{ node: ids[i], at: host.wallTime(), level: "warn", message, fields }];
+        };
+        if (codeOf(it.reason) !== "permission_denied") {
+          // The line that a search is for may be on that node.
+          return isFirst && request !== undefined ? notice("Could not read this node's log") : [];
+        }
         if (node) throw it.reason;
         refusing.add(ids[i]);
-        const [message, fields] = ["Not permitted to read this node's log", {
-          reason: textOf(it.reason),
-        }];
-        return [{ node: ids[i], at: host.wallTime(), level: "warn", message, fields }];
+        return notice("Not permitted to read this node's log");
       }).sort((a, b) => a.at - b.at);
-      yield* isFirst ? lines.slice(-tail) : lines;
+      yield* isFirst ? lines.slice(Math.max(0, lines.length - tail)) : lines;
       if (follow === undefined) return;
       await host.sleep(roundMs, ends).catch(() => {});
     }
@@ -283,7 +293,9 @@ class NodeViews implements Views {
       case "lines": {
         const all = deps.recorder.lines.after(question.after);
         const lowest = levels.indexOf(question.level);
-        const items = all.items.filter(({ level }) => levels.indexOf(level) >= lowest);
+        const items = all.items.filter((it) =>
+          levels.indexOf(it.level) >= lowest && isOfRequest(it, question.request)
+        );
         const asked = items.slice(Math.max(0, items.length - question.most));
         const sent = latestThatFit(asked);
         return { ...all, items: sent, dropped: all.dropped + asked.length - sent.length };

@@ -65,7 +65,14 @@ export const actionSchema = z.lazy(() =>
 export const questionSchema = z.lazy(() =>
   z.discriminatedUnion("ask", [
     z.object({ ask: z.literal("digest"), after: name.optional() }),
-    z.object({ ask: z.literal("lines"), after: name.optional(), most: z.int().min(0), level }),
+    z.object({
+      ask: z.literal("lines"),
+      after: name.optional(),
+      most: z.int().min(0),
+      level,
+      // Release 4 ignores it.
+      request: name.optional(),
+    }),
     z.object({ ask: z.literal("view"), view: name }),
     z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
   ])

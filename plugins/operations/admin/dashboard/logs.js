@@ -1,0 +1,89 @@
+/** Log lines: the page with those of all nodes, and the table that a node's page shares. */
+// @ts-check
+/** @import { Loaded, LogLine } from "./types.ts" */
+import { read } from "./state.js";
+import {
+  badge,
+  card,
+  choose,
+  chosen,
+  empty,
+  found,
+  h,
+  heading,
+  loaded,
+  nodeLink,
+  pairs,
+  search,
+  switches,
+  table,
+  time,
+} from "./ui.js";
+
+const refreshMs = 2000;
+const levelTones = { debug: "idle", info: "info", warn: "degraded", error: "unhealthy" };
+
+/** @typedef {Omit<LogLine, "node"> & { node?: string }} Line */
+
+/** @param {Line} line */
+function messageCell({ message, fields }) {
+  const { stack, requestId, ...others } = fields;
+  const href = `#/logs?${new URLSearchParams({ request: `${requestId}` })}`;
+  return [
+    h("span.wrap", message, " ", h("span.mono.quiet", pairs(others))),
+    requestId !== undefined && h("div", h("a.mono.wrap", { href }, pairs({ requestId }))),
+    stack !== undefined && h("pre", { tabIndex: 0 }, `${stack}`),
+  ];
+}
+
+/**
+ * The lines that match the search, newest first.
+ * @param {readonly Line[]} lines
+ * @param {boolean} namesNodes
+ */
+export function logTable(lines, namesNodes) {
+  /** @param {Line} line */
+  const textOf = ({ node = "", level, message, fields }) =>
+    `${node} ${level} ${message} ${pairs(fields)}`;
+  return table(found(lines, textOf).reverse(), {
+    Time: (it) => h("span.mono", time(it.at)),
+    ...namesNodes && { Node: (it) => nodeLink(it.node) },
+    Level: (it) => badge(levelTones[it.level], it.level),
+    Message: messageCell,
+  }, "No matching lines. Nodes keep only their latest lines.");
+}
+
+function requestInput() {
+  return h("input", {
+    "aria-label": "Request id",
+    placeholder: "Request id",
+    value: chosen("request"),
+    onInput: ({ currentTarget }) => choose("request", currentTarget.value.trim()),
+  });
+}
+
+function matchingLines() {
+  if (!/^[\w.-]{0,64}$/.test(chosen("request"))) {
+    return empty("A request id is the value of a response's header mycnet-request-id.");
+  }
+  const query = new URLSearchParams({ tail: "500" });
+  for (const name of ["level", "request"]) {
+    if (chosen(name) !== "") query.set(name, chosen(name));
+  }
+  /** @type {Loaded<{ lines: LogLine[] }>} */
+  const answer = read(`/api/v1/cluster/logs?${query}`, refreshMs);
+  return loaded(answer, ({ lines }) => logTable(lines, true));
+}
+
+export function logs() {
+  return [
+    heading(
+      "Logs",
+      "The latest lines of all nodes.",
+      switches("level", { "": "all", warn: "warnings and errors", error: "errors" }),
+      search("Filter lines"),
+      requestInput(),
+    ),
+    card("Log (newest first)", matchingLines()),
+  ];
+}

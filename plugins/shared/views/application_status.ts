@@ -1,0 +1,40 @@
+/** What `mycnet status` and the dashboard's overview say about jobs, runs and backups. */
+import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+
+/** The states in which a run needs attention. */
+export const troubledStates = ["stuck", "blocked", "failed"] as const;
+
+/** A part is absent if the cluster does not use its feature, or if it is `unavailable`. */
+export interface ApplicationStatus {
+  /** The queues that have failed jobs. */
+  readonly failedJobs?: readonly { readonly queue: string; readonly count: number }[];
+  /** Null if no job waits. */
+  readonly oldestWaitingJob?: { readonly queue: string; readonly waitingMs: number } | null;
+  /** The workflows that have runs in one of {@linkcode troubledStates}. */
+  readonly troubledRuns?: readonly {
+    readonly workflow: string;
+    readonly state: typeof troubledStates[number];
+    readonly count: number;
+  }[];
+  /** The last complete backup, with its time in ms since the epoch. Null if none is recorded. */
+  readonly lastBackup?: { readonly takenAt: number; readonly isScheduled: boolean } | null;
+  /** What could not be read. */
+  readonly unavailable: readonly {
+    readonly part: ApplicationSource["part"];
+    /** The workflow, if the others could be read. */
+    readonly name?: string;
+    readonly reason: string;
+  }[];
+}
+
+/** A plugin's part of the status. */
+export interface ApplicationSource {
+  readonly part: "queues" | "workflows" | "backups";
+  /** @param options has the time limit of each request, in ms. */
+  read(
+    options: { readonly signal: AbortSignal; readonly timeout: number },
+  ): Promise<Partial<ApplicationStatus>>;
+}
+
+/** The slot to which plugins contribute their parts. */
+export const applicationSources: Slot<ApplicationSource> = slot("mycnet.application_sources");
