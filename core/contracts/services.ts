@@ -637,6 +637,11 @@ export interface Services {
    * Calls a streaming method by name. Breaking out of the loop cancels the call. `accepted` is
    * called when a server has accepted the call but has no item yet. A session's `subscribe` calls
    * `subscribed` instead, with the sequence number after which its events start.
+   *
+   * Before that it calls `shareable`, if no middleware on either node has wrapped the stream.
+   * Subscriptions with the same `feed` get the same events, so one of them can serve the readers of
+   * all. Such a subscription has no timeout, and fails with `unavailable` where another would resume
+   * at a new owner, because that owner has to admit each reader.
    */
   stream(
     service: string,
@@ -645,6 +650,7 @@ export interface Services {
     options?: NamedCallOptions & {
       readonly accepted?: () => void;
       readonly subscribed?: (after: number) => void;
+      readonly shareable?: (feed: string) => void;
     },
   ): AsyncIterable<unknown>;
 }

@@ -33,6 +33,31 @@ export interface SessionCall {
   readonly isPipelined?: boolean | undefined;
 }
 
+/** The first item of each attempt of a subscription. */
+export interface SubscriptionMarker {
+  /** The sequence number after which the events start. */
+  readonly sequence: number;
+  readonly marker: true;
+  /**
+   * A random id. Subscriptions that have the same one get the same events and the same end, so a
+   * gateway needs only one of them. Absent where middleware wraps the stream, and before release 5.
+   */
+  readonly feed?: string | undefined;
+}
+
+/** Returns true if an item of a subscription is a marker and not an event. */
+export function isMarker(item: unknown): item is SubscriptionMarker {
+  return (item as Partial<SubscriptionMarker>).marker === true;
+}
+
+/** The error of a shareable subscription whose owner has changed. Its readers subscribe again. */
+export const feedInterrupted = { code: "unavailable", details: { feedInterrupted: true } } as const;
+
+/** Returns true for the `details` of a {@linkcode feedInterrupted} error. */
+export function isFeedInterrupted(details: unknown): boolean {
+  return details === feedInterrupted.details;
+}
+
 /** The hidden method of every session type: for prepare, commit and abort, and to move a shard. */
 export const controlMethod = "mycnetTransaction";
 

@@ -117,7 +117,7 @@ const headers = {
   accepts: (it: unknown) => typeof (it as Partial<Headers> | undefined)?.get === "function",
 };
 
-type StreamCallbacks = { accepted?: unknown; subscribed?: unknown };
+type StreamCallbacks = { accepted?: unknown; subscribed?: unknown; shareable?: unknown };
 
 /** For calls by name. */
 export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
@@ -130,6 +130,7 @@ export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
     headers,
     accepted: option.function,
     subscribed: option.function,
+    shareable: option.function,
   }),
 };
 

@@ -111,6 +111,8 @@ export interface CallArguments {
   readonly accepted?: () => void;
   /** Called with the position at which a subscription to a session starts. */
   readonly subscribed?: (after: number) => void;
+  /** See {@linkcode Services.stream}. */
+  readonly shareable?: ((feed: string) => void) | undefined;
   readonly options?: CallOptions;
   /** The headers of the gateway request that makes the call. */
   readonly headers?: RoutedCall["headers"];

@@ -82,10 +82,11 @@ export class CallsByName {
     input: unknown,
     options: StreamOptions = {},
   ): AsyncIterableIterator<unknown> {
-    const { accepted, subscribed, ...others } = options;
+    const { accepted, subscribed, shareable, ...others } = options;
     return new CancellableIterator(sourceOnDemand(async () => {
       const { target, args } = await this.#prepare(service, method, input, others, true);
-      return this.#deps.caller.stream(target, this.#defaults, { ...args, accepted, subscribed });
+      const all = { ...args, accepted, subscribed, shareable };
+      return this.#deps.caller.stream(target, this.#defaults, all);
     }));
   }
 

@@ -279,12 +279,16 @@ export class Caller {
   ): AsyncIterableIterator<unknown> {
     const ambient = currentCall();
     const call = this.#middlewareCall(target, defaults, args, ambient);
+    // A subscription is shareable only once all middleware has returned it as it is.
+    const inner: { -readonly [K in keyof CallArguments]: CallArguments[K] } = { ...args };
+    inner.shareable = undefined;
+    const unwrapped = () => void (inner.shareable = args.shareable);
     const last = () => {
       const plan = this.#planOf(target, defaults, args, ambient, call.metadata);
-      return this.#beginStream(plan, args);
+      return this.#beginStream(plan, inner);
     };
-    const { chain } = this.#deps;
-    const source = sourceOnDemand(() => chain.run(call, last) as Promise<AsyncIterable<unknown>>);
+    const open = () => this.#deps.chain.run(call, last, unwrapped);
+    const source = sourceOnDemand(open as () => Promise<AsyncIterable<unknown>>);
     const next = () =>
       source.next().catch((error) => {
         throw asCallError(error, target);
@@ -435,4 +439,6 @@ function asCallError(error: unknown, target: MethodTarget): CallError {
 export type NamedOptions = NamedCallOptions;
 
 /** Options of a stream by name. */
-export type StreamOptions = NamedOptions & Pick<CallArguments, "accepted" | "subscribed">;
+export type StreamOptions =
+  & NamedOptions
+  & Pick<CallArguments, "accepted" | "subscribed" | "shareable">;

@@ -40,12 +40,16 @@ export class MiddlewareChain {
     return { [Symbol.dispose]: () => void (this.#all = this.#all.filter((it) => it !== own)) };
   }
 
-  /** Passes a call through the current middleware, and then to `last`. */
-  async run(call: MiddlewareCall, last: () => unknown): Promise<unknown> {
+  /**
+   * Passes a call through the current middleware, and then to `last`.
+   * @param unwrapped called if the result is the stream of `last`, which no middleware has wrapped.
+   */
+  async run(call: MiddlewareCall, last: () => unknown, unwrapped?: () => void): Promise<unknown> {
     const all = this.#all;
     const streaming = call.kind === "stream" || call.kind === "duplex";
     /** The stream returned by the most recently completed step. */
     let given: CancellableIterator<unknown> | undefined;
+    let innermost: unknown;
     const pass = (answer: unknown) => {
       if (!streaming || answer === given) return answer;
       return given = new CancellableIterator(
@@ -54,7 +58,7 @@ export class MiddlewareChain {
       );
     };
     const step = async (index: number): Promise<unknown> => {
-      if (index === all.length) return pass(await last());
+      if (index === all.length) return innermost = pass(await last());
       let passed = false;
       return pass(
         await all[index](call, () => {
@@ -73,7 +77,9 @@ export class MiddlewareChain {
       );
     };
     try {
-      return await step(0);
+      const result = await step(0);
+      if (streaming && result === innermost) unwrapped?.();
+      return result;
     } catch (error) {
       void given?.close();
       throw error;

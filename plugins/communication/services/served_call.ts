@@ -44,7 +44,12 @@ import {
   serveWithin,
 } from "../../../core/kit/call_context.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
-import { isNotOwner, outOfTurn, type SessionCall } from "../../../core/kit/session_call.ts";
+import {
+  isMarker,
+  isNotOwner,
+  outOfTurn,
+  type SessionCall,
+} from "../../../core/kit/session_call.ts";
 import { type CallCheck, isFromGateway } from "./authorization.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { CallTurn, CallTurns } from "./sessions/call_turns.ts";
@@ -161,6 +166,8 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #hasTurnEnded = false;
   /** True once a session call that was sent ahead of its turn has been let through. */
   #hasRunAhead = false;
+  /** True if middleware may have changed the items of the handler's stream. */
+  #isWrapped = false;
 
   constructor(
     owner: ServedCallOwner,
@@ -441,13 +448,15 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
     // Middleware may add to it, for the handler and for the calls that it makes.
     const metadata = this.metadata = { ...this.metadata };
     const call = middlewareCallOf(this, metadata, input);
+    this.#isWrapped = true;
+    const unwrapped = method.streaming ? () => void (this.#isWrapped = false) : undefined;
     try {
       const result = await this.#owner.chain.run(call, async () => {
         const parsed = known ?? await parseValue(method.definition.input, input);
         if (parsed.issues !== undefined) throw inputError(parsed.issues);
         this.#started = true;
         return await method.handler(parsed.value, contextOf(this));
-      });
+      }, unwrapped);
       this.#returned(result);
     } catch (error) {
       this.#threw(error);
@@ -547,7 +556,10 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
           this.#answerFailure(this.#badOutput("stream", parsed.issues));
           return this.#closeSource();
         }
-        if (!this.#exchange.item(encodeBody(parsed.value, "item"))) await this.#writable();
+        // The schema of a session's stream drops the feed, which holds only for the handler's items.
+        const keepsFeed = this.method.isSession && !this.#isWrapped && isMarker(value);
+        const item = keepsFeed ? value : parsed.value;
+        if (!this.#exchange.item(encodeBody(item, "item"))) await this.#writable();
       }
       // The caller may have left before the stream existed, in which case it has not been closed
       // yet.

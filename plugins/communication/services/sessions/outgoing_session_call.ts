@@ -252,7 +252,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.deps.host.log.error("Gave up a session call that keeps ending its process", fields);
     const message = `its process was lost ${nodes.length} times while it ran, so it is not retried`;
     // Outer calls would retry `unavailable` and `link_lost`.
-    this.#reject({ code: "internal", message, mayHaveRun: true, details: processLost, remedy });
+    this.reject({ code: "internal", message, mayHaveRun: true, details: processLost, remedy });
   }
 
   /** True if calls to the same key wait behind this one, and cannot do so much longer. */
@@ -396,7 +396,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   #attemptFailed(failure: Failure, retry: boolean): void {
     this.exchange = undefined;
-    if (!retry) return this.#reject(failure);
+    if (!retry) return this.reject(failure);
     this.#retrying(failure);
     if (this.setIndex < 0) return;
     if (this.deps.parking.closed) this.nodeStopped();
@@ -499,7 +499,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Fails the call from this side. */
   protected fail(code: ErrorCode, message: string, cause?: unknown): void {
-    this.#reject({ code, message, mayHaveRun: this.exchange !== undefined }, cause);
+    this.reject({ code, message, mayHaveRun: this.exchange !== undefined }, cause);
   }
 
   /** Ends the call without an error, because the caller has stopped reading. */
@@ -553,7 +553,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.fail(code, `${message} (shard ${shard ?? "unknown"}: ${copies})`);
   }
 
-  #reject(failure: Failure, cause?: unknown): void {
+  /** Fails the call. */
+  protected reject(failure: Failure, cause?: unknown): void {
     if (this.over) return;
     const { route, service, method } = this.plan.target;
     const node = this.#node;

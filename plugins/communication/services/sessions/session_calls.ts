@@ -3,6 +3,11 @@ import type { SessionEvent } from "../../../../core/contracts/sessions.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import type { CallError } from "../../../../core/kit/failure.ts";
 import { CancellableIterator, sourceOf, sourceOnDemand } from "../../../../core/kit/item_source.ts";
+import {
+  feedInterrupted,
+  isMarker,
+  type SubscriptionMarker,
+} from "../../../../core/kit/session_call.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "../attempts.ts";
 import { ItemQueue } from "../items.ts";
@@ -66,6 +71,8 @@ export class Subscription extends OutgoingSessionCall {
   #position: number | undefined;
   /** The size of the events that the consumer has not read yet. */
   #unreadBytes = 0;
+  /** True if its events may reach other readers than the one whose metadata it has. */
+  #isShareable = false;
 
   /** @throws if the input cannot be sent. */
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
@@ -84,6 +91,10 @@ export class Subscription extends OutgoingSessionCall {
   }
 
   protected override body(): Uint8Array | undefined {
+    if (this.#isShareable) {
+      this.reject({ ...feedInterrupted, message: "the owner has changed", mayHaveRun: true });
+      return undefined;
+    }
     // Each attempt has its own flow control window, so the queue is bounded only if it is empty now.
     if (this.#unreadBytes > 0) return undefined;
     const { sessions } = this.deps;
@@ -96,26 +107,29 @@ export class Subscription extends OutgoingSessionCall {
 
   override item(body: Uint8Array): void {
     if (this.over) return;
-    let item: { sequence: number; marker?: boolean };
+    let item: { sequence: number };
     try {
       item = decodeBody(body) as typeof item;
       if (!Number.isSafeInteger(item.sequence)) throw new TypeError("it has no sequence number");
     } catch (error) {
       return this.fail("internal", "an event could not be decoded", error);
     }
-    if (item.marker === true) return this.#accepted(item.sequence);
+    if (isMarker(item)) return this.#accepted(item);
     this.#position = item.sequence;
     this.#unreadBytes += body.length;
     this.expireIn(Infinity);
     this.items.push(item, body.length);
   }
 
-  #accepted(position: number): void {
+  #accepted({ sequence: position, feed }: SubscriptionMarker): void {
     this.established();
     const isFirst = this.#position === undefined;
     this.#position = position;
     if (!isFirst) return;
-    if (this.plan.patient) this.expireIn(Infinity);
+    const { shareable } = this.args;
+    this.#isShareable = shareable !== undefined && typeof feed === "string";
+    if (this.plan.patient || this.#isShareable) this.expireIn(Infinity);
+    if (this.#isShareable) shareable!(feed!);
     this.args.subscribed?.(this.#position);
   }
 

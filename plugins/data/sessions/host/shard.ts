@@ -114,7 +114,7 @@ export class Shard implements ShardState {
     this.#ledSinceMs = type.host.now();
     const term = new Term(type, log, this.copy, deadlines);
     const cut = new CutRows(type, term, isRunning);
-    const subscriptions = new Subscriptions(type.name, term);
+    const subscriptions = new Subscriptions(type.host, type.name, term);
     const outbox = new Outbox(type, term);
     const calls = new Calls(type, term, subscriptions, counters, outbox);
     const participant = new ShardParticipant({ ...this.#dependencies, term, calls, subscriptions });

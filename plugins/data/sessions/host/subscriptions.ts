@@ -8,13 +8,15 @@ import {
   resumePosition,
 } from "@mycnet/protocols/sessions";
 import { sessionLimits } from "../../../../core/contracts/sessions.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { CancellableIterator } from "../../../../core/kit/item_source.ts";
+import type { SubscriptionMarker } from "../../../../core/kit/session_call.ts";
 import type { FollowedRow } from "../../../shared/shards/engine.ts";
 import type { Term } from "./term.ts";
 
 /** An event, or a marker that only tells the subscriber its position. */
-type Item = { sequence: number; value: unknown } | { sequence: number; marker: true };
+type Item = { sequence: number; value: unknown } | SubscriptionMarker;
 
 /** How far a subscriber may fall behind, as a multiple of what a session retains. */
 const lagFactor = 4;
@@ -70,8 +72,12 @@ export class Subscriptions {
   readonly #type: string;
   readonly #term: Term;
   readonly #subscribers = new Map<string, Set<Subscriber>>();
+  /** See `SubscriptionMarker.feed`. A key has one while it has subscribers that have not ended. */
+  readonly #feeds = new Map<string, string>();
+  readonly #host: Host;
 
-  constructor(type: string, term: Term) {
+  constructor(host: Host, type: string, term: Term) {
+    this.#host = host;
     this.#type = type;
     this.#term = term;
     term.primary.signal.addEventListener("abort", () => {
@@ -98,17 +104,22 @@ export class Subscriptions {
       if (this.#term.primary.signal.aborted) throw this.#term.notOwner(false);
       if (isClosed) return {};
       const sequence = this.#add(key, after, subscriber);
-      if (await row?.hasEnded()) subscriber.end();
+      const feed = this.#feeds.getOrInsertComputed(key, () => this.#host.id());
+      if (!await row?.hasEnded()) return { value: { sequence, marker: true, feed } };
+      subscriber.end();
       return { value: { sequence, marker: true } };
     };
     return new CancellableIterator<Item>({
-      next: () => isStarted ? subscriber.next() : start(),
+      next: async () => {
+        if (!isStarted) return await start();
+        const item = await subscriber.next();
+        if (item.done) this.#remove(key, subscriber); // An iterator that has ended is not closed.
+        return item;
+      },
       close: () => {
         isClosed = true;
         subscriber.end();
-        const subscribers = this.#subscribers.get(key);
-        subscribers?.delete(subscriber);
-        if (subscribers?.size === 0) this.#subscribers.delete(key);
+        this.#remove(key, subscriber);
         return Promise.resolve();
       },
     });
@@ -124,12 +135,21 @@ export class Subscriptions {
   /** Ends the subscriptions of a deleted session. */
   end(key: string): void {
     if (this.#subscribers.size === 0) return; // Each run asks, and a new key is slow to hash.
+    this.#feeds.delete(key);
     for (const subscriber of this.#subscribers.get(key) ?? []) subscriber.end();
   }
 
   /** Ends all subscriptions, because all sessions were deleted. */
   endAll(): void {
     for (const key of this.#subscribers.keys()) this.end(key);
+  }
+
+  #remove(key: string, subscriber: Subscriber): void {
+    const subscribers = this.#subscribers.get(key);
+    subscribers?.delete(subscriber);
+    if (subscribers?.size !== 0) return;
+    this.#subscribers.delete(key);
+    this.#feeds.delete(key);
   }
 
   /** Queues the retained events and registers the subscriber, in one step. */
